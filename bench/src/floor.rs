@@ -4,9 +4,9 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use mio::{Events, Poll, Token};
 use ochre_net::listener::Listener;
 use ochre_net::socket::Socket;
+use ochre_os::poll::{Events, Poll, Token};
 use ochre_resp::request::Args;
 use ochre_resp::{Limits, Parsed, Parser};
 
@@ -26,8 +26,8 @@ pub(crate) fn serve(port: u16) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             other => other?,
         }
-        for event in &events {
-            if event.token() == LISTENER {
+        for event in events.iter() {
+            if event.token == LISTENER {
                 while let Some(mut socket) = listener.accept()? {
                     socket.prepare(0)?;
                     socket.register(poll.registry(), Token(clients.len()))?;
@@ -35,7 +35,7 @@ pub(crate) fn serve(port: u16) -> io::Result<()> {
                 }
                 continue;
             }
-            let slot = &mut clients[event.token().0];
+            let slot = &mut clients[event.token.0];
             let gone = match slot {
                 Some(socket) => !answer(socket, &mut scratch, &mut out),
                 None => false,

@@ -44,8 +44,8 @@ pub fn check(data: &[u8]) {
     let mut client = TcpStream::connect(address).expect("a connection");
     let (server, _) = listener.accept().expect("a connection");
     server.set_nonblocking(true).expect("a socket that does not block");
-    let mut stream = TlsStream::accept(mio::net::TcpStream::from_std(server).into(), acceptor)
-        .expect("a stream");
+    let mut stream =
+        TlsStream::accept(ochre_os::net::Socket::from(server).into(), acceptor).expect("a stream");
     let mut room = [0; 4096];
     for part in bytes.chunks(usize::from(piece).max(1) * 16) {
         if client.write_all(part).is_err() {

@@ -15,6 +15,9 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
+use ochre_os::process::Local;
+use ochre_os::simulation::{PROCESSES_MAX, charged_process};
+
 /// Number of per-thread counters, more than a server has threads. The last counter is shared.
 const SLOTS: usize = 128;
 
@@ -26,9 +29,12 @@ struct Slot {
 
 static COUNTERS: [Slot; SLOTS] =
     [const { Slot { used: AtomicI64::new(0), uncounted: AtomicI64::new(0) } }; SLOTS];
+/// The counters of simulated processes. Only one of their threads runs at a time.
+static SIMULATED: [Slot; PROCESSES_MAX] =
+    [const { Slot { used: AtomicI64::new(0), uncounted: AtomicI64::new(0) } }; PROCESSES_MAX];
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 /// Peak memory use in bytes, as sampled by [`note_peak`].
-static PEAK: AtomicI64 = AtomicI64::new(0);
+static PEAK: Local<AtomicI64> = Local::new(AtomicI64::new(0));
 
 thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
@@ -51,6 +57,10 @@ fn slot() -> usize {
 
 #[inline(always)]
 fn change(counter: fn(&Slot) -> &AtomicI64, delta: i64) {
+    if let Some(process) = charged_process() {
+        counter(&SIMULATED[process]).fetch_add(delta, Ordering::Relaxed);
+        return;
+    }
     let index = slot();
     let counter = counter(&COUNTERS[index]);
     if index == SLOTS - 1 {
@@ -138,6 +148,9 @@ impl Drop for Uncounted {
 
 #[inline]
 fn sum(of: impl Fn(&Slot) -> i64) -> usize {
+    if let Some(process) = charged_process() {
+        return of(&SIMULATED[process]).max(0) as usize;
+    }
     let taken = NEXT.load(Ordering::Relaxed).min(SLOTS - 1);
     (COUNTERS[..taken].iter().map(&of).sum::<i64>() + of(&COUNTERS[SLOTS - 1])).max(0) as usize
 }
@@ -160,18 +173,18 @@ pub fn counted() -> usize {
 /// Samples the current memory use for [`peak`], and returns it in bytes.
 pub fn note_peak() -> usize {
     let now = used();
-    PEAK.fetch_max(now as i64, Ordering::Relaxed);
+    PEAK.get().fetch_max(now as i64, Ordering::Relaxed);
     now
 }
 
 /// The highest memory use sampled so far, in bytes.
 pub fn peak() -> usize {
-    PEAK.load(Ordering::Relaxed).max(0) as usize
+    PEAK.get().load(Ordering::Relaxed).max(0) as usize
 }
 
 /// Resets the peak (CONFIG RESETSTAT).
 pub fn reset_peak() {
-    PEAK.store(used() as i64, Ordering::Relaxed);
+    PEAK.get().store(used() as i64, Ordering::Relaxed);
 }
 
 #[cfg(test)]

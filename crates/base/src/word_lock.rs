@@ -40,9 +40,9 @@ const AWAITED: u32 = 2;
 const WALKS: u32 = 4;
 /// Spin iterations before a waiter sleeps.
 const SPINS: u32 = if cfg!(feature = "shuttle") { 1 } else { 4000 };
-/// Longest sleep between two tries, in nanoseconds.
+/// Longest sleep between two tries.
 #[cfg(not(feature = "shuttle"))]
-const NAP: i64 = 500_000;
+const NAP: std::time::Duration = std::time::Duration::from_micros(500);
 
 /// A one-word raw mutex that spins, then sleeps on a futex.
 #[derive(Debug)]
@@ -79,6 +79,7 @@ unsafe impl RawMutex for WordLock {
 
     #[inline]
     fn try_lock(&self) -> bool {
+        ochre_os::thread::preemption_point();
         self.0.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_ok()
     }
 
@@ -105,7 +106,7 @@ impl WordLock {
             if !self.is_locked() && self.try_lock() {
                 return;
             }
-            std::hint::spin_loop();
+            ochre_os::thread::spin();
         }
         let (mut began_us, mut for_walker) = (None, false);
         loop {
@@ -134,8 +135,7 @@ impl WordLock {
 
 #[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
 fn now_us() -> Option<u64> {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    Some(now.tv_sec.cast_unsigned() * 1_000_000 + now.tv_nsec.cast_unsigned() / 1000)
+    Some(ochre_os::time::monotonic().as_micros() as u64)
 }
 
 /// Always `None`: this build does not measure lock waits.
@@ -147,16 +147,12 @@ fn now_us() -> Option<u64> {
 /// Sleeps unless the word has changed from `was`.
 #[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
 fn sleep_on(word: &AtomicU32, was: u32) {
-    use rustix::thread::futex::{Flags, Timespec, wait};
-    let nap = Timespec { tv_sec: 0, tv_nsec: NAP };
-    // The caller retries on any outcome: changed word, timeout or signal.
-    let _ = wait(word, Flags::PRIVATE, was, Some(&nap));
+    ochre_os::sync::futex_wait(word, was, NAP);
 }
 
 #[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
 fn wake_one(word: &AtomicU32) {
-    // If the wake-up fails, the sleeper's timeout covers it.
-    let _ = rustix::thread::futex::wake(word, rustix::thread::futex::Flags::PRIVATE, 1);
+    ochre_os::sync::futex_wake(word);
 }
 
 /// Models a sleep without any wake-up, because mutual exclusion must not depend on one.
@@ -165,7 +161,7 @@ fn sleep_on(_: &AtomicU32, _: u32) {
     #[cfg(feature = "shuttle")]
     shuttle::thread::yield_now();
     #[cfg(not(feature = "shuttle"))]
-    std::thread::park_timeout(std::time::Duration::from_nanos(NAP as u64));
+    std::thread::park_timeout(NAP);
 }
 
 #[cfg(any(not(target_os = "linux"), miri, feature = "shuttle"))]

@@ -20,6 +20,8 @@ use crate::{FLAVOR, Flavor, warn};
 
 /// Time limit of a TLS handshake without `-t`.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
+/// The silence after which the server is probed, as in redis-cli.
+const KEEPALIVE: Duration = Duration::from_secs(15);
 
 /// Files with the system's CA certificates, on Debian, Red Hat and others.
 const SYSTEM_CAS: [&str; 3] =
@@ -259,7 +261,7 @@ impl Target {
     fn open(&self) -> Result<Client> {
         let connector = if self.uses_tls { Some(self.connector()?) } else { None };
         let stream = match &self.socket {
-            Some(path) => UnixStream::connect(path).map(Stream::Unix),
+            Some(path) => UnixStream::connect(path).map(|unix| Stream::Unix(unix.into())),
             None => self.open_tcp(connector),
         };
         stream.map(Client::new).map_err(|error| {
@@ -283,8 +285,8 @@ impl Target {
         }
         let tcp = result?;
         tcp.set_nodelay(true)?;
-        let mut stream = Stream::new(tcp, connector)?;
-        stream.socket().set_keepalive(true)?;
+        let mut stream = Stream::new(tcp.into(), connector)?;
+        stream.socket().set_keepalive(KEEPALIVE)?;
         if stream.is_tls() {
             let limit = self.timeout.unwrap_or(HANDSHAKE_MAX);
             let started = std::time::Instant::now();

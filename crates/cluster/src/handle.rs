@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use ochre_base::clock::Millis;
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 use crate::input::{Facts, Order, Replicated};
 use crate::output::{Answer, PubSub};

@@ -7,6 +7,8 @@ use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
 
+use ochre_os::process::Local;
+
 use crate::system::SystemDisk;
 
 /// The names of a file system.
@@ -98,17 +100,17 @@ pub struct Space {
     pub total: u64,
 }
 
-static DISK: OnceLock<Box<dyn Disk>> = OnceLock::new();
+static DISK: Local<OnceLock<Box<dyn Disk>>> = Local::new(OnceLock::new());
 
 /// Replaces the operating system's disk for this process.
 ///
 /// # Panics
 /// The process has used a disk already.
 pub(crate) fn install(disk: Box<dyn Disk>) {
-    assert!(DISK.set(disk).is_ok(), "a disk is in use already");
+    assert!(DISK.get().set(disk).is_ok(), "a disk is in use already");
 }
 
 /// The disk of this process.
 pub(crate) fn disk() -> &'static dyn Disk {
-    DISK.get_or_init(|| Box::new(SystemDisk)).as_ref()
+    DISK.get().get_or_init(|| Box::new(SystemDisk)).as_ref()
 }

@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 use crate::device::{Access, Handle, Metadata, disk};
 use crate::names::{parent, sync_directory};

@@ -118,5 +118,5 @@ pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn name_beside(target: &Path) -> PathBuf {
-    target.with_added_extension(format!("{}.tmp", std::process::id()))
+    target.with_added_extension(format!("{}.tmp", ochre_os::process::id()))
 }

@@ -15,8 +15,8 @@ use ochre_observe::latency::LatencyMonitor;
 use ochre_observe::report::Value;
 use ochre_observe::slowlog::CommandLog;
 use ochre_observe::stats::{Histogram, LoopStats};
+use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_pubsub::Channels;
-use parking_lot::{Mutex, MutexGuard};
 
 use crate::host::Host;
 use crate::state::clients::Clients;

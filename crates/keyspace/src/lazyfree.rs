@@ -1,8 +1,9 @@
 //! Lazy freeing: large values are queued to a background thread that drops them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 
+use ochre_os::channel::{Receiver, Sender, channel};
+use ochre_os::process::Local;
 use ochre_types::value::Value;
 
 use crate::db::Db;
@@ -27,8 +28,8 @@ pub struct LazyFree {
 }
 
 /// Number of objects waiting to be freed (`lazyfree_pending_objects` in INFO).
-static PENDING: AtomicU64 = AtomicU64::new(0);
-static FREED: AtomicU64 = AtomicU64::new(0);
+static PENDING: Local<AtomicU64> = Local::new(AtomicU64::new(0));
+static FREED: Local<AtomicU64> = Local::new(AtomicU64::new(0));
 
 impl LazyFree {
     /// Creates a handle that frees objects immediately, on the calling thread.
@@ -61,10 +62,10 @@ impl LazyFree {
 
     fn send(&self, garbage: Garbage) {
         if let Some(queue) = &self.queue {
-            PENDING.fetch_add(garbage.objects(), Ordering::Relaxed);
+            PENDING.get().fetch_add(garbage.objects(), Ordering::Relaxed);
             // If the thread has exited, drop the value here.
             if let Err(back) = queue.send(garbage) {
-                PENDING.fetch_sub(back.0.objects(), Ordering::Relaxed);
+                PENDING.get().fetch_sub(back.0.objects(), Ordering::Relaxed);
             }
         }
     }
@@ -84,22 +85,22 @@ pub fn drain(queue: &Receiver<Garbage>) {
     while let Ok(garbage) = queue.recv() {
         let objects = garbage.objects();
         drop(garbage);
-        PENDING.fetch_sub(objects, Ordering::Relaxed);
-        FREED.fetch_add(objects, Ordering::Relaxed);
+        PENDING.get().fetch_sub(objects, Ordering::Relaxed);
+        FREED.get().fetch_add(objects, Ordering::Relaxed);
     }
 }
 
 /// Number of objects waiting to be freed.
 pub fn pending() -> u64 {
-    PENDING.load(Ordering::Relaxed)
+    PENDING.get().load(Ordering::Relaxed)
 }
 
 /// Number of objects freed in the background so far.
 pub fn freed() -> u64 {
-    FREED.load(Ordering::Relaxed)
+    FREED.get().load(Ordering::Relaxed)
 }
 
 /// Resets [`freed`] (CONFIG RESETSTAT).
 pub fn reset_freed() {
-    FREED.store(0, Ordering::Relaxed);
+    FREED.get().store(0, Ordering::Relaxed);
 }

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 #[cfg(not(feature = "shuttle"))]
-use std::{thread, thread_local};
+use std::thread_local;
 
+#[cfg(not(feature = "shuttle"))]
+use ochre_os::thread;
 #[cfg(feature = "shuttle")]
 use shuttle::{thread, thread_local};
 
@@ -73,7 +75,10 @@ pub(crate) fn is_taken<T>(mutex: &Mutex<T>) -> bool {
 /// One turn of a spin loop.
 #[inline]
 pub(crate) fn spin() {
-    if cfg!(feature = "shuttle") { thread::yield_now() } else { std::hint::spin_loop() }
+    #[cfg(feature = "shuttle")]
+    thread::yield_now();
+    #[cfg(not(feature = "shuttle"))]
+    thread::spin();
 }
 
 /// Sleeps very briefly, so that a preempted thread can have this processor.

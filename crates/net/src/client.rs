@@ -8,13 +8,11 @@
 //! for TLS and protocol errors, after which the connection is unusable.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use ochre_os::net::Socket;
 use ochre_resp::parse::{ReplyParser, Value};
-use socket2::SockRef;
 
 use crate::tls::{Connector, TlsClient};
 
@@ -25,16 +23,16 @@ const READ_BYTES: usize = 16 << 10;
 #[derive(Debug)]
 pub enum Stream {
     /// Plain TCP.
-    Tcp(TcpStream),
+    Tcp(Socket),
     /// TLS over TCP. It needs [`Stream::shake_hands`] first.
     Tls(Box<TlsClient>),
     /// A unix socket.
-    Unix(UnixStream),
+    Unix(Socket),
 }
 
 impl Stream {
     /// Wraps an open connection, in TLS if a connector is given. Does not perform the handshake.
-    pub fn new(tcp: TcpStream, connector: Option<&Connector>) -> io::Result<Self> {
+    pub fn new(tcp: Socket, connector: Option<&Connector>) -> io::Result<Self> {
         Ok(match connector {
             None => Self::Tcp(tcp),
             Some(connector) => Self::Tls(Box::new(TlsClient::new(tcp, connector)?)),
@@ -42,8 +40,11 @@ impl Stream {
     }
 
     /// The underlying socket, for its addresses and timeouts.
-    pub fn socket(&self) -> SockRef<'_> {
-        SockRef::from(self)
+    pub fn socket(&self) -> &Socket {
+        match self {
+            Self::Tcp(socket) | Self::Unix(socket) => socket,
+            Self::Tls(tls) => tls.tcp(),
+        }
     }
 
     /// Whether the connection uses TLS.
@@ -77,20 +78,15 @@ impl Stream {
 
 impl AsFd for Stream {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Self::Tcp(tcp) => tcp.as_fd(),
-            Self::Tls(tls) => tls.tcp().as_fd(),
-            Self::Unix(unix) => unix.as_fd(),
-        }
+        self.socket().as_fd()
     }
 }
 
 impl Read for Stream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
-            Self::Tcp(tcp) => tcp.read(into),
+            Self::Tcp(_) | Self::Unix(_) => self.socket().read(into),
             Self::Tls(tls) => tls.read(into),
-            Self::Unix(unix) => unix.read(into),
         }
     }
 }
@@ -98,9 +94,8 @@ impl Read for Stream {
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Tcp(tcp) => tcp.write(bytes),
+            Self::Tcp(_) | Self::Unix(_) => self.socket().write(bytes),
             Self::Tls(tls) => tls.write(bytes),
-            Self::Unix(unix) => unix.write(bytes),
         }
     }
 
@@ -225,8 +220,8 @@ mod tests {
 
     #[test]
     fn a_silence_loses_no_part_of_a_reply() {
-        let (near, mut far) = UnixStream::pair().unwrap();
-        let mut client = Client::new(Stream::Unix(near));
+        let (near, mut far) = std::os::unix::net::UnixStream::pair().unwrap();
+        let mut client = Client::new(Stream::Unix(near.into()));
         let large = vec![b'x'; 100_000];
         let reply = [b"*2\r\n:7\r\n$100000\r\n", &large[..], b"\r\n"].concat();
         for part in reply[..reply.len() - 1].chunks(7001) {

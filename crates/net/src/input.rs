@@ -153,7 +153,7 @@ mod tests {
     fn connected() -> (UnixStream, Socket) {
         let (ours, theirs) = UnixStream::pair().unwrap();
         ours.set_nonblocking(true).unwrap();
-        (theirs, Socket::Unix(mio::net::UnixStream::from_std(ours).into()))
+        (theirs, Socket::Unix(ochre_os::net::Socket::from(ours).into()))
     }
 
     /// An announced length costs only the received bytes plus bounded spare capacity.

@@ -4,13 +4,11 @@
 //! name. A `-` prefix marks it as optional. OS errors are returned unchanged.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use mio::event::Source;
-use mio::net::{TcpListener, UnixListener};
-use mio::{Interest, Registry, Token};
-use socket2::{Domain, Protocol, SockAddr, Socket as RawSocket, Type};
+use ochre_os::net;
+use ochre_os::poll::{Registry, Token};
 
 use crate::socket::Socket;
 
@@ -18,9 +16,9 @@ use crate::socket::Socket;
 #[derive(Debug)]
 pub enum Listener {
     /// A TCP listener.
-    Tcp(TcpListener),
+    Tcp(net::Socket),
     /// A Unix socket listener.
-    Unix(UnixListener),
+    Unix(net::Socket),
 }
 
 /// A parsed `bind` address.
@@ -49,7 +47,7 @@ impl BindAddr {
     pub fn resolve(word: &str) -> Option<Self> {
         Self::parse(word).or_else(|| {
             let (host, optional) = Self::split(word);
-            let found = (host, 0).to_socket_addrs().ok()?.find(SocketAddr::is_ipv4)?;
+            let found = net::resolve(host, 0).ok()?.into_iter().find(SocketAddr::is_ipv4)?;
             Some(Self { ip: found.ip(), optional })
         })
     }
@@ -68,55 +66,27 @@ impl BindAddr {
 }
 
 impl Listener {
-    /// Listens on an address. An IPv6 address takes IPv6 connections only, so that it does not
-    /// conflict with its IPv4 sibling.
+    /// Listens on an address.
     pub fn tcp(ip: IpAddr, port: u16, backlog: u32) -> io::Result<Self> {
-        let addr = SocketAddr::new(ip, port);
-        let domain = if ip.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 };
-        let socket = RawSocket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-        if ip.is_ipv6() {
-            socket.set_only_v6(true)?;
-        }
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&addr.into())?;
-        socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-        Ok(Self::Tcp(TcpListener::from_std(socket.into())))
+        net::Socket::listen(SocketAddr::new(ip, port), backlog).map(Self::Tcp)
     }
 
-    /// Listens on a Unix socket, with permissions `mode` unless it is 0. As in Redis and Valkey, an
-    /// existing file is replaced; it is usually a stale socket.
+    /// Listens on a Unix socket, with permissions `mode` unless it is 0. Replaces an existing file.
     pub fn unix(path: &Path, mode: u32, backlog: u32) -> io::Result<Self> {
-        use std::os::unix::fs::PermissionsExt;
-        // If removal fails, bind reports the more useful error.
-        drop(std::fs::remove_file(path));
-        let socket = RawSocket::new(Domain::UNIX, Type::STREAM, None)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&SockAddr::unix(path)?)?;
-        // No client can connect before `listen`, so setting the mode here is safe.
-        if mode != 0 {
-            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
-        }
-        socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-        Ok(Self::Unix(UnixListener::from_std(socket.into())))
+        net::Socket::listen_unix(path, mode, backlog).map(Self::Unix)
     }
 
     /// Registers the listener with the event loop's poller.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
-        let source: &mut dyn Source = match self {
-            Self::Tcp(listener) => listener,
-            Self::Unix(listener) => listener,
-        };
-        source.register(registry, token, Interest::READABLE)
+        let (Self::Tcp(socket) | Self::Unix(socket)) = self;
+        registry.register(socket, token)
     }
 
     /// Accepts one connection; `None` if none is pending.
     pub fn accept(&self) -> io::Result<Option<Socket>> {
         let result = match self {
-            Self::Tcp(listener) => listener.accept().map(|(stream, _)| Socket::Tcp(stream.into())),
-            Self::Unix(listener) => {
-                listener.accept().map(|(stream, _)| Socket::Unix(stream.into()))
-            }
+            Self::Tcp(listener) => listener.accept().map(|stream| Socket::Tcp(stream.into())),
+            Self::Unix(listener) => listener.accept().map(|stream| Socket::Unix(stream.into())),
         };
         match result {
             Ok(socket) => Ok(Some(socket)),

@@ -4,22 +4,14 @@
 //! first byte ([`Socket::handshake`]), buffered input that triggers no event
 //! ([`Socket::may_hold_more`]), and unsent records ([`Socket::finish_write`]). For the other two
 //! kinds these are no-ops.
-//!
-//! Plain sockets use raw system calls. The libc wrappers are cancellation points, which cost two
-//! atomic instructions each in a multi-threaded process.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::os::fd::RawFd;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mio::net::{TcpStream, UnixStream};
-use mio::unix::SourceFd;
-use mio::{Interest, Registry, Token};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::{Errno, writev};
-use rustix::net::{RecvFlags, SendFlags, recv, send};
-use socket2::{SockRef, TcpKeepalive};
+use ochre_os::net;
+use ochre_os::poll::{Registry, Token};
 
 use crate::tls::TlsStream;
 
@@ -27,29 +19,35 @@ use crate::tls::TlsStream;
 #[derive(Debug)]
 pub enum Socket {
     /// A TCP connection.
-    Tcp(Arc<TcpStream>),
+    Tcp(Arc<net::Socket>),
     /// A Unix socket connection.
-    Unix(Arc<UnixStream>),
+    Unix(Arc<net::Socket>),
     /// A TCP connection with TLS.
     Tls(Box<TlsStream>),
 }
 
 /// See [`Socket::hang_up_probe`]. It does not keep the socket open.
 #[derive(Debug)]
-pub struct HangUpProbe(Weak<dyn AsFd + Send + Sync>);
+pub struct HangUpProbe(Weak<net::Socket>);
 
 impl HangUpProbe {
     /// Whether either side has closed the connection. Costs one system call.
     pub fn has_hung_up(&self) -> bool {
-        let Some(stream) = self.0.upgrade() else { return true };
-        let mut fds = [PollFd::from_borrowed_fd(stream.as_fd(), PollFlags::RDHUP)];
-        poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+        self.0.upgrade().is_none_or(|socket| socket.has_hung_up())
     }
 }
 
 impl Socket {
+    /// The socket of the operating system.
+    pub fn raw(&self) -> &Arc<net::Socket> {
+        match self {
+            Self::Tcp(socket) | Self::Unix(socket) => socket,
+            Self::Tls(stream) => stream.tcp(),
+        }
+    }
+
     /// The underlying TCP stream; `None` for a Unix socket.
-    fn tcp(&self) -> Option<&TcpStream> {
+    fn tcp(&self) -> Option<&net::Socket> {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(stream) => Some(stream.tcp()),
@@ -62,13 +60,7 @@ impl Socket {
         let Some(stream) = self.tcp() else { return Ok(()) };
         stream.set_nodelay(true)?;
         if keepalive_s > 0 {
-            // Probes at a third of the interval, three of them, as Redis and Valkey do.
-            let interval = Duration::from_secs((keepalive_s / 3).max(1));
-            let keepalive = TcpKeepalive::new()
-                .with_time(Duration::from_secs(keepalive_s))
-                .with_interval(interval)
-                .with_retries(3);
-            SockRef::from(stream).set_tcp_keepalive(&keepalive)?;
+            stream.set_keepalive(Duration::from_secs(keepalive_s))?;
         }
         Ok(())
     }
@@ -102,28 +94,18 @@ impl Socket {
 
     /// The file descriptor, for display in CLIENT LIST.
     pub fn fd(&self) -> RawFd {
-        match self {
-            Self::Tcp(stream) => stream.as_raw_fd(),
-            Self::Unix(stream) => stream.as_raw_fd(),
-            Self::Tls(stream) => stream.tcp().as_raw_fd(),
-        }
+        self.raw().number()
     }
 
     /// A handle through which any thread can see that the peer has closed the connection.
     pub fn hang_up_probe(&self) -> HangUpProbe {
-        let weak = |stream: Arc<dyn AsFd + Send + Sync>| HangUpProbe(Arc::downgrade(&stream));
-        match self {
-            Self::Tcp(stream) => weak(stream.clone()),
-            Self::Unix(stream) => weak(stream.clone()),
-            Self::Tls(stream) => weak(stream.tcp().clone()),
-        }
+        HangUpProbe(Arc::downgrade(self.raw()))
     }
 
     /// Registers the socket for read and write events. Being edge-triggered, write events follow
     /// only a short write.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
-        let interest = Interest::READABLE | Interest::WRITABLE;
-        registry.register(&mut SourceFd(&self.fd()), token, interest)
+        registry.register(self.raw(), token)
     }
 
     /// Advances the TLS handshake, if any. Returns true when it is complete.
@@ -144,18 +126,9 @@ impl Socket {
 
     /// Reads once and returns the byte count; `None` if the read would block.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
-        loop {
-            let result = match self {
-                Self::Tcp(stream) => recv(stream, &mut *into, RecvFlags::empty()),
-                Self::Unix(stream) => recv(stream, &mut *into, RecvFlags::empty()),
-                Self::Tls(stream) => return stream.read(into),
-            };
-            match result {
-                Ok((bytes, _)) => return Ok(Some(bytes)),
-                Err(Errno::AGAIN) => return Ok(None),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
+        match self {
+            Self::Tcp(socket) | Self::Unix(socket) => unless_blocked(|| socket.receive(into)),
+            Self::Tls(stream) => stream.read(into),
         }
     }
 
@@ -174,20 +147,9 @@ impl Socket {
 
     /// Writes several buffers at once and returns the byte count; `None` if the write would block.
     pub fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
-        loop {
-            let result = match (&mut *self, parts) {
-                (Self::Tcp(stream), [one]) => send(stream, one, SendFlags::NOSIGNAL),
-                (Self::Unix(stream), [one]) => send(stream, one, SendFlags::NOSIGNAL),
-                (Self::Tcp(stream), _) => writev(stream, parts),
-                (Self::Unix(stream), _) => writev(stream, parts),
-                (Self::Tls(stream), _) => return stream.write_vectored(parts),
-            };
-            match result {
-                Ok(bytes) => return Ok(Some(bytes)),
-                Err(Errno::AGAIN) => return Ok(None),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
+        match self {
+            Self::Tcp(socket) | Self::Unix(socket) => unless_blocked(|| socket.send(parts)),
+            Self::Tls(stream) => stream.write_vectored(parts),
         }
     }
 
@@ -219,6 +181,18 @@ impl Socket {
         match self {
             Self::Tcp(_) | Self::Unix(_) => 0,
             Self::Tls(stream) => stream.held(),
+        }
+    }
+}
+
+/// Repeats a call that a signal has interrupted. Returns `None` if it would block.
+#[inline]
+fn unless_blocked(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result.map(Some),
         }
     }
 }

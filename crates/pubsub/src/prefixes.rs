@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 /// Delivery settings of a client that uses broadcast tracking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use ochre_command::args::is;
 use ochre_command::outcome::Result;
 use ochre_keyspace::lock::ShardId;
-use parking_lot::{Mutex, RwLock};
+use ochre_os::sync::{Mutex, RwLock};
 
 use crate::analysis::Synonyms;
 use crate::contents::Contents;

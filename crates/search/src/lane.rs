@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use ochre_keyspace::shard::{DbIndex, Follower};
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 /// The counters of all lanes together.
 #[derive(Debug, Default)]

@@ -17,8 +17,8 @@ use ochre_command::spec::{CommandSpec, Extent};
 use ochre_command::{Data, Key};
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::shard::Shard;
+use ochre_os::sync::{Mutex, MutexGuard, RwLock};
 use ochre_types::module::{ModuleAux, Part};
-use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::aggregate::cursors::Cursors;
 use crate::analysis::analyse;

@@ -23,7 +23,11 @@ mod testing;
 mod web;
 
 pub use process::allocator::Allocator;
+#[doc(hidden)]
+pub use process::instance::program_engine;
 pub use start::boot::run as run_program;
+#[doc(hidden)]
+pub use start::boot::run_with as run_program_with;
 pub use start::embedded::Ochre;
 
 /// Tests use the same counting allocator as the binary.

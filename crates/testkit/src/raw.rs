@@ -32,12 +32,12 @@ impl Client {
     pub fn try_connect(port: u16) -> io::Result<Client> {
         let access = access::find(port);
         let mut client = match access.socket {
-            Some(path) => Client::over(Stream::Unix(UnixStream::connect(path)?)),
+            Some(path) => Client::over(Stream::Unix(UnixStream::connect(path)?.into())),
             None => {
                 let stream = TcpStream::connect(("127.0.0.1", port))?;
                 stream.set_nodelay(true)?;
                 stream.set_write_timeout(Some(PATIENCE))?;
-                Client::over(Stream::Tcp(stream))
+                Client::over(Stream::Tcp(stream.into()))
             }
         };
         if let Some((user, password)) = access.login {
@@ -58,7 +58,7 @@ impl Client {
     /// Connects to a unix socket.
     pub fn connect_unix(path: &Path) -> Client {
         match UnixStream::connect(path) {
-            Ok(stream) => Client::over(Stream::Unix(stream)),
+            Ok(stream) => Client::over(Stream::Unix(stream.into())),
             Err(error) => panic!("cannot connect to {}: {error}", path.display()),
         }
     }

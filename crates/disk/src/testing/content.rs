@@ -52,8 +52,12 @@ impl Content {
     }
 
     pub(super) fn store(&mut self) {
-        self.stored = self.after(Tear::Kept);
-        self.dirty.clear();
+        let length = self.cached.len();
+        self.stored.resize(length, 0);
+        for page in std::mem::take(&mut self.dirty) {
+            let range = page * PAGE..length.min((page + 1) * PAGE);
+            self.stored[range.clone()].copy_from_slice(&self.cached[range]);
+        }
     }
 
     pub(super) fn drop_dirty_pages(&mut self) {

@@ -12,6 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ochre_os::simulation::uncharged;
 use parking_lot::Mutex;
 
 use super::image::{Image, Node};
@@ -61,6 +62,7 @@ type Hook = Arc<dyn Fn(&Call) -> io::Result<()> + Send + Sync>;
 struct State {
     image: Image,
     moments: Vec<Moment>,
+    records: bool,
     hook: Hook,
 }
 
@@ -77,8 +79,15 @@ impl fmt::Debug for TestDisk {
 impl TestDisk {
     /// A working disk in the given state.
     pub fn new(image: Image) -> Self {
-        let state = State { image, moments: Vec::new(), hook: Arc::new(|_| Ok(())) };
+        let state = State { image, moments: Vec::new(), records: true, hook: Arc::new(|_| Ok(())) };
         Self(Arc::new(Mutex::new(state)))
+    }
+
+    /// Makes this the disk of the calling process, which is a simulated one. Its life is long, so
+    /// no moments are recorded.
+    pub fn mount(&self) {
+        self.0.lock().records = false;
+        crate::device::install(Box::new(self.clone()));
     }
 
     /// Runs `hook` before each call from now on. Its error fails the call.
@@ -118,19 +127,22 @@ impl TestDisk {
         work: impl FnOnce(&mut Image) -> io::Result<T>,
         damage: impl FnOnce(&mut Image),
     ) -> io::Result<T> {
-        let call = Call { operation, path: path.to_owned() };
-        let hook = Arc::clone(&self.0.lock().hook);
-        let verdict = hook(&call);
-        let mut state = self.0.lock();
-        if verdict.is_err() {
-            damage(&mut state.image);
-        }
-        let result = verdict.and_then(|()| work(&mut state.image));
-        if operation != Operation::Read {
-            let image = state.image.clone();
-            state.moments.push(Moment { call, image });
-        }
-        result
+        // The page cache is not the memory of the process.
+        uncharged(|| {
+            let call = Call { operation, path: path.to_owned() };
+            let hook = Arc::clone(&self.0.lock().hook);
+            let verdict = hook(&call);
+            let mut state = self.0.lock();
+            if verdict.is_err() {
+                damage(&mut state.image);
+            }
+            let result = verdict.and_then(|()| work(&mut state.image));
+            if state.records && operation != Operation::Read {
+                let image = state.image.clone();
+                state.moments.push(Moment { call, image });
+            }
+            result
+        })
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use ochre_base::clock::{Millis, Now};
@@ -17,6 +16,8 @@ use ochre_command::Key;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::Shard;
+use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
+use ochre_os::thread;
 use ochre_pubsub::Kind;
 
 use crate::actions::{pubsub, replication};
@@ -63,9 +64,7 @@ impl NodeData {
         clock: Box<dyn Fn() -> Now + Send>,
     ) -> io::Result<Self> {
         let (jobs, queue) = channel();
-        std::thread::Builder::new()
-            .name("cluster-data".into())
-            .spawn(move || work(engine, &handle, &queue))?;
+        thread::spawn("cluster-data", move || work(engine, &handle, &queue))?;
         Ok(Self { engine, jobs, lost: Vec::new(), wanted: None, clock })
     }
 

@@ -312,7 +312,7 @@ fn genpass(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         _ => return Err(too_many(args)),
     };
     let mut random = [0; MOST / 8];
-    getrandom::fill(&mut random)
+    ochre_os::random::fill(&mut random)
         .map_err(|_| ReplyError::fixed("ERR the system has no random numbers"))?;
     cx.reply().bulk(password::digits(&random, bits));
     Ok(())

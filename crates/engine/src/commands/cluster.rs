@@ -8,8 +8,8 @@
 //! Outside cluster mode these commands are refused. They stay in the command table, because clients
 //! query them and ACL rules name them.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ochre_base::num::parse_i64;
@@ -23,6 +23,7 @@ use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::db::Db;
 use ochre_keyspace::shard::Shard;
+use ochre_os::channel::channel;
 use ochre_resp::Reply;
 
 use super::help;
@@ -466,7 +467,7 @@ fn order(
     };
     let orders = vec![Order { words, keys }];
     if cx.held.is_some() {
-        let (answer, answered) = mpsc::channel();
+        let (answer, answered) = channel();
         handle.command(
             orders,
             Box::new(move |answers| {

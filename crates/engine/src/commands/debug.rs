@@ -10,7 +10,7 @@ use ochre_command::spec::{Flags, Group};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::db::NewValue;
 use ochre_keyspace::lock::Locked;
-use parking_lot::MutexGuard;
+use ochre_os::sync::MutexGuard;
 
 use crate::actions::{digest, tracking};
 use crate::commands::help;

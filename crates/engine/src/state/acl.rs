@@ -10,7 +10,7 @@ use ochre_acl::file::LineError;
 use ochre_acl::{Commands, Context, Log, Reason, Users};
 use ochre_command::spec::{Categories, Flags};
 use ochre_config::{Compat, Settings};
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::state::registry::{Registry, Row};
 

@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
-use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ochre_base::clock::Millis;
 use ochre_cluster::view::Health;
 use ochre_cluster::{Handle, Order};
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::channel::channel;
+use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::state::slot_migration::{Move, Moves};
 use crate::state::slot_stats::Usage;

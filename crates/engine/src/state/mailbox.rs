@@ -11,10 +11,11 @@
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::{Mutex, MutexGuard};
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, PoisonError};
 #[cfg(not(feature = "shuttle"))]
 use std::sync::{Mutex, MutexGuard};
+
+use ochre_os::channel::Sender;
 
 use crate::state::tracking::{Cause, Names};
 use crate::state::transfer::{SnapshotFile, StreamReader};

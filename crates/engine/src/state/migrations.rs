@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ochre_base::slot_set::SlotSet;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 /// Maximum concurrent MIGRATE commands, which bounds their total payload memory.
 pub const AT_ONCE: usize = 64;

@@ -9,7 +9,7 @@ use ochre_observe::deletions::Deletions;
 use ochre_observe::events::Events;
 use ochre_observe::recorder::{COUNTERS, Recorder};
 use ochre_observe::stats::BUCKETS;
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 /// The recorded past of one server.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use ochre_keyspace::shard::DbIndex;
 use ochre_observe::prefixes::Group;
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 /// A walk that a background thread advances.
 #[derive(Debug)]

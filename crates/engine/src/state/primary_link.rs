@@ -16,7 +16,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
 /// The address of the primary to replicate from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,7 +197,9 @@ impl PrimaryLink {
     /// version.
     pub fn await_change(&self, known: u64, patience: Duration) -> (Option<Primary>, u64) {
         let mut current = self.lock_primary();
-        self.changed.wait_while_for(&mut current, |_| self.version() == known, patience);
+        if self.version() == known {
+            self.changed.wait_for(&mut current, patience);
+        }
         (current.clone(), self.version())
     }
 

@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use ochre_keyspace::shard::Waiter;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The part of a replica's state that other threads may read.
 #[derive(Debug)]
@@ -157,7 +157,7 @@ pub struct Replicas {
 /// Generates a new replication ID.
 fn new_id(old: &str) -> String {
     let mut bytes = [0; 20];
-    if getrandom::fill(&mut bytes).is_err() {
+    if ochre_os::random::fill(&mut bytes).is_err() {
         // Without system randomness, derive the ID from the previous one, which was random.
         let mut rng = Rng::new(hash(old.as_bytes()));
         bytes.fill_with(|| rng.next_u64() as u8);

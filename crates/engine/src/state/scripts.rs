@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, ScriptArgument};
+use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_script::shebang;
 use ochre_script::store::{Libraries, Scripts};
-use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::registry::Row;
 

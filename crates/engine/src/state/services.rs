@@ -15,7 +15,7 @@ use std::task::Waker;
 
 use ochre_command::module::Service;
 use ochre_keyspace::lock::Shards;
-use parking_lot::{Condvar, Mutex};
+use ochre_os::sync::{Condvar, Mutex};
 
 /// Queries that may run at a time. There are 16 spare threads.
 const QUERIES_MAX: usize = 12;
@@ -65,7 +65,7 @@ impl Services {
             is_behind: AtomicBool::new(false),
             owes_definitions: AtomicBool::new(false),
             threads: AtomicUsize::new(0),
-            news: Condvar::new(),
+            news: Condvar::default(),
         }
     }
 

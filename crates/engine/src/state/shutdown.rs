@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_keyspace::shard::Waiter;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 /// Whether shutdown saves a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

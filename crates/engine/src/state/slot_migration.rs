@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use ochre_base::slot::slot_of;
 use ochre_cluster::{NodeId, Order, SlotSet};
 use ochre_keyspace::lock::Shards;
+use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_resp::Reply;
-use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::cluster::Cluster;
 

@@ -3,7 +3,7 @@
 use std::ops::AddAssign;
 
 use ochre_base::slot::SLOTS;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The resource usage of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use ochre_base::compat::Predecessor;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The persistence status, and the claim that allows one snapshot at a time.
 #[derive(Debug, Default)]

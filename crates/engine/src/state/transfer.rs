@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_base::memory::Uncounted;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
 /// A snapshot file that the host has opened for one replica.
 pub trait SnapshotFile: std::io::Read + std::fmt::Debug + Send {}

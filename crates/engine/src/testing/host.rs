@@ -11,6 +11,7 @@ use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
 use ochre_observe::deletions::{Deletion, Hold};
+use ochre_os::thread;
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
@@ -167,7 +168,7 @@ impl Host for NoProcess {
     fn takes_long(&self, _: u16) {}
 
     fn sleep(&self, seconds: f64) {
-        std::thread::sleep(Duration::from_secs_f64(seconds));
+        thread::sleep(Duration::from_secs_f64(seconds));
     }
 
     fn log(&self, text: &str) {

@@ -14,9 +14,9 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::ops::Range;
 
+use ochre_os::net::Socket;
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 
@@ -37,7 +37,7 @@ impl Connector {
 
 /// A blocking TLS client connection.
 pub struct TlsClient {
-    tcp: TcpStream,
+    tcp: Socket,
     tls: ClientConnection,
     records: Box<[u8]>,
     /// The range of `records` not yet passed to rustls.
@@ -59,7 +59,7 @@ impl fmt::Debug for TlsClient {
 
 impl TlsClient {
     /// Wraps a connected blocking socket in TLS. Does not perform the handshake.
-    pub fn new(tcp: TcpStream, connector: &Connector) -> io::Result<Self> {
+    pub fn new(tcp: Socket, connector: &Connector) -> io::Result<Self> {
         Ok(Self {
             tcp,
             tls: connector.connection()?,
@@ -71,7 +71,7 @@ impl TlsClient {
     }
 
     /// The underlying socket, for its addresses and timeouts.
-    pub fn tcp(&self) -> &TcpStream {
+    pub fn tcp(&self) -> &Socket {
         &self.tcp
     }
 
@@ -103,7 +103,7 @@ impl TlsClient {
     /// Sends all pending TLS records.
     fn send(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
-            if self.tls.write_tls(&mut self.tcp)? == 0 {
+            if self.tls.write_tls(&mut &self.tcp)? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
         }
@@ -113,7 +113,7 @@ impl TlsClient {
     /// Reads the socket once. All earlier records must have been passed to rustls.
     fn receive(&mut self) -> io::Result<()> {
         if self.unfed.is_empty() && !self.closed {
-            let bytes = self.tcp.read(&mut self.records)?;
+            let bytes = self.tcp.receive(&mut self.records)?;
             self.unfed = 0..bytes;
             self.closed = bytes == 0;
         }

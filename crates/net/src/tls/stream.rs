@@ -18,7 +18,7 @@ use std::fmt;
 use std::io::{self, IoSlice, Read, Write};
 use std::sync::Arc;
 
-use mio::net::TcpStream;
+use ochre_os::net::Socket;
 use rustls::{Connection, ServerConnection};
 
 use super::config::{Acceptor, Connector};
@@ -39,7 +39,7 @@ thread_local! {
 
 /// A non-blocking TLS connection.
 pub struct TlsStream {
-    stream: Arc<TcpStream>,
+    stream: Arc<Socket>,
     tls: Connection,
     /// Records that were read and not yet given to rustls.
     unfed: Vec<u8>,
@@ -64,17 +64,17 @@ impl fmt::Debug for TlsStream {
 
 impl TlsStream {
     /// Creates the server side of an accepted connection. Does not perform the handshake.
-    pub fn accept(stream: Arc<TcpStream>, acceptor: &Acceptor) -> io::Result<Self> {
+    pub fn accept(stream: Arc<Socket>, acceptor: &Acceptor) -> io::Result<Self> {
         let tls = ServerConnection::new(acceptor.0.clone()).map_err(io::Error::other)?;
         Ok(Self::new(stream, tls.into()))
     }
 
     /// Creates the client side of an open or connecting socket. Does not perform the handshake.
-    pub fn connect(stream: Arc<TcpStream>, connector: &Connector) -> io::Result<Self> {
+    pub fn connect(stream: Arc<Socket>, connector: &Connector) -> io::Result<Self> {
         Ok(Self::new(stream, connector.connection()?.into()))
     }
 
-    fn new(stream: Arc<TcpStream>, tls: Connection) -> Self {
+    fn new(stream: Arc<Socket>, tls: Connection) -> Self {
         Self {
             stream,
             tls,
@@ -87,7 +87,7 @@ impl TlsStream {
     }
 
     /// The underlying socket.
-    pub fn tcp(&self) -> &Arc<TcpStream> {
+    pub fn tcp(&self) -> &Arc<Socket> {
         &self.stream
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
 use ochre_command::outcome::Result;
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 use super::Pipeline;
 use super::parse::Paging;

@@ -12,12 +12,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mio::{Events, Poll, Token, Waker};
 use ochre_cluster::handle::{Answerer, Request};
 use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Output, Server, View};
 use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
+use ochre_os::poll::{Events, Poll, Token, Waker};
+use ochre_os::thread;
 
 use super::file::NodesFile;
 use super::link::Link;
@@ -137,11 +138,11 @@ impl Driver {
     /// Starts the thread, which runs as long as the process.
     pub(crate) fn start(mut self, server: Box<dyn Server>) -> io::Result<()> {
         self.server = Some(server);
-        std::thread::Builder::new().name("cluster-bus".into()).spawn(move || {
+        thread::spawn("cluster-bus", move || {
             let error = self.run();
             // Without the bus, other nodes would mark this one failed while it serves stale slots.
             log::warning(&format!("Fatal: the cluster bus has failed: {}", reason(&error)));
-            std::process::exit(1);
+            ochre_os::process::exit(1);
         })?;
         Ok(())
     }
@@ -160,13 +161,13 @@ impl Driver {
                 _ => {}
             }
             while (self.parts.stands_still)() {
-                std::thread::sleep(STANDSTILL);
+                thread::sleep(STANDSTILL);
             }
             self.report_facts();
-            for event in &events {
-                match event.token().0 {
+            for event in events.iter() {
+                match event.token.0 {
                     WAKER_NUMBER => {}
-                    LISTENERS.. => self.accept(event.token().0 - LISTENERS),
+                    LISTENERS.. => self.accept(event.token.0 - LISTENERS),
                     number => self.on_link(number as LinkId),
                 }
             }
@@ -418,7 +419,7 @@ impl Driver {
         ));
         if self.settings.cluster.must_save {
             log::warning("Fatal: can't update cluster config file.");
-            std::process::exit(1);
+            ochre_os::process::exit(1);
         }
     }
 

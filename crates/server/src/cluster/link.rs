@@ -8,9 +8,9 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use mio::{Registry, Token};
 use ochre_net::socket::Socket;
 use ochre_net::tls::{Connector, TlsStream};
+use ochre_os::poll::{Registry, Token};
 
 /// Progress of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Link {
         now_ms: i64,
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
-        let stream = ochre_net::outgoing::begin(SocketAddr::new(ip, port), source)?;
+        let stream = ochre_os::net::Socket::begin_connect(SocketAddr::new(ip, port), source)?;
         let socket = match connector {
             None => Socket::Tcp(stream.into()),
             Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),
@@ -82,14 +82,6 @@ impl Link {
         self.socket.register(registry, token)
     }
 
-    fn tcp(&self) -> io::Result<&mio::net::TcpStream> {
-        match &self.socket {
-            Socket::Tcp(stream) => Ok(stream),
-            Socket::Tls(stream) => Ok(stream.tcp()),
-            Socket::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
-        }
-    }
-
     pub(super) fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }
@@ -98,7 +90,7 @@ impl Link {
     /// becomes open.
     pub(super) fn advance(&mut self) -> io::Result<Option<Ends>> {
         if self.phase == Phase::Connecting {
-            let stream = self.tcp()?;
+            let stream = self.socket.raw();
             if let Some(error) = stream.take_error()? {
                 return Err(error);
             }
@@ -118,7 +110,7 @@ impl Link {
             }
         }
         self.phase = Phase::Open;
-        let stream = self.tcp()?;
+        let stream = self.socket.raw();
         stream.set_nodelay(true)?;
         let ip = |addr: SocketAddr| addr.ip().to_canonical();
         Ok(Some(Ends { local: ip(stream.local_addr()?), peer: ip(stream.peer_addr()?) }))

@@ -4,11 +4,12 @@
 //! Limit: the queue holds [`WAITING_MAX`] names. The state machine retries those that are dropped.
 
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use mio::Waker;
+use ochre_os::channel::{Receiver, Sender, channel};
+use ochre_os::poll::Waker;
+use ochre_os::thread;
 
 /// Maximum names that wait to be looked up.
 const WAITING_MAX: usize = 1024;
@@ -19,19 +20,21 @@ pub(super) type Found = (String, Vec<IpAddr>);
 /// Asynchronous host name resolver.
 #[derive(Debug)]
 pub(super) struct Names {
-    asked: SyncSender<String>,
+    asked: Sender<String>,
+    /// Names that were asked for, and whose answers were not taken yet.
+    waiting: usize,
     found: Receiver<Found>,
 }
 
 impl Names {
     /// Starts the thread. `waker` is called for each answer.
     pub(super) fn start(waker: Arc<Waker>) -> io::Result<Self> {
-        let (asked, questions) = sync_channel::<String>(WAITING_MAX);
-        let (answers, found) = sync_channel(WAITING_MAX);
-        std::thread::Builder::new().name("cluster-names".into()).spawn(move || {
-            for host in questions {
-                let addresses = (host.as_str(), 0).to_socket_addrs();
-                let addresses = addresses.map(|found| found.map(|addr| addr.ip()).collect());
+        let (asked, questions) = channel::<String>();
+        let (answers, found) = channel();
+        thread::spawn("cluster-names", move || {
+            while let Ok(host) = questions.recv() {
+                let addresses = ochre_os::net::resolve(&host, 0);
+                let addresses = addresses.map(|found| found.iter().map(|addr| addr.ip()).collect());
                 // The state machine retries a name that resolves to no address.
                 if answers.send((host, addresses.unwrap_or_default())).is_err() {
                     return;
@@ -39,17 +42,21 @@ impl Names {
                 drop(waker.wake());
             }
         })?;
-        Ok(Self { asked, found })
+        Ok(Self { asked, waiting: 0, found })
     }
 
     /// Queues a host name for resolution.
-    pub(super) fn look_up(&self, host: String) {
+    pub(super) fn look_up(&mut self, host: String) {
         // If the queue is full, the state machine retries after the node timeout.
-        drop(self.asked.try_send(host));
+        if self.waiting < WAITING_MAX && self.asked.send(host).is_ok() {
+            self.waiting += 1;
+        }
     }
 
     /// The next resolved name, if any.
-    pub(super) fn next(&self) -> Option<Found> {
-        self.found.try_recv().ok()
+    pub(super) fn next(&mut self) -> Option<Found> {
+        let found = self.found.try_recv().ok()?;
+        self.waiting -= 1;
+        Some(found)
     }
 }

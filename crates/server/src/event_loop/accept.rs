@@ -15,7 +15,6 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
-use mio::Token;
 use ochre_config::Settings;
 use ochre_config::snapshot::TlsUser;
 use ochre_engine::engine::Engine;
@@ -24,8 +23,9 @@ use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
 use ochre_engine::state::mailbox::Wake;
 use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
+use ochre_os::poll::Token;
+use ochre_os::sync::Mutex;
 use ochre_resp::Protocol;
-use parking_lot::Mutex;
 
 use super::hand_off::Returned;
 use super::{EventLoop, LoopWaker, Shared};
@@ -101,7 +101,7 @@ impl Entrance for Shared {
     fn connect(&self, guest: Guest) -> io::Result<UnixStream> {
         let (near, far) = UnixStream::pair()?;
         far.set_nonblocking(true)?;
-        self.distribute((Socket::Unix(mio::net::UnixStream::from_std(far).into()), Some(guest)));
+        self.distribute((Socket::Unix(ochre_os::net::Socket::from(far).into()), Some(guest)));
         Ok(near)
     }
 }

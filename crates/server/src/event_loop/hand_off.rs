@@ -26,7 +26,6 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
-use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
 use ochre_base::hand_off::HandOffSlot;
@@ -36,7 +35,8 @@ use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::own_keys::OwnKeys;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::admission::SLOW_MAX;
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
+use ochre_os::thread::{self, JoinHandle, Thread};
 
 use super::connections::Away;
 use super::{EventLoop, Io, Ready, Shared};
@@ -84,7 +84,7 @@ pub(crate) struct ThreadPool {
     spares: AtomicUsize,
     /// Total number of threads.
     count: AtomicUsize,
-    handles: Mutex<Vec<JoinHandle<()>>>,
+    handles: Mutex<Vec<JoinHandle>>,
     /// The error that stopped an event loop unexpectedly.
     failure: Mutex<Option<io::Error>>,
 }
@@ -262,7 +262,7 @@ impl EventLoop {
         }
         let taken = {
             let _watch = pool.watch.lock();
-            *pool.watchdog.lock() = Some(std::thread::current());
+            *pool.watchdog.lock() = Some(thread::current());
             self.watch()
         };
         let others = pool.spares.fetch_sub(1, Ordering::Relaxed) - 1;
@@ -288,12 +288,12 @@ impl EventLoop {
         let mut quiet = 0;
         while !self.engine.stopping.load(Ordering::Relaxed) {
             if quiet >= QUIET && pool.may_rest() {
-                std::thread::park();
+                thread::park();
                 quiet = 0;
                 continue;
             }
             let is_long = all.iter().any(|seen| seen.looks > 0);
-            std::thread::park_timeout(if is_long { LOOK_AGAIN } else { LOOK });
+            thread::park_timeout(if is_long { LOOK_AGAIN } else { LOOK });
             quiet += 1;
             for (index, seen) in all.iter_mut().enumerate() {
                 let event_loop = &pool.loops[index];
@@ -450,7 +450,7 @@ impl EventLoop {
     pub(super) fn stand_still(&self) {
         while self.engine.primary_link.is_halted() && !self.engine.stopping.load(Ordering::Relaxed)
         {
-            std::thread::sleep(STANDSTILL);
+            thread::sleep(STANDSTILL);
         }
     }
 }

@@ -37,7 +37,6 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mio::{Events, Poll, Registry, Token, Waker};
 use ochre_base::hand_off::Owner;
 use ochre_engine::actions::inbox;
 use ochre_engine::engine::Engine;
@@ -47,6 +46,8 @@ use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
 use ochre_engine::worker::Worker;
 use ochre_net::input::SCRATCH;
+use ochre_os::poll::{Events, Poll, Registry, Token, Waker};
+use ochre_os::thread;
 use ochre_resp::request::ArgRange;
 
 use self::connections::{Connections, Place};
@@ -333,12 +334,12 @@ impl EventLoop {
         let Io { ready, unread, .. } = &mut *self.io;
         let unread = unread.drain(..);
         ready.extend(unread.map(|token| Ready { token, read: true, closed: false, write: false }));
-        let events = events.iter().filter(|event| event.token() != WAKER);
+        let events = events.iter().filter(|event| event.token != WAKER);
         ready.extend(events.map(|event| Ready {
-            token: event.token().0,
-            read: event.is_readable() || event.is_error(),
-            closed: event.is_read_closed(),
-            write: event.is_writable(),
+            token: event.token.0,
+            read: event.is_readable,
+            closed: event.is_read_closed,
+            write: event.is_writable,
         }));
     }
 
@@ -428,7 +429,7 @@ impl EventLoop {
             if !pending || waited > FAREWELL {
                 return;
             }
-            std::thread::sleep(FAREWELL_STEP);
+            thread::sleep(FAREWELL_STEP);
         }
     }
 

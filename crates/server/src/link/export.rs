@@ -10,7 +10,6 @@ use std::io;
 use std::net::Shutdown;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use ochre_cluster::View;
@@ -19,6 +18,8 @@ use ochre_engine::cluster::moves::{SILENT, lost_partner, say};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
 use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
+use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
+use ochre_os::thread;
 use ochre_resp::parse::Value;
 
 use super::node::{LOST, NodeClient};
@@ -48,7 +49,7 @@ pub(crate) fn start(
 ) -> io::Result<()> {
     instance::spawn("slot-export", move || {
         while !engine.cluster.reserve(&job) {
-            std::thread::sleep(POLL);
+            thread::sleep(POLL);
         }
         log::notice(&format!(
             "Slot migration {} has started: exporting to node {}",
@@ -303,7 +304,7 @@ impl Export {
                 if debt <= rate / 50 && now_ms - sent_ms >= delay_us / 1000 {
                     break;
                 }
-                std::thread::sleep(POLL);
+                thread::sleep(POLL);
             }
         }
         Ok(())
@@ -394,7 +395,7 @@ impl Export {
             }
             // The target may close the connection now. Only its claim on the bus counts.
             drop(self.keep_alive());
-            std::thread::sleep(CLAIM_POLL);
+            thread::sleep(CLAIM_POLL);
         }
         Err(format!("{UNPAUSED}: writes may be lost if the target has claimed the slots"))
     }

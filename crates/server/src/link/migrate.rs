@@ -17,17 +17,16 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use ochre_engine::commands::migrate::finish;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
 use ochre_net::client::{Stream, is_silence};
-use ochre_net::outgoing;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
+use ochre_os::net::{Socket, resolve};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
@@ -80,7 +79,7 @@ impl Movers {
             Some(queue) => queue.send(round).err().map(|error| error.0),
             None if queues.len() >= TARGETS => Some(round),
             None => {
-                let (queue, rounds) = mpsc::channel();
+                let (queue, rounds) = channel();
                 let mover = Mover {
                     movers: Arc::clone(self),
                     engine,
@@ -205,12 +204,7 @@ impl Mover {
 }
 
 /// Wraps a connection in TLS if configured. The usual timeout applies to the handshake.
-fn over(
-    engine: &Engine,
-    tls: Option<&Tls>,
-    tcp: TcpStream,
-    patience: Duration,
-) -> io::Result<Stream> {
+fn over(engine: &Engine, tls: Option<&Tls>, tcp: Socket, patience: Duration) -> io::Result<Stream> {
     let Some(tls) = tls else { return Stream::new(tcp, None) };
     let connector = tls.connector()?;
     tcp.set_write_timeout(Some(patience))?;
@@ -244,8 +238,9 @@ fn connect(
     let mut why = "the host name resolves to no address".to_owned();
     let runtime = engine.runtime().0;
     let source = runtime.settings.bind_source.as_deref();
-    for address in address.to_socket_addrs().map_err(failed)? {
-        match outgoing::connect(&address, source, patience) {
+    let (host, port) = address;
+    for address in resolve(host, port).map_err(failed)? {
+        match Socket::connect(address, source, patience) {
             Ok(tcp) => {
                 // A failure only slows down small migrations.
                 drop(tcp.set_nodelay(true));

@@ -1,7 +1,5 @@
 //! The entry that represents a link in CLIENT LIST and CLIENT KILL.
 
-use std::os::fd::{AsFd, AsRawFd};
-
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_net::client::Stream;
@@ -11,17 +9,14 @@ const NO_LOOP: u16 = u16::MAX;
 
 /// Creates the pseudo-client of a link.
 pub(super) fn pseudo_client(engine: &Engine, stream: &Stream, now_s: i64) -> ClientInfo {
-    let [addr, laddr] =
-        [stream.socket().peer_addr(), stream.socket().local_addr()].map(|address| {
-            let address = address.ok().and_then(|address| address.as_socket());
-            address.map(|address| address.to_string()).unwrap_or_default()
-        });
+    let [addr, laddr] = [stream.socket().peer_addr(), stream.socket().local_addr()]
+        .map(|address| address.map(|address| address.to_string()).unwrap_or_default());
     ClientInfo {
         id: engine.clients.next_id(),
         event_loop: NO_LOOP,
         addr,
         laddr,
-        fd: stream.as_fd().as_raw_fd(),
+        fd: stream.socket().number(),
         created: now_s,
         last_seen: now_s.into(),
         ..ClientInfo::internal()

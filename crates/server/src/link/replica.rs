@@ -25,7 +25,6 @@
 //! transaction is discarded and received again from its start.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,7 +39,8 @@ use ochre_engine::state::pause::Pause;
 use ochre_engine::state::primary_link::{Incoming, LinkState, LostHistory, Primary};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::{Stream, is_silence};
-use ochre_net::outgoing;
+use ochre_os::net::{Socket, resolve};
+use ochre_os::thread;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
 
 use super::pseudo_client::pseudo_client;
@@ -294,7 +294,7 @@ impl Follower {
     }
 
     /// Wraps a connection in TLS if configured.
-    fn over(&self, tcp: TcpStream, settings: &Settings) -> Result<Stream, Broken> {
+    fn over(&self, tcp: Socket, settings: &Settings) -> Result<Stream, Broken> {
         let (engine, services) = (self.wire.engine, self.wire.services);
         if !settings.tls.replication {
             return Ok(Stream::new(tcp, None)?);
@@ -322,12 +322,10 @@ impl Follower {
     }
 }
 
-fn connect(primary: &Primary, source: Option<&str>) -> Result<TcpStream, Broken> {
+fn connect(primary: &Primary, source: Option<&str>) -> Result<Socket, Broken> {
     let mut failure = Broken::Lost("the host name resolves to no address".to_owned());
-    let addresses: Vec<SocketAddr> =
-        (primary.host.as_str(), primary.port).to_socket_addrs()?.collect();
-    for address in addresses {
-        match outgoing::connect(&address, source, CONNECT) {
+    for address in resolve(&primary.host, primary.port)? {
+        match Socket::connect(address, source, CONNECT) {
             Ok(stream) => return Ok(stream),
             Err(error) => {
                 let why = reason(&error);
@@ -568,7 +566,7 @@ impl Conversation<'_> {
     fn take_in(&mut self) -> Result<usize, Broken> {
         if self.wire.engine.primary_link.is_halted() || self.input.len() >= PAUSED_MAX {
             self.check()?;
-            std::thread::sleep(HALT);
+            thread::sleep(HALT);
             return Ok(0);
         }
         self.read()

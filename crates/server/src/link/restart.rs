@@ -16,6 +16,7 @@ use ochre_config::Settings;
 use ochre_disk as disk;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::{Freshness, LostHistory};
+use ochre_os::thread;
 
 use super::transfer::is_empty;
 use crate::persist::save;
@@ -103,7 +104,7 @@ fn save_aside(engine: &'static Engine, settings: &Settings) -> io::Result<PathBu
         if engine.is_stopping() {
             return Err(io::Error::other("the server is shutting down"));
         }
-        std::thread::sleep(STEP);
+        thread::sleep(STEP);
     }
     let write = || {
         let now = engine.host.now();

@@ -32,6 +32,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
 use ochre_keyspace::lock::ShardId;
+use ochre_os::thread;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::replica::{Broken, Conversation};
@@ -125,7 +126,7 @@ fn keep(talk: &Conversation<'_>, received: Replacement) {
         if !engine.shutdown.is_final() {
             engine.saves.cancel();
         }
-        std::thread::sleep(STEP);
+        thread::sleep(STEP);
     }
     let dirty = engine.counters().dirty;
     let is_logged = talk.wire.services.aof.is_on();

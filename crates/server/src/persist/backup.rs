@@ -19,7 +19,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ochre_backup::{Destination, Keep, Schedule, name, retry_after_s, surplus};
@@ -28,6 +27,7 @@ use ochre_config::special;
 use ochre_disk::Replacement;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Backup;
+use ochre_os::thread::{self, JoinHandle};
 
 use super::save;
 use crate::process::clock::Clock;
@@ -44,7 +44,7 @@ const END_STEP: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(crate) struct Backups {
     engine: &'static Engine,
-    thread: JoinHandle<()>,
+    thread: JoinHandle,
     /// Set while the backup thread takes a snapshot.
     saves: Arc<AtomicBool>,
 }
@@ -76,7 +76,7 @@ impl Backups {
             if self.saves.load(Ordering::Acquire) {
                 self.engine.saves.cancel();
             }
-            std::thread::sleep(END_STEP);
+            thread::sleep(END_STEP);
         }
         // A panic has ended the process already.
         drop(self.thread.join());
@@ -107,7 +107,7 @@ impl BackupTask {
             let settings = self.engine.runtime().0.settings.backup.clone();
             let wait = self.look(&settings);
             if !self.is_stopping() {
-                std::thread::park_timeout(wait);
+                thread::park_timeout(wait);
             }
         }
     }
@@ -190,7 +190,7 @@ impl BackupTask {
         settings: &BackupSettings,
     ) -> Result<(), String> {
         let folder = self.engine.runtime().0.settings.dir.clone();
-        let path = folder.join(format!("temp-backup-{}.rdb", std::process::id()));
+        let path = folder.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
         let (file, at_s) = self.take(&path)?;
         let name = name::of(&self.run_id, at_s);
         let sent = destination.send(file.path(), &name).map_err(|error| error.to_string())?;
@@ -228,7 +228,7 @@ impl BackupTask {
             if engine.loading.is_on()
                 || !engine.saves.begin_beside(self.clock.now().steady_ms / 1000)
             {
-                std::thread::sleep(STEP);
+                thread::sleep(STEP);
                 continue;
             }
             let now = self.clock.now();

@@ -20,10 +20,10 @@ use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::inline::packed_form;
 use ochre_keyspace::shard::DbIndex;
 use ochre_keyspace::snapshot::{By, Capture, Ticket};
+use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_rdb::{KeyMeta, KeysEncoder, PartsEncoder, ValueRef, head_foreign_to};
 use ochre_types::arena::Page;
 use ochre_types::capture::Part;
-use parking_lot::{Mutex, MutexGuard};
 
 use super::Form;
 use super::copies::{Captured, Copies, Run, SharedValue};

@@ -51,7 +51,7 @@ impl Received {
         bytes: Option<u64>,
         room: fn(&Path) -> io::Result<Space>,
     ) -> io::Result<Self> {
-        let path = folder.join(format!("{PREFIX}{}.rdb", std::process::id()));
+        let path = folder.join(format!("{PREFIX}{}.rdb", ochre_os::process::id()));
         let temporary = Temporary::create(&path)?;
         // If the file system lacks locks, a killed process's file may be left behind.
         drop(temporary.file().try_lock());

@@ -21,6 +21,7 @@ use ochre_engine::state::shutdown::LastSave;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
+use ochre_os::thread;
 use ochre_rdb::{Content, IoSink, RdbWriter};
 
 use super::capture::{Encoded, Records};
@@ -490,7 +491,7 @@ fn after_keys(engine: &Engine, keys: u64) {
                 return;
             }
             let step = left.min(WAIT_STEP);
-            std::thread::sleep(step);
+            thread::sleep(step);
             left -= step;
         }
     }
@@ -544,7 +545,7 @@ pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: La
     }
     while !engine.saves.begin(now().steady_ms / 1000) {
         engine.saves.cancel();
-        std::thread::sleep(CANCEL_STEP);
+        thread::sleep(CANCEL_STEP);
     }
     log::notice("Saving the final RDB snapshot before exiting.");
     save(engine, now, false).is_ok() || engine.loading.is_incomplete()

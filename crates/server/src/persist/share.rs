@@ -17,7 +17,8 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use ochre_os::thread;
+use ochre_os::time::{process_time, thread_time};
 
 use crate::process::clock::Clock;
 
@@ -88,7 +89,7 @@ impl<'c> Share<'c> {
             // nothing.
             let took_ns = thread_ns().saturating_sub(self.taken_ns);
             let rest_ns = took_ns * (100 - self.percent) / self.percent;
-            std::thread::sleep(Duration::from_nanos(rest_ns));
+            thread::sleep(Duration::from_nanos(rest_ns));
         }
         self.worked_from_ns = self.clock.ticks_ns();
         self.taken_ns = thread_ns();
@@ -108,21 +109,16 @@ fn next(percent: u64, last: &Look, now: &Look) -> u64 {
     }
 }
 
-fn time_ns(id: ClockId) -> u64 {
-    let time = clock_gettime(id);
-    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
-}
-
 /// CPU time used by the calling thread, in nanoseconds.
 fn thread_ns() -> u64 {
-    time_ns(ClockId::ThreadCPUTime)
+    thread_time().as_nanos() as u64
 }
 
 fn look(clock: &Clock) -> Option<Look> {
     let text = crate::process::read_system_file("/proc/stat").ok()?;
     // cpu user nice system idle ...
     let idle: u64 = text.lines().next()?.split_whitespace().nth(4)?.parse().ok()?;
-    let others_ns = time_ns(ClockId::ProcessCPUTime).saturating_sub(thread_ns());
+    let others_ns = process_time().saturating_sub(thread_time()).as_nanos() as u64;
     Some(Look { at_ns: clock.ticks_ns(), idle_ns: idle * TICK_NS, others_ns })
 }
 

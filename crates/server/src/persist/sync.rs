@@ -29,7 +29,8 @@ use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::{Form, Message, Snapshot};
 use ochre_engine::state::transfer::{SnapshotContent, SnapshotStream, SyncRequest};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use ochre_os::sync::{Condvar, Mutex, MutexGuard};
+use ochre_os::thread;
 
 use super::Reader;
 use super::save::{self, Cut, Target};
@@ -193,7 +194,7 @@ impl Syncs {
                 due => {
                     drop(queue);
                     if !engine.saves.begin_transfer(now.steady_ms / 1000) {
-                        std::thread::sleep(STEP);
+                        thread::sleep(STEP);
                         continue;
                     }
                     self.serve(engine, clock, due);
@@ -291,7 +292,7 @@ fn reader(requests: &[SyncRequest]) -> Reader {
 
 fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io::Result<()> {
     let settings = &engine.runtime().0.settings;
-    let path = settings.dir.join(format!("temp-sync-{}.rdb", std::process::id()));
+    let path = settings.dir.join(format!("temp-sync-{}.rdb", ochre_os::process::id()));
     let mut start = Start::default();
     let mut at_cut = || start.note(engine, requests);
     let content = requests.first().map(|request| request.wants.content).unwrap_or_default();
@@ -374,7 +375,7 @@ impl Target for ToReplicas {
 /// Generates the random 40-digit EOF marker of a diskless transfer.
 fn new_mark() -> io::Result<String> {
     let mut bytes = [0; 20];
-    getrandom::fill(&mut bytes)
+    ochre_os::random::fill(&mut bytes)
         .map_err(|_| io::Error::other("cannot get random bytes from the OS"))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -162,7 +162,8 @@ impl Heap for Slabs {
 /// Returns jemalloc's statistics and the resident memory. Unavailable statistics are 0.
 pub(crate) fn stats() -> MemoryFacts {
     use tikv_jemalloc_ctl::{epoch, stats};
-    let is_fresh = epoch::advance().is_ok();
+    // Simulated processes share one heap.
+    let is_fresh = !ochre_os::simulation::is_on() && epoch::advance().is_ok();
     let read =
         |value: tikv_jemalloc_ctl::Result<usize>| value.ok().filter(|_| is_fresh).unwrap_or(0);
     MemoryFacts {

@@ -27,7 +27,7 @@ impl PidFile {
     /// Writes the PID. A failure is logged and does not prevent startup.
     pub(crate) fn write(path: &Path) -> Option<Self> {
         let written = std::path::absolute(path).and_then(|path| {
-            fs::write(&path, format!("{}\n", std::process::id()))?;
+            fs::write(&path, format!("{}\n", ochre_os::process::id()))?;
             Ok(path)
         });
         match written {
@@ -42,7 +42,7 @@ impl PidFile {
 
     /// Removes the file, unless another process has written its PID there.
     pub(crate) fn remove(self) {
-        let number = format!("{}\n", std::process::id());
+        let number = format!("{}\n", ochre_os::process::id());
         if fs::read_to_string(&self.path).is_ok_and(|text| text == number) {
             crate::process::log::notice("Removing the pid file.");
             // The file may already be gone, which is fine.

@@ -1,9 +1,10 @@
 //! The only place that reads a clock for the data plane.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_os::time::{Stopwatch, date};
 
 /// Maximum clock advance (about 30,000 years), so that arithmetic on milliseconds cannot overflow.
 const AHEAD_US_MAX: u64 = 1_000_000_000_000_000_000;
@@ -11,8 +12,7 @@ const AHEAD_US_MAX: u64 = 1_000_000_000_000_000_000;
 /// A server's clocks: the CPU's counter for durations and the system clock for wall time.
 #[derive(Debug)]
 pub(crate) struct Clock {
-    fast: quanta::Clock,
-    base: u64,
+    stopwatch: Stopwatch,
     /// The date at which the monotonic clock was zero.
     started: Duration,
     /// Offset from the system's wall clock, in microseconds; see [`Clock::advance`].
@@ -28,11 +28,8 @@ pub(crate) struct Clock {
 impl Clock {
     /// Calibrates the CPU's counter against the monotonic clock (some milliseconds).
     pub(crate) fn new() -> Self {
-        let fast = quanta::Clock::new();
-        let base = fast.raw();
         Self {
-            fast,
-            base,
+            stopwatch: Stopwatch::start(),
             started: date(),
             ahead_us: AtomicU64::new(0),
             #[cfg(test)]
@@ -61,7 +58,7 @@ impl Clock {
             crate::testing::preemption_point();
             return ns;
         }
-        self.fast.delta_as_nanos(self.base, self.fast.raw())
+        self.stopwatch.elapsed_ns()
     }
 
     /// Samples both clocks for one event loop iteration.
@@ -84,11 +81,6 @@ impl Clock {
             mono_us,
         }
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "the data plane's only look at the date")]
-fn date() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// The Unix time of a frozen clock before it is moved, in microseconds.

@@ -7,6 +7,7 @@ use std::path::Path;
 use ochre_config::parse::{self, Files};
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Surroundings, Value, table};
+use ochre_os::thread;
 
 use crate::process::{container, enter_folder, log, reason, text_file};
 
@@ -25,8 +26,8 @@ impl Files for Disk {
 
 /// Builds the default configuration of `ochre-server`.
 pub(crate) fn defaults() -> Result<Config, String> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let folder = std::env::current_dir().map_err(|error| reason(&error))?;
+    let cores = thread::processors();
+    let folder = ochre_os::process::directory().map_err(|error| reason(&error))?;
     let mut config = Config::new(&Surroundings { cores, folder });
     if container::is_unprotected() {
         config.replace(const { table::id("protected-mode") }, Value::Bool(false));

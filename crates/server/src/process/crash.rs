@@ -27,7 +27,7 @@ pub(crate) fn install() {
         } else {
             crate::process::log::last_words(&format!("Thread '{name}' {what}"));
         }
-        std::process::abort();
+        ochre_os::process::abort();
     }));
 }
 

@@ -16,12 +16,13 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::Message;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::process::Local;
+use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_os::thread::{self, JoinHandle};
 
 use crate::process::log::{self, Log};
 
@@ -30,6 +31,13 @@ const STEP: Duration = Duration::from_millis(1);
 
 /// Whether the process is that of the program `ochre-server`.
 static OWNS_PROCESS: AtomicBool = AtomicBool::new(false);
+
+static ENGINE: Local<OnceLock<&'static Engine>> = Local::new(OnceLock::new());
+
+/// The engine of the calling process's program, once it exists. The simulator watches its data.
+pub fn program_engine() -> &'static OnceLock<&'static Engine> {
+    ENGINE.get()
+}
 
 thread_local! {
     /// The embedded server that this thread works for.
@@ -66,11 +74,10 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Res
 pub(crate) fn spawn_joined(
     name: &str,
     work: impl FnOnce() + Send + 'static,
-) -> io::Result<JoinHandle<()>> {
-    let builder = Builder::new().name(name.to_owned());
+) -> io::Result<JoinHandle> {
     match current() {
-        None => builder.spawn(work),
-        Some(instance) => builder.spawn(move || {
+        None => thread::spawn(name, work),
+        Some(instance) => thread::spawn(name, move || {
             // The instance records any failure.
             drop(instance.run(work));
         }),
@@ -81,7 +88,7 @@ pub(crate) fn spawn_joined(
 pub(crate) fn fail(why: &str) -> ! {
     log::warning(why);
     if owns_process() {
-        std::process::exit(1);
+        ochre_os::process::exit(1);
     }
     if let Some(instance) = current() {
         // Record the reason first, because clients may ask for it once their connections close.
@@ -97,12 +104,12 @@ pub(crate) struct Instance {
     /// The server log; disabled unless the options name a file.
     pub(crate) log: Log,
     engine: OnceLock<&'static Engine>,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    threads: Mutex<Vec<JoinHandle>>,
     failure: Mutex<Option<String>>,
 }
 
 impl Instance {
-    fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
+    fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle>> {
         self.threads.lock()
     }
 
@@ -154,7 +161,7 @@ impl Instance {
                         // A thread may begin a snapshot after the last check.
                         engine.saves.cancel();
                     }
-                    std::thread::sleep(STEP);
+                    thread::sleep(STEP);
                 }
                 // The instance has already recorded any failure.
                 drop(thread.join());

@@ -20,14 +20,14 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use ochre_config::Settings;
 use ochre_config::snapshot::{LogFormat, LogLevel, TimestampFormat};
 use ochre_engine::engine::Engine;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::process::Local;
+use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::instance::{self, owns_process};
 use crate::process::syslog::Syslog;
@@ -76,13 +76,13 @@ impl Default for Log {
 }
 
 /// The log of the standalone server.
-static PROGRAM: Log = Log::new();
+static PROGRAM: Local<Log> = Local::new(Log::new());
 
 /// Calls `run` with the log of the calling thread's server.
 fn with<R>(run: impl FnOnce(&Log) -> R) -> R {
     match instance::current() {
         Some(instance) => run(&instance.log),
-        None => run(&PROGRAM),
+        None => run(PROGRAM.get()),
     }
 }
 
@@ -115,7 +115,9 @@ fn role(writer: Option<&Writer>) -> (char, &'static str) {
 pub(crate) fn open(settings: &Settings) {
     with(|log| {
         let mut rules = log.rules();
-        rules.zone = TimeZone::system();
+        if !ochre_os::simulation::is_on() {
+            rules.zone = TimeZone::system();
+        }
         if settings.syslog_enabled {
             rules.syslog = Syslog::open(&settings.syslog_ident, settings.syslog_facility);
         }
@@ -165,8 +167,8 @@ pub(crate) fn warning(text: &str) {
 
 /// Logs from a panicking thread. Never blocks on the log's lock, which the thread may hold.
 pub(crate) fn last_words(text: &str) {
-    let writer = PROGRAM.writer.get();
-    match PROGRAM.rules.try_lock() {
+    let writer = PROGRAM.get().writer.get();
+    match PROGRAM.get().rules.try_lock() {
         Some(rules) => emit(&rules, writer, LogLevel::Warning, text),
         None => eprintln!("{text}"),
     }
@@ -184,13 +186,11 @@ fn line(level: LogLevel, text: &str) {
 }
 
 fn emit(rules: &Rules, writer: Option<&Writer>, level: LogLevel, text: &str) {
-    #[expect(clippy::disallowed_methods, reason = "the stamp of a log line")]
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let unix_ms = now.as_millis() as i64;
+    let unix_ms = ochre_os::time::date().as_millis() as i64;
     let mut out = format(rules, role(writer), level, unix_ms, text);
     out.push('\n');
     let written = match &rules.file {
-        None if owns_process() => io::stdout().lock().write_all(out.as_bytes()),
+        None if owns_process() => ochre_os::process::print(&out),
         None => Ok(()),
         Some(path) => OpenOptions::new()
             .create(true)
@@ -212,7 +212,7 @@ fn format(
     unix_ms: i64,
     text: &str,
 ) -> String {
-    let pid = std::process::id();
+    let pid = ochre_os::process::id();
     let stamp = stamp(rules, unix_ms);
     let mut out = String::new();
     let (mark, name) = match level {

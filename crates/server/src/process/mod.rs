@@ -30,9 +30,9 @@ pub(crate) use ochre_net::client::reason;
 /// the working directory, for core dumps and relative paths.
 pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
     if instance::owns_process() {
-        std::env::set_current_dir(folder)?;
+        ochre_os::process::enter_directory(folder)?;
         // Fall back to the given path if the absolute one is unavailable.
-        return Ok(std::env::current_dir().unwrap_or_else(|_| folder.to_owned()));
+        return Ok(ochre_os::process::directory().unwrap_or_else(|_| folder.to_owned()));
     }
     let path = folder.canonicalize()?;
     if !ochre_disk::metadata(&path)?.is_directory {
@@ -43,12 +43,15 @@ pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
 
 /// The file in `dir` that this process writes a snapshot to, before it renames it.
 pub(crate) fn unfinished_snapshot(dir: &Path) -> PathBuf {
-    dir.join(format!("temp-{}.rdb", std::process::id()))
+    dir.join(format!("temp-{}.rdb", ochre_os::process::id()))
 }
 
-/// Reads a file that describes the system, such as one in /proc.
+/// Reads a file that describes the system, such as one in /proc. A simulated system has none.
 #[expect(clippy::disallowed_methods, reason = "the server does not store these files")]
 pub(crate) fn read_system_file(path: &str) -> io::Result<String> {
+    if ochre_os::simulation::is_on() {
+        return Err(io::ErrorKind::NotFound.into());
+    }
     std::fs::read_to_string(path)
 }
 
@@ -57,5 +60,5 @@ pub(crate) fn show_logo(mode: &str, port: i64) {
     log::notice(&format!(" Ochre {OCHRE} (redis {REPORTED}), {} bit", usize::BITS));
     log::notice(&format!(" Running in {mode} mode"));
     log::notice(&format!(" Port: {port}"));
-    log::notice(&format!(" PID: {}", std::process::id()));
+    log::notice(&format!(" PID: {}", ochre_os::process::id()));
 }

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_config::snapshot::{OomMode, OomScore as Rule};
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 use crate::process::log;
 
@@ -111,7 +111,7 @@ mod tests {
         score.change(Rule { mode: OomMode::Left, primary: 0, replica: 0 }, false).unwrap();
         let mut seen = None;
         score.follow_role(1, || {
-            seen = Some((score.state.is_locked(), score.role.load(Ordering::Acquire)));
+            seen = Some((score.state.try_lock().is_none(), score.role.load(Ordering::Acquire)));
             true
         });
         assert_eq!((seen, score.role.load(Ordering::Acquire)), (Some((true, 0)), 1));

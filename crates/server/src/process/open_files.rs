@@ -8,8 +8,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors reserved for stdio, the log, listeners and event loops. Redis also reserves 32.
 const RESERVED: u64 = 32;
-/// Number of event loops that [`RESERVED`] covers, at two descriptors each.
-const LOOPS_WITHIN: u64 = 8;
+/// Number of event loops that [`RESERVED`] covers, at three descriptors each.
+const LOOPS_WITHIN: u64 = 5;
 
 /// Raises the open file limit for `maxclients` connections. The error is the number that fits.
 pub(crate) fn allow(maxclients: u32, loops: usize) -> Result<(), u32> {
@@ -33,7 +33,7 @@ pub(crate) fn allow(maxclients: u32, loops: usize) -> Result<(), u32> {
 }
 
 fn reserved(loops: usize) -> u64 {
-    RESERVED + 2 * (loops as u64).saturating_sub(LOOPS_WITHIN)
+    RESERVED + 3 * (loops as u64).saturating_sub(LOOPS_WITHIN)
 }
 
 #[cfg(test)]
@@ -47,7 +47,7 @@ mod tests {
         match limit.maximum {
             Some(hard) if hard < u64::from(u32::MAX) => {
                 assert_eq!(allow(u32::MAX, 2), Err((hard - 32) as u32));
-                assert_eq!(allow(u32::MAX, 10), Err((hard - 36) as u32));
+                assert_eq!(allow(u32::MAX, 10), Err((hard - 47) as u32));
             }
             // The limit on this machine is too high to test a refusal.
             _ => assert_eq!(allow(u32::MAX, 2), Ok(())),

@@ -45,7 +45,7 @@ impl PrivateFolder {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         loop {
             let count = COUNT.fetch_add(1, Ordering::Relaxed);
-            let path = parent.join(format!("{PREFIX}{}-{count}", std::process::id()));
+            let path = parent.join(format!("{PREFIX}{}-{count}", ochre_os::process::id()));
             match DirBuilder::new().mode(0o700).create(&path) {
                 // Left by an earlier process with the same PID.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,

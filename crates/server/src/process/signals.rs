@@ -14,8 +14,9 @@ use ochre_config::snapshot::ShutdownFlags;
 use ochre_engine::actions::shutdown;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::{LastSave, Order};
-use signal_hook::consts::{SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
+use ochre_os::channel::channel;
+use ochre_os::process::{SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM, Signals};
+use ochre_os::thread;
 
 use crate::process::clock::Clock;
 use crate::process::{log, unfinished_snapshot};
@@ -25,19 +26,19 @@ const STEP: Duration = Duration::from_millis(10);
 
 /// Starts the thread that waits for signals.
 pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Result<()> {
-    let mut signals = Signals::new([SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM])?;
+    let signals = Signals::catch(&[SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM])?;
     // The final save may take long, and a second SIGINT must not wait for it.
-    let (stops, asked) = std::sync::mpsc::channel();
-    std::thread::Builder::new().name("shutdown".into()).spawn(move || {
-        for signal in asked {
-            if shutdown::outlasts_pause(engine, || std::thread::sleep(STEP)) {
+    let (stops, asked) = channel();
+    thread::spawn("shutdown", move || {
+        while let Ok(signal) = asked.recv() {
+            if shutdown::outlasts_pause(engine, || thread::sleep(STEP)) {
                 stop(engine, clock, signal == SIGINT);
             }
         }
     })?;
-    std::thread::Builder::new().name("signals".into()).spawn(move || {
+    thread::spawn("signals", move || {
         let mut interrupts = 0;
-        for signal in signals.forever() {
+        signals.for_each(|signal| {
             interrupts += u32::from(signal == SIGINT);
             let ends = || {
                 engine.stopping.load(Ordering::Relaxed)
@@ -49,19 +50,19 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
                 SIGALRM => log::warning("Received SIGALRM. The server keeps running."),
                 SIGABRT => {
                     log::last_words("Ochre crashed by signal 6 (SIGABRT)");
-                    std::process::abort();
+                    ochre_os::process::abort();
                 }
                 SIGINT if interrupts > 1 && ends() => {
                     log::warning("You insist... exiting now.");
                     // There is such a file only if a save is running.
                     let dir = &engine.runtime().0.settings.dir;
                     drop(ochre_disk::remove(&unfinished_snapshot(dir)));
-                    std::process::exit(1);
+                    ochre_os::process::exit(1);
                 }
                 // The receiving thread runs until the process exits.
                 _ => drop(stops.send(signal)),
             }
-        }
+        });
     })?;
     Ok(())
 }

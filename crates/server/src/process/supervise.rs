@@ -13,10 +13,11 @@
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use ochre_config::snapshot::Supervised;
+use ochre_os::channel::{RecvTimeoutError, Sender, channel};
+use ochre_os::thread;
 use rustix::process::{Signal, getpid, kill_process};
 
 /// Interval between timeout extensions.
@@ -87,10 +88,10 @@ impl Manager {
     /// Reports a status to systemd and extends its timeout until the guard is dropped.
     pub(crate) fn busy(&self, what: &'static str) -> Option<Busy> {
         let Self::Systemd(_) = self else { return None };
-        let (over, is_over) = mpsc::channel();
+        let (over, is_over) = channel();
         let manager = self.clone();
         let state = format!("STATUS={what}\nEXTEND_TIMEOUT_USEC={EXTEND_US}\n");
-        let spawned = std::thread::Builder::new().name("supervise".into()).spawn(move || {
+        let spawned = thread::spawn("supervise", move || {
             manager.tell(&state);
             while is_over.recv_timeout(EXTEND_EVERY) == Err(RecvTimeoutError::Timeout) {
                 manager.tell(&state);

@@ -52,7 +52,7 @@ impl Syslog {
             self.facility + severity,
             stamp.syslog(),
             self.ident,
-            std::process::id()
+            ochre_os::process::id()
         );
         // A line that cannot be sent is dropped.
         drop(self.socket.send_to(line.as_bytes(), &self.path));

@@ -24,7 +24,7 @@ const TITLED: &str = "OCHRE_TITLED";
 const ARGUMENT: &str = "OCHRE_ARGUMENT_";
 
 fn has_title() -> bool {
-    std::env::var(TITLED).is_ok_and(|id| id == std::process::id().to_string())
+    std::env::var(TITLED).is_ok_and(|id| id == ochre_os::process::id().to_string())
 }
 
 /// The arguments of the process, the program's name first.
@@ -38,6 +38,9 @@ pub(crate) fn arguments() -> Vec<OsString> {
 /// Re-executes the process with the configured title. `mode` replaces `{server-mode}`, and `folder`
 /// is the initial working directory. Returns only if no change is needed or possible.
 pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
+    if ochre_os::simulation::is_on() {
+        return;
+    }
     let args = arguments();
     let is_wanted = config.boolean(const { table::id("set-proc-title") });
     if !is_wanted || has_title() || args.iter().skip(1).any(|arg| arg == "-") {
@@ -49,7 +52,7 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
     };
     let mut command = Command::new(program);
     command.arg0(title(config, name, mode)).current_dir(folder);
-    command.env(TITLED, std::process::id().to_string());
+    command.env(TITLED, ochre_os::process::id().to_string());
     for (number, arg) in args.iter().enumerate() {
         command.env(format!("{ARGUMENT}{number}"), arg);
     }

@@ -1,11 +1,33 @@
-//! The memory and processor time that the kernel reports.
+//! What the kernel reports of the machine, and of this process's memory and processor time.
 
+use ochre_os::simulation;
 use rustix::process::{Resource, getrlimit};
 
 use super::read_system_file;
 
+/// Memory of a simulated machine, in bytes.
+const SIMULATED_MEMORY: usize = 1 << 31;
+
+/// The operating system's name, release and architecture.
+pub(crate) fn system_name() -> String {
+    if simulation::is_on() {
+        return "Simulation".to_owned();
+    }
+    let uname = rustix::system::uname();
+    [uname.sysname(), uname.release(), uname.machine()].map(|part| part.to_string_lossy()).join(" ")
+}
+
+/// The path of this program. It is empty if it is unknown.
+pub(crate) fn executable() -> String {
+    let path = std::env::current_exe().ok().filter(|_| !simulation::is_on());
+    path.map(|path| path.display().to_string()).unwrap_or_default()
+}
+
 /// Memory of the machine, in bytes.
 pub(crate) fn system_memory() -> usize {
+    if simulation::is_on() {
+        return SIMULATED_MEMORY;
+    }
     let info = rustix::system::sysinfo();
     (info.totalram as usize).saturating_mul(info.mem_unit as usize)
 }

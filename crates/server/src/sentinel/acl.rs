@@ -267,7 +267,7 @@ fn generate(bits: &[&[u8]], reply: &mut Reply<'_>) {
         return;
     };
     let mut random = vec![0; bits.div_ceil(8)];
-    match getrandom::fill(&mut random) {
+    match ochre_os::random::fill(&mut random) {
         Ok(()) => reply.bulk(digits(&random, bits)),
         Err(error) => reply.error(format!("ERR no random numbers: {error}")),
     }

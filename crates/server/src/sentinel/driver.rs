@@ -9,10 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mio::{Events, Poll, Token};
 use ochre_acl::{Context, Users};
 use ochre_base::clock::Now;
 use ochre_base::glob::{Case, matches};
@@ -20,10 +18,11 @@ use ochre_config::snapshot::LogLevel;
 use ochre_config::{Config, Settings};
 use ochre_engine::state::registry::Registry;
 use ochre_net::socket::Socket;
+use ochre_os::poll::{Events, Poll, Token};
+use ochre_os::process::{SIGINT, SIGTERM, Signals};
 use ochre_resp::Reply;
 use ochre_sentinel::config::LOG_LEVELS;
 use ochre_sentinel::{Level, LinkId, Output, Sentinel};
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::client::{Client, Request};
 use super::link::{Link, News};
@@ -60,7 +59,8 @@ pub(super) struct Driver {
     /// Links whose last handshake failure has already been logged.
     strangers: BTreeSet<LinkId>,
     scripts: Scripts,
-    stop: Arc<AtomicBool>,
+    signals: Signals,
+    is_stopping: bool,
     /// The last write of the configuration file failed.
     pub(super) unsaved: bool,
     pub(super) run_id: String,
@@ -111,11 +111,7 @@ impl Driver {
         let registry = Registry::new(&[table::COMMANDS], &[]);
         let context = context(&registry, &settings);
         let users = acl::load(&settings, config.users(), context)?;
-        let stop = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&stop))
-                .map_err(|error| reason(&error))?;
-        }
+        let signals = Signals::catch(&[SIGINT, SIGTERM]).map_err(|error| reason(&error))?;
         let clock: &'static Clock = Box::leak(Box::new(clock));
         let mut driver = Self {
             clock,
@@ -133,7 +129,8 @@ impl Driver {
             links: BTreeMap::new(),
             strangers: BTreeSet::new(),
             scripts: Scripts::default(),
-            stop,
+            signals,
+            is_stopping: false,
             unsaved: false,
             run_id: start::random_hex(20)?,
             connections: 0,
@@ -172,7 +169,7 @@ impl Driver {
     pub(super) fn run(mut self) -> Result<(), String> {
         let mut events = Events::with_capacity(256);
         let mut next_tick = 0;
-        while !self.stop.load(Ordering::Relaxed) {
+        while !self.is_stopping && self.signals.take().is_none() {
             let wait = (next_tick - self.now_ms()).clamp(0, 100) as u64;
             match self.poll.poll(&mut events, Some(Duration::from_millis(wait))) {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => {
@@ -180,8 +177,8 @@ impl Driver {
                 }
                 _ => {}
             }
-            for event in &events {
-                self.on_event(event.token());
+            for event in events.iter() {
+                self.on_event(event.token);
             }
             if self.now_ms() >= next_tick {
                 let delay = self.machine.tick(self.now());
@@ -206,8 +203,8 @@ impl Driver {
     }
 
     /// Requests that the sentinel's event loop exit.
-    pub(super) fn shut_down(&self) {
-        self.stop.store(true, Ordering::Relaxed);
+    pub(super) fn shut_down(&mut self) {
+        self.is_stopping = true;
     }
 
     fn on_event(&mut self, token: Token) {
@@ -420,7 +417,7 @@ impl Driver {
                     Output::Kill { job } => self.scripts.kill(job),
                     Output::Crash => {
                         log::warning("Exiting to simulate a failure (SENTINEL SIMULATE-FAILURE).");
-                        std::process::exit(99);
+                        ochre_os::process::exit(99);
                     }
                 }
             }

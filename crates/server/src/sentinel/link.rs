@@ -9,9 +9,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use mio::{Registry, Token};
 use ochre_net::socket::Socket;
 use ochre_net::tls::{Connector, TlsStream};
+use ochre_os::poll::{Registry, Token};
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 
 /// Maximum length of a string in a reply, in bytes. INFO with many replicas can reach hundreds of
@@ -68,7 +68,7 @@ impl Link {
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
         let addr = SocketAddr::new(ip, port);
-        let stream = ochre_net::outgoing::begin(addr, source)?;
+        let stream = ochre_os::net::Socket::begin_connect(addr, source)?;
         let mut socket = match connector {
             None => Socket::Tcp(stream.into()),
             Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),
@@ -109,14 +109,6 @@ impl Link {
         self.socket.finish_write().map(drop)
     }
 
-    fn tcp(&self) -> Option<&mio::net::TcpStream> {
-        match &self.socket {
-            Socket::Tcp(stream) => Some(stream),
-            Socket::Tls(stream) => Some(stream.tcp()),
-            Socket::Unix(_) => None,
-        }
-    }
-
     /// The remote address.
     pub(super) fn addr(&self) -> SocketAddr {
         self.addr
@@ -146,7 +138,7 @@ impl Link {
     /// Handles a readiness event. An error means that the connection is closed.
     pub(super) fn on_event(&mut self, news: &mut Vec<News>) -> io::Result<()> {
         if self.phase == Phase::Connecting {
-            let Some(stream) = self.tcp() else { return Err(io::ErrorKind::Unsupported.into()) };
+            let stream = self.socket.raw();
             if let Some(error) = stream.take_error()? {
                 return Err(error);
             }
@@ -163,7 +155,7 @@ impl Link {
                 return Ok(());
             }
             self.phase = Phase::Open;
-            let local = self.tcp().and_then(|stream| stream.local_addr().ok());
+            let local = self.socket.raw().local_addr().ok();
             let local = local.map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
             news.push(News::Opened(local));
         }

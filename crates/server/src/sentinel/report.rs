@@ -8,7 +8,7 @@ use ochre_engine::version::{OCHRE, REPORTED};
 use ochre_observe::metrics::{Format, Scrape};
 use ochre_observe::report::{Report, Value};
 use ochre_observe::{fields, parts};
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 use super::driver::Driver;
 use crate::process::clock::Clock;
@@ -68,7 +68,7 @@ impl Driver {
                 "ochre_version": OCHRE,
                 "redis_mode": "sentinel",
                 "arch_bits": usize::BITS,
-                "process_id": std::process::id(),
+                "process_id": ochre_os::process::id(),
                 "run_id": self.run_id,
                 "tcp_port": self.machine.globals().port,
                 "server_time_usec": now.unix_us,

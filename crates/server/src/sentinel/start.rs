@@ -1,7 +1,7 @@
 //! Sentinel startup: arguments and configuration.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
     let kept = args.iter().enumerate().filter(|(at, arg)| *arg != "--sentinel" || has_values(*at));
     let args = Vec::from_iter(kept.map(|(_, arg)| arg.clone()));
     // Loading the configuration changes the working directory.
-    let folder = std::env::current_dir().unwrap_or_default();
+    let folder = ochre_os::process::directory().unwrap_or_default();
     match load(&args) {
         Ok((config, loaded)) => {
             crate::process::title::take(&config, "[sentinel]", &folder);
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
 }
 
 fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {
-    let folder = std::env::current_dir().map_err(|error| reason(&error))?;
+    let folder = ochre_os::process::directory().map_err(|error| reason(&error))?;
     let mut config = Config::new(&Surroundings { cores: 1, folder });
     config.replace(const { table::id("port") }, Value::Int(PORT));
     config.replace(const { table::id("protected-mode") }, Value::Bool(false));
@@ -102,7 +102,7 @@ struct Machine;
 impl Host for Machine {
     fn resolve(&mut self, host: &str) -> Option<IpAddr> {
         // Use the resolver's first address, whether IPv4 or IPv6.
-        (host, 0).to_socket_addrs().ok()?.next().map(|addr| addr.ip())
+        ochre_os::net::resolve(host, 0).ok()?.first().map(|addr| addr.ip())
     }
 
     fn is_executable(&mut self, path: &str) -> bool {
@@ -113,7 +113,7 @@ impl Host for Machine {
 
 pub(super) fn random_hex(bytes: usize) -> Result<String, String> {
     let mut random = vec![0; bytes];
-    getrandom::fill(&mut random)
+    ochre_os::random::fill(&mut random)
         .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
@@ -138,12 +138,12 @@ fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
     log::notice(&format!(
         "Ochre version={OCHRE}, redis version={REPORTED}, bits={}, pid={}, just started",
         usize::BITS,
-        std::process::id()
+        ochre_os::process::id()
     ));
     log::notice("Configuration loaded");
     manager.begin();
     let mut seed = [0; 8];
-    getrandom::fill(&mut seed)
+    ochre_os::random::fill(&mut seed)
         .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
     let seed = u64::from_le_bytes(seed);
     hash::seed(seed);

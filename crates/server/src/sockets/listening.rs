@@ -12,11 +12,11 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use mio::{Registry, Token};
 use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::poll::{Registry, Token};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::reason;
 use crate::sockets::tls::Tls;
@@ -56,10 +56,10 @@ impl Early {
 
     /// Opens a free port on 127.0.0.1, and returns its number.
     pub(crate) fn any_port() -> io::Result<(Self, u16)> {
-        let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        socket.set_nonblocking(true)?;
+        const BACKLOG: u32 = 511;
+        let socket = ochre_os::net::Socket::listen((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG)?;
         let addr = socket.local_addr()?;
-        let listener = Listener::Tcp(mio::net::TcpListener::from_std(socket));
+        let listener = Listener::Tcp(socket);
         Ok((Self(vec![(Place::Tcp(addr), listener)]), addr.port()))
     }
 
@@ -393,8 +393,8 @@ mod tests {
         settings
     }
 
-    fn listening() -> (mio::Poll, Listening) {
-        let poll = mio::Poll::new().unwrap();
+    fn listening() -> (ochre_os::poll::Poll, Listening) {
+        let poll = ochre_os::poll::Poll::new().unwrap();
         let listening = Listening::new(poll.registry().try_clone().unwrap());
         (poll, listening)
     }

@@ -11,7 +11,6 @@
 use std::io;
 use std::sync::Arc;
 
-use mio::net::TcpStream;
 use ochre_config::snapshot::{TlsClients, TlsSettings, TlsUser};
 use ochre_config::{Id, Settings, table};
 use ochre_net::socket::Socket;
@@ -19,7 +18,7 @@ use ochre_net::tls::config::{ConfigError, Made};
 use ochre_net::tls::{
     Acceptor, Connector, Options, SessionLimits, Stamp, TlsStream, Verify, subject,
 };
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::{instance, log};
 
@@ -187,7 +186,7 @@ impl Tls {
     }
 
     /// Wraps an accepted connection in TLS. Its event loop performs the handshake.
-    pub(crate) fn accept(&self, stream: Arc<TcpStream>) -> io::Result<Socket> {
+    pub(crate) fn accept(&self, stream: Arc<ochre_os::net::Socket>) -> io::Result<Socket> {
         let acceptor = self.state().made.acceptor.clone();
         let acceptor = acceptor.ok_or_else(|| io::Error::other("TLS is not configured"))?;
         Ok(Socket::Tls(Box::new(TlsStream::accept(stream, &acceptor)?)))

@@ -23,10 +23,15 @@ const USAGE: &str = include_str!("help.txt");
 /// Runs `ochre-server` with the process arguments until shutdown. Takes over the process: changes
 /// the working directory, limits and signal handlers, and may exit or abort.
 pub fn run() -> ExitCode {
-    crate::process::instance::own_process();
     #[cfg(debug_assertions)]
     ochre_disk::testing::remote::attach();
-    let mut args = title::arguments();
+    run_with(title::arguments())
+}
+
+/// Runs `ochre-server` with the given arguments, the program's name first. It is the `main` of a
+/// simulated process.
+pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
+    crate::process::instance::own_process();
     // Run this before spawning threads, or their first allocations would get huge pages.
     HugePages::begin();
     ochre_modules::register_types();
@@ -62,7 +67,7 @@ pub fn run() -> ExitCode {
     }
     let bare = args.is_empty();
     // Loading the configuration changes the working directory.
-    let folder = std::env::current_dir().unwrap_or_default();
+    let folder = ochre_os::process::directory().unwrap_or_default();
     let lists = args.extract_if(.., |arg| arg == "--recover-list").count() > 0;
     let started =
         take_recovery(&mut args).and_then(|recovery| Ok((recovery, load(defaults()?, &args)?)));

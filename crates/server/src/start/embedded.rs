@@ -11,8 +11,8 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ochre_config::get_set::SetContext;
@@ -21,7 +21,9 @@ use ochre_engine::actions::shutdown;
 use ochre_engine::commands::config;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::shutdown::{LastSave, Order};
-use parking_lot::Mutex;
+use ochre_os::channel::{RecvTimeoutError, channel};
+use ochre_os::sync::Mutex;
+use ochre_os::thread;
 
 use crate::process::configuration::{self, Disk, REPORTED_AS};
 use crate::process::instance::Instance;
@@ -130,12 +132,12 @@ impl Ochre {
         let Some(running) = &self.running else { return };
         running.shared.clock.advance(time);
         // A key expires only after its last millisecond, which may be the current one.
-        std::thread::sleep(MILLISECOND);
-        let (told, all_know) = mpsc::channel();
+        thread::sleep(MILLISECOND);
+        let (told, all_know) = channel();
         running.engine.send_to_all(|| Message::DateChanged(told.clone()));
         drop(told);
         // A stopped event loop never answers.
-        while all_know.recv_timeout(STEP) == Err(mpsc::RecvTimeoutError::Timeout)
+        while all_know.recv_timeout(STEP) == Err(RecvTimeoutError::Timeout)
             && !running.engine.stopping.load(Ordering::Relaxed)
         {}
     }
@@ -234,7 +236,7 @@ fn stop(running: Running, instance: &Instance) {
     let waited_from_ns = shared.clock.ticks_ns();
     let waited = || Duration::from_nanos(shared.clock.ticks_ns() - waited_from_ns);
     while shared.aof.writes_first(engine) && waited() < FIRST_FILE {
-        std::thread::sleep(STEP);
+        thread::sleep(STEP);
     }
     if !engine.stopping.load(Ordering::Relaxed) {
         let order = Order {

@@ -24,8 +24,9 @@ use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_observe::deletions::{Deletion, Hold};
+use ochre_os::sync::Mutex;
+use ochre_os::thread;
 use ochre_resp::parse::Value;
-use parking_lot::Mutex;
 
 use crate::event_loop::{Shared, ThreadPool};
 use crate::link::migrate::Movers;
@@ -36,7 +37,7 @@ use crate::persist::{load, save};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::usage::{memory_max, processor_time, system_memory};
+use crate::process::usage::{executable, memory_max, processor_time, system_memory, system_name};
 use crate::process::{enter_folder, instance, log, open_files, reason, text_file};
 use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::listening::Listening;
@@ -89,20 +90,11 @@ impl Process {
         run_id: String,
         manager: &Manager,
     ) -> Self {
-        let uname = rustix::system::uname();
-        let text = |part: &std::ffi::CStr| part.to_string_lossy().into_owned();
-        let os = format!(
-            "{} {} {}",
-            text(uname.sysname()),
-            text(uname.release()),
-            text(uname.machine())
-        );
-        let executable = std::env::current_exe().map(|p| p.display().to_string());
         let fixed = Facts {
-            pid: std::process::id(),
+            pid: ochre_os::process::id(),
             run_id,
-            os,
-            executable: executable.unwrap_or_default(),
+            os: system_name(),
+            executable: executable(),
             started_s: shared.clock.now().steady_ms / 1000,
             supervised: manager.name().to_owned(),
             system_memory: system_memory(),
@@ -168,6 +160,8 @@ impl Process {
         log::written_by(log::Writer::Server(engine));
         if let Some(instance) = instance::current() {
             instance.attach(engine);
+        } else {
+            instance::program_engine().get_or_init(|| engine);
         }
         let rule = engine.runtime().0.settings.oom_score;
         if let Err(error) = self.oom_score.change(rule, engine.primary_link.is_on()) {
@@ -201,7 +195,7 @@ impl Process {
         if self.aof.needs_rewrite() || engine.saves.state().rewrite_scheduled {
             while !engine.saves.begin_rewrite(self.now().steady_ms / 1000) {
                 engine.saves.cancel();
-                std::thread::sleep(save::CANCEL_STEP);
+                thread::sleep(save::CANCEL_STEP);
             }
             self.aof.rewrite(engine, After::Written, &|| self.clock.now());
         }
@@ -538,7 +532,7 @@ impl Host for Process {
     }
 
     fn sleep(&self, seconds: f64) {
-        std::thread::sleep(std::time::Duration::from_secs_f64(seconds));
+        thread::sleep(std::time::Duration::from_secs_f64(seconds));
     }
 
     fn log(&self, text: &str) {

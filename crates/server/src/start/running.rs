@@ -110,7 +110,7 @@ pub(crate) fn assemble(
 
 fn random_bytes<const N: usize>() -> anyhow::Result<[u8; N]> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes)
+    ochre_os::random::fill(&mut bytes)
         .map_err(|error| anyhow::anyhow!("cannot get random bytes from the OS: {error}"))?;
     Ok(bytes)
 }

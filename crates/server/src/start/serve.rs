@@ -93,7 +93,7 @@ fn first_lines(bare: bool) {
     log::notice(&format!(
         "Ochre version={OCHRE}, redis version={REPORTED}, bits={}, pid={}, just started",
         usize::BITS,
-        std::process::id()
+        ochre_os::process::id()
     ));
     if bare {
         log::warning(

@@ -103,7 +103,7 @@ impl Console {
         if action == "login" {
             let user = self.log_in(request, peer, now_ms)?;
             let mut random = [0; 32];
-            getrandom::fill(&mut random)
+            ochre_os::random::fill(&mut random)
                 .map_err(|_| Response::text(500, "The system gave no random bytes."))?;
             let token = self.sessions.begin(user, random, now_ms);
             return Ok(Answer::Whole(Response::text(200, "ok").with_cookie(cookie.set(&token))));

@@ -8,10 +8,10 @@
 
 use std::io;
 
-use mio::Registry;
 use ochre_base::memory::Uncounted;
 use ochre_console::http::{self, Parsed, Response};
 use ochre_net::socket::Socket;
+use ochre_os::poll::Registry;
 
 use super::port::ANY;
 use super::{Answer, Peer, Site};
@@ -140,7 +140,7 @@ impl Exchange {
             Answer::Whole(response) => response.encode(),
             Answer::Relay(stream, commands) => {
                 stream.set_nonblocking(true)?;
-                let socket = Socket::Unix(mio::net::UnixStream::from_std(stream).into());
+                let socket = Socket::Unix(ochre_os::net::Socket::from(stream).into());
                 self.server = Some(Outbox::new(socket, commands, registry)?);
                 Response::open_ended_head()
             }

@@ -7,11 +7,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mio::{Events, Poll, Token, Waker};
 use ochre_config::snapshot::WebPort;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
-use parking_lot::Mutex;
+use ochre_os::poll::{Events, Poll, Token, Waker};
+use ochre_os::sync::Mutex;
 
 use super::Site;
 use super::exchange::{Exchange, Progress};

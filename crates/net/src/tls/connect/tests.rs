@@ -1,6 +1,6 @@
 //! Tests against a blocking rustls server on a separate thread.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn with_server<T: Send>(
     let served = StreamOwned::new(connection, served);
     thread::scope(|scope| {
         let served = scope.spawn(|| serve(served));
-        ask(TlsClient::new(tcp, connector).unwrap());
+        ask(TlsClient::new(tcp.into(), connector).unwrap());
         served.join().unwrap()
     })
 }
@@ -199,7 +199,7 @@ fn ends_and_nonsense() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut served, _) = listener.accept().unwrap();
-        let mut client = TlsClient::new(tcp, &connector).unwrap();
+        let mut client = TlsClient::new(tcp.into(), &connector).unwrap();
         served.write_all(said).unwrap();
         if said.is_empty() {
             served.shutdown(std::net::Shutdown::Write).unwrap();

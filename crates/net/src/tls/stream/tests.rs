@@ -8,7 +8,7 @@ use crate::tls::options::{Options, SessionLimits, Verify};
 use crate::tls::testing::{Authority, Folder};
 
 /// Both ends of a loopback connection, without blocking.
-fn sockets() -> (Arc<TcpStream>, Arc<TcpStream>) {
+fn sockets() -> (Arc<Socket>, Arc<Socket>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (server, _) = listener.accept().unwrap();
@@ -16,7 +16,7 @@ fn sockets() -> (Arc<TcpStream>, Arc<TcpStream>) {
         stream.set_nonblocking(true).unwrap();
         stream.set_nodelay(true).unwrap();
     }
-    (Arc::new(TcpStream::from_std(client)), Arc::new(TcpStream::from_std(server)))
+    (Arc::new(Socket::from(client)), Arc::new(Socket::from(server)))
 }
 
 /// Creates a client and server that trust the same CA, before their handshake.

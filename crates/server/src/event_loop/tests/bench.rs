@@ -15,12 +15,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use mio::Events;
 use ochre_config::{Config, Settings, Surroundings, parse};
 use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::socket::Socket;
+use ochre_os::poll::Events;
 use ochre_resp::parse::{ReplyParser, Value};
 use ochre_resp::push_command;
 use ochre_testkit::line::{show, words};
@@ -252,7 +252,7 @@ impl Bench {
     pub(super) fn connect(&mut self, name: &str, event_loop: usize) {
         let (socket, theirs) = UnixStream::pair().unwrap();
         [&socket, &theirs].iter().for_each(|end| end.set_nonblocking(true).unwrap());
-        let theirs = Socket::Unix(Arc::new(mio::net::UnixStream::from_std(theirs)));
+        let theirs = Socket::Unix(Arc::new(theirs.into()));
         self.shared.intakes[event_loop].hand_over((theirs, None));
         self.clients.insert(name.to_owned(), Client { socket, input: Vec::new() });
         self.connected += 1;

@@ -16,13 +16,12 @@
 //! the channels, and each thread exits after its current batch. A panicking thread closes its
 //! channel, which counts as a failure.
 
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::Scope;
-
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
+use ochre_os::channel::{Receiver, Sender, channel};
+use ochre_os::thread::Scope;
 
 use super::replay::explain;
 
@@ -56,7 +55,7 @@ struct Lane {
 #[derive(Debug)]
 pub(super) struct Lanes<'scope, 'env> {
     engine: &'static Engine,
-    scope: &'scope Scope<'scope, 'env>,
+    scope: Scope<'scope, 'env>,
     lanes: Vec<Lane>,
     /// The database for subsequent commands.
     db: DbIndex,
@@ -70,11 +69,7 @@ pub(super) struct Lanes<'scope, 'env> {
 
 impl<'scope, 'env> Lanes<'scope, 'env> {
     /// Creates `count` lanes, at least one, whose threads end within `scope`.
-    pub(super) fn new(
-        engine: &'static Engine,
-        scope: &'scope Scope<'scope, 'env>,
-        count: usize,
-    ) -> Self {
+    pub(super) fn new(engine: &'static Engine, scope: Scope<'scope, 'env>, count: usize) -> Self {
         Self {
             engine,
             scope,
@@ -192,9 +187,9 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         let (to, batches) = channel::<Vec<u8>>();
         let (done, back) = channel::<Ran>();
         let engine = self.engine;
-        let thread = std::thread::Builder::new().name(format!("aof-{at}"));
-        let started = thread.spawn_scoped(self.scope, move || work(engine, at, &batches, &done));
-        started.ok().map(|_| Replayer { to, back })
+        let started =
+            self.scope.spawn(&format!("aof-{at}"), move || work(engine, at, &batches, &done));
+        started.ok().map(|()| Replayer { to, back })
     }
 }
 

@@ -50,7 +50,8 @@ use ochre_disk::{self as disk, File};
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::AofFacts;
-use parking_lot::{Mutex, MutexGuard};
+use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_os::thread;
 
 use self::directory::Directory;
 use self::writer::{Failure, PIN, Writer};
@@ -341,7 +342,7 @@ impl Aof {
     pub(crate) fn sync_forever(&self, engine: &'static Engine) {
         loop {
             // An embedded server's shutdown unparks the thread early.
-            std::thread::park_timeout(SYNC_EVERY);
+            thread::park_timeout(SYNC_EVERY);
             if engine.stopping.load(Ordering::Relaxed) {
                 return;
             }

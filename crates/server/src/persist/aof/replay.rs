@@ -26,6 +26,7 @@ use ochre_engine::request::replay::{Refusal, Replay};
 use ochre_engine::state::registry::Run;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lazyfree::LazyFree;
+use ochre_os::thread;
 
 use super::lanes::{BATCH_BYTES, Lanes};
 use crate::persist::load::Pace;
@@ -65,7 +66,7 @@ pub(super) fn workers(engine: &Engine) -> usize {
     if engine.blocked.load(Ordering::Relaxed) > 0 {
         return 1;
     }
-    std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX)
+    thread::processors().min(WORKERS_MAX)
 }
 
 /// Replays a file's commands, on worker threads if more than one is allowed.
@@ -79,7 +80,7 @@ pub(super) fn replay<R: Read>(
     if workers <= 1 {
         return run_here(engine, walk, before);
     }
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         let mut router = Router::new(engine, Lanes::new(engine, scope, workers));
         let result = route_all(engine, walk, before, &mut router);
         // Wait for the workers. Their errors precede this thread's in file order.

@@ -30,7 +30,7 @@ const LOG_EVERY: u64 = 30;
 
 /// Temporary path of the base file being written.
 pub(super) fn temporary(settings: &Settings) -> PathBuf {
-    settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", std::process::id()))
+    settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", ochre_os::process::id()))
 }
 
 /// Fails if the rewrite was cancelled. [`Aof::switch_off`] cancels under the AOF mutex, so the result

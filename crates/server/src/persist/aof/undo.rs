@@ -78,7 +78,7 @@ pub(crate) fn start(
         engine.registry.called_name(name).ok_or(why)
     };
     let (restore, select) = (called("RESTORE")?, called("SELECT")?);
-    let server = Client::new(Stream::Unix(entrance.connect(guest).map_err(failed)?));
+    let server = Client::new(Stream::Unix(entrance.connect(guest).map_err(failed)?.into()));
     let mut transfer = Transfer {
         engine,
         id: deletion.id,
@@ -94,9 +94,10 @@ pub(crate) fn start(
     let work = move || {
         record_writes(engine, !transfer.job.is_preview);
         engine.host.write_log(engine, &engine.runtime().0.settings);
-        let outcome = spawn(engine, &deletion)
-            .map_err(|error| reason(&error))
-            .and_then(|(process, keys)| transfer.run(process, Client::new(Stream::Unix(keys))));
+        let outcome =
+            spawn(engine, &deletion).map_err(|error| reason(&error)).and_then(|(process, keys)| {
+                transfer.run(process, Client::new(Stream::Unix(keys.into())))
+            });
         record_writes(engine, false);
         // The user may release the held files as soon as the job has ended.
         let synced = engine.host.sync_log(engine).map_err(|error| reason(&error));

@@ -17,6 +17,7 @@ use ochre_config::Settings;
 use ochre_disk::File;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::log::{Mark, recycle};
+use ochre_os::thread;
 use ochre_resp::push_command;
 
 /// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
@@ -151,7 +152,7 @@ impl Writer {
         let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
         if wait_us > 0 {
             // DEBUG AOF-FLUSH-SLEEP, for tests.
-            std::thread::sleep(Duration::from_micros(wait_us));
+            thread::sleep(Duration::from_micros(wait_us));
         }
         Ok(marks)
     }

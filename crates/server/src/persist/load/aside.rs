@@ -7,8 +7,8 @@
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
+use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_types::module::ModuleAux;
-use parking_lot::{Mutex, MutexGuard};
 
 /// A temporary keyspace for `repl-diskless-load swapdb`.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 
 use ochre_keyspace::log::{Effects, ReplicationLog};
 use ochre_keyspace::shard::DbIndex;
-use parking_lot::Mutex;
+use ochre_os::sync::Mutex;
 
 /// Bytes that a deletion takes in the log beside the key's name, with a SELECT, at most.
 const OVERHEAD: usize = 64;

@@ -36,6 +36,7 @@ use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_os::thread;
 use ochre_rdb::{Dialect, Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
 use ochre_types::limits::Limits;
 use ochre_types::module::{ModuleAux, Part};
@@ -218,7 +219,7 @@ pub(crate) fn load_into<R: Read>(
     };
     let workers = match how.twice {
         Twice::Replaced => 1,
-        Twice::Refused => std::thread::available_parallelism().map_or(1, usize::from),
+        Twice::Refused => thread::processors(),
     };
     let take = |batch| decoder.take(batch);
     let mut definitions = Vec::new();

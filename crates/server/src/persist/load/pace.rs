@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_engine::engine::Engine;
+use ochre_os::thread;
 
 use crate::process::log;
 
@@ -53,7 +54,7 @@ impl Pace {
             self.keys += 1;
             if self.keys >= self.delay.unsigned_abs() {
                 self.keys = 0;
-                std::thread::sleep(Duration::from_micros(1));
+                thread::sleep(Duration::from_micros(1));
             }
             return self.go_on();
         }
@@ -64,7 +65,7 @@ impl Pace {
             if left == 0 || !self.waits() {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_nanos(left).min(STEP));
+            thread::sleep(Duration::from_nanos(left).min(STEP));
         }
     }
 

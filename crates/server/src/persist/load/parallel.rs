@@ -8,9 +8,9 @@
 //! gets the error at its next batch. The queue's mutex is a leaf lock, held only to push or pop.
 
 use std::collections::VecDeque;
-use std::thread::Scope;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use ochre_os::sync::{Condvar, Mutex, MutexGuard};
+use ochre_os::thread::{self, Scope};
 
 /// Maximum bytes queued for the workers.
 const QUEUE_BYTES: usize = 8 << 20;
@@ -39,7 +39,7 @@ struct Queue<B> {
 impl<B: Load> Queue<B> {
     fn new() -> Self {
         let state = State { waiting: VecDeque::new(), bytes: 0, over: false, failure: None };
-        Self { state: Mutex::new(state), changed: Condvar::new() }
+        Self { state: Mutex::new(state), changed: Condvar::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<B>> {
@@ -110,7 +110,7 @@ impl<B: Load> Queue<B> {
 
 /// The producer's handle to the queue.
 pub(super) struct Feeder<'scope, 'env, B, F> {
-    scope: &'scope Scope<'scope, 'env>,
+    scope: Scope<'scope, 'env>,
     queue: &'scope Queue<B>,
     take: &'scope F,
     /// Maximum number of workers.
@@ -127,9 +127,8 @@ where
     pub(super) fn give(&mut self, batch: B) -> Result<(), String> {
         if self.started < self.most {
             let (queue, take) = (self.queue, self.take);
-            let thread = std::thread::Builder::new().name(format!("load-{}", self.started));
-            match thread.spawn_scoped(self.scope, move || queue.work(take)) {
-                Ok(_) => self.started += 1,
+            match self.scope.spawn(&format!("load-{}", self.started), move || queue.work(take)) {
+                Ok(()) => self.started += 1,
                 // Continue with the workers already running.
                 Err(_) => self.most = self.started,
             }
@@ -155,7 +154,7 @@ where
     F: Fn(B) -> Result<(), String> + Sync,
 {
     let queue = Queue::new();
-    let result = std::thread::scope(|scope| {
+    let result = thread::scope(|scope| {
         let feeder = Feeder { scope, queue: &queue, take: &take, most: workers.max(1), started: 0 };
         let result = feed(feeder);
         if let Err(why) = &result {

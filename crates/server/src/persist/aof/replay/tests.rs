@@ -282,7 +282,7 @@ fn commands_that_a_server_did_not_write_are_refused_where_they_stand() {
 #[test]
 fn commands_are_routed_by_what_they_touch() {
     let engine = server();
-    std::thread::scope(|scope| {
+    ochre_os::thread::scope(|scope| {
         let router = Router::new(engine, Lanes::new(engine, scope, 4));
         let target = |line: &str| {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();

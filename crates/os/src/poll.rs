@@ -1,0 +1,159 @@
+//! Events of sockets, with the interface of `mio`: epoll, edge-triggered.
+
+use std::io;
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+
+use mio::Interest;
+pub use mio::Token;
+use mio::unix::SourceFd;
+
+use crate::net::Socket;
+use crate::simulation::{Queue, Resource, Simulation};
+
+/// The time that a simulated poll takes at least. A loop that never waits so lets time pass.
+const SIMULATED_CALL: Duration = Duration::from_micros(50);
+
+/// Waits for the events of registered sockets.
+#[derive(Debug)]
+pub struct Poll {
+    poll: Resource<mio::Poll>,
+    registry: Registry,
+}
+
+impl Poll {
+    /// A poller without sockets.
+    pub fn new() -> io::Result<Self> {
+        if let Some(simulation) = Simulation::current() {
+            let id = simulation.kernel().network.add_poller();
+            let registry = Registry(Resource::Simulated(simulation, id));
+            return Ok(Self { poll: Resource::Simulated(simulation, id), registry });
+        }
+        let poll = mio::Poll::new()?;
+        let registry = Registry(Resource::System(poll.registry().try_clone()?));
+        Ok(Self { poll: Resource::System(poll), registry })
+    }
+
+    /// The list of sockets.
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Replaces `events` by new ones. Waits for the first, at most for `timeout`.
+    #[inline]
+    pub fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
+        events.list.clear();
+        match &mut self.poll {
+            Resource::System(poll) => {
+                poll.poll(&mut events.system, timeout)?;
+                events.list.extend(events.system.iter().map(|event| Event {
+                    token: event.token(),
+                    is_readable: event.is_readable() || event.is_error(),
+                    is_writable: event.is_writable(),
+                    is_read_closed: event.is_read_closed(),
+                }));
+            }
+            Resource::Simulated(simulation, id) => {
+                let timeout = timeout.map(|timeout| timeout.max(SIMULATED_CALL));
+                simulation.preemption_point();
+                simulation.wait_until(Queue::Poller(*id), timeout, || {
+                    simulation.kernel().network.take_events(*id, &mut events.list);
+                    events.list.first().map(drop)
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The sockets of a [`Poll`]. A socket leaves when it is closed.
+#[derive(Debug)]
+pub struct Registry(Resource<mio::Registry>);
+
+impl Registry {
+    /// Another handle to the same list.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self(match &self.0 {
+            Resource::System(registry) => Resource::System(registry.try_clone()?),
+            Resource::Simulated(simulation, id) => Resource::Simulated(*simulation, *id),
+        }))
+    }
+
+    /// Adds a socket. Its first event reports its present state.
+    pub fn register(&self, socket: &Socket, token: Token) -> io::Result<()> {
+        match (&self.0, &socket.0) {
+            (Resource::System(registry), Resource::System(socket)) => {
+                let interest = Interest::READABLE | Interest::WRITABLE;
+                registry.register(&mut SourceFd(&socket.as_raw_fd()), token, interest)
+            }
+            (Resource::Simulated(simulation, poller), Resource::Simulated(_, socket)) => {
+                simulation.kernel().register(*poller, *socket, token);
+                Ok(())
+            }
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+}
+
+/// Ends a poll from another thread.
+#[derive(Debug)]
+pub struct Waker {
+    waker: Resource<mio::Waker>,
+    token: Token,
+}
+
+impl Waker {
+    /// A waker whose events have `token`.
+    pub fn new(registry: &Registry, token: Token) -> io::Result<Self> {
+        let waker = match &registry.0 {
+            Resource::System(registry) => Resource::System(mio::Waker::new(registry, token)?),
+            Resource::Simulated(simulation, id) => Resource::Simulated(*simulation, *id),
+        };
+        Ok(Self { waker, token })
+    }
+
+    /// Ends the present or the next poll.
+    pub fn wake(&self) -> io::Result<()> {
+        match &self.waker {
+            Resource::System(waker) => waker.wake()?,
+            Resource::Simulated(simulation, id) => simulation.kernel().interrupt(*id, self.token),
+        }
+        Ok(())
+    }
+}
+
+/// The state of a socket after a change.
+#[derive(Debug, Clone, Copy)]
+pub struct Event {
+    /// The token with which the socket was registered.
+    pub token: Token,
+    /// A read or an accept would return bytes, a connection, the end or an error.
+    pub is_readable: bool,
+    /// A write would not block.
+    pub is_writable: bool,
+    /// The peer sends nothing more.
+    pub is_read_closed: bool,
+}
+
+/// The result of a poll.
+#[derive(Debug)]
+pub struct Events {
+    system: mio::Events,
+    list: Vec<Event>,
+}
+
+impl Events {
+    /// Has room for the `capacity` events that one poll returns at most.
+    pub fn with_capacity(capacity: usize) -> Self {
+        Self { system: mio::Events::with_capacity(capacity), list: Vec::with_capacity(capacity) }
+    }
+}
+
+impl std::ops::Deref for Events {
+    type Target = [Event];
+
+    #[inline]
+    fn deref(&self) -> &[Event] {
+        &self.list
+    }
+}

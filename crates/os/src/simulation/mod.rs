@@ -1,0 +1,221 @@
+//! A simulated operating system, in which whole servers run inside one real process.
+//!
+//! Simulated threads are real threads, but only one of them runs at a time. A call that would block
+//! passes the turn to the thread that is due next, and the clock jumps to that moment. All delays
+//! come from one seed, so a seed repeats its history.
+//!
+//! - `agenda`: the clock, the seed, and what is due when;
+//! - `scheduler`: threads and their turns;
+//! - `processes`: processes, signals and hosts;
+//! - `network`, `sockets`: TCP between the hosts, and the calls on it.
+//!
+//! **Invariants.** Only the running thread uses the `Kernel`. No choice depends on a memory address,
+//! on real time, or on the order in which real threads start.
+//!
+//! **Limits.** A real process has one simulation at most, and ends with it. The threads of a killed
+//! process never run again, so their memory stays. A thread loses its turn only in calls of this
+//! crate. A race between two atomic operations is therefore not found.
+
+mod agenda;
+mod network;
+mod processes;
+mod scheduler;
+mod sockets;
+
+use std::cell::Cell;
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use self::agenda::Agenda;
+pub(crate) use self::network::Endpoint;
+use self::network::Network;
+use self::processes::Processes;
+pub use self::processes::{Exit, PROCESSES_MAX, ProcessId};
+use self::scheduler::Threads;
+pub(crate) use self::scheduler::{Queue, ThreadId};
+
+/// The character of the simulated machines.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Decides all delays and random bytes.
+    pub seed: u64,
+    /// A thread loses its processor at one in so many preemption points.
+    pub preempts_every: u64,
+    /// The longest time for which it loses it. Most times are far shorter.
+    pub longest_stall: Duration,
+    /// The longest time by which a timed `park` ends late.
+    pub timer_slack: Duration,
+    /// The usual time that a packet takes.
+    pub latency: Duration,
+    /// The bytes that a connection holds in each direction.
+    pub socket_buffer: usize,
+    /// The fault that [`is_planted`] switches on.
+    pub planted: Option<&'static str>,
+}
+
+static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
+
+thread_local! {
+    static CURRENT: Cell<Option<Simulation>> = const { Cell::new(None) };
+    /// See [`charged_process`].
+    static CHARGED: Cell<Option<ProcessId>> = const { Cell::new(None) };
+}
+
+/// The simulation that the calling thread belongs to.
+///
+/// Without debug assertions this type has no value, so all code that needs one is removed.
+#[derive(Debug, Clone, Copy)]
+pub struct Simulation(Existence);
+
+#[derive(Debug, Clone, Copy)]
+enum Existence {
+    #[cfg(debug_assertions)]
+    Exists,
+}
+
+#[cfg(debug_assertions)]
+const IN_THIS_BUILD: Option<Simulation> = Some(Simulation(Existence::Exists));
+#[cfg(not(debug_assertions))]
+const IN_THIS_BUILD: Option<Simulation> = None;
+
+/// An object of the real kernel, or the number of one in the simulated kernel.
+#[derive(Debug)]
+pub(crate) enum Resource<S> {
+    System(S),
+    Simulated(Simulation, usize),
+}
+
+impl Simulation {
+    /// Begins the simulation. The calling thread becomes its process 0, on the host 10.0.0.0.
+    ///
+    /// # Panics
+    /// The build has no debug assertions, or this process has begun a simulation before.
+    pub fn begin(settings: Settings) -> Self {
+        let simulation = IN_THIS_BUILD.expect("a simulation needs a build with debug assertions");
+        let kernel = Kernel {
+            agenda: Agenda::new(settings.seed),
+            running: 0,
+            threads: Threads::of_caller(),
+            processes: Processes::of_caller(),
+            network: Network::default(),
+            settings,
+        };
+        assert!(KERNEL.set(Mutex::new(kernel)).is_ok(), "a simulation has begun already");
+        CURRENT.set(Some(simulation));
+        simulation
+    }
+
+    /// The simulation of the calling thread, if it is in one.
+    #[inline(always)]
+    pub fn current() -> Option<Self> {
+        IN_THIS_BUILD?;
+        CURRENT.get()
+    }
+
+    /// The simulated time since the beginning.
+    pub fn now(self) -> Duration {
+        self.kernel().agenda.now
+    }
+
+    /// A hash of all turns, packets and output so far. Two runs of one seed have the same.
+    pub fn fingerprint(self) -> u64 {
+        self.kernel().agenda.fingerprint
+    }
+
+    /// Reads the time, which takes a moment. So work with a time budget comes to an end.
+    pub(crate) fn read_counter(self) -> Duration {
+        let mut kernel = self.kernel();
+        kernel.agenda.now += Duration::from_nanos(200);
+        kernel.agenda.now
+    }
+
+    pub(crate) fn kernel(self) -> KernelGuard {
+        let Self(_exists) = self;
+        let charged = CHARGED.take();
+        KernelGuard { kernel: KERNEL.wait().lock(), charged }
+    }
+
+    /// Undoes [`uncharged`] while `work` runs.
+    pub(crate) fn charged<R>(self, work: impl FnOnce() -> R) -> R {
+        let process = self.kernel().process_id();
+        charging((process != 0).then_some(process), work)
+    }
+}
+
+/// Whether the calling thread is in a simulation.
+#[inline]
+pub fn is_on() -> bool {
+    Simulation::current().is_some()
+}
+
+/// Whether the simulation asks for the named fault, to see whether its checks find it.
+#[inline]
+pub fn is_planted(fault: &str) -> bool {
+    planted() == Some(fault)
+}
+
+/// The fault that the simulation asks for, if any.
+#[inline]
+pub fn planted() -> Option<&'static str> {
+    Simulation::current()?.kernel().settings.planted
+}
+
+/// The simulated process whose memory the calling thread allocates. An allocator may call this.
+#[inline(always)]
+pub fn charged_process() -> Option<ProcessId> {
+    IN_THIS_BUILD?;
+    CHARGED.get()
+}
+
+/// Runs work that a real kernel would do. Its memory counts for no simulated process, and it is
+/// not preempted. All of process 0 runs in this way.
+pub fn uncharged<R>(work: impl FnOnce() -> R) -> R {
+    charging(None, work)
+}
+
+fn charging<R>(process: Option<ProcessId>, work: impl FnOnce() -> R) -> R {
+    let before = CHARGED.replace(process);
+    let result = work();
+    CHARGED.set(before);
+    result
+}
+
+/// All state of the simulated operating system.
+pub(crate) struct Kernel {
+    settings: Settings,
+    pub(crate) agenda: Agenda,
+    /// The thread whose turn it is.
+    pub(crate) running: ThreadId,
+    threads: Threads,
+    processes: Processes,
+    pub(crate) network: Network,
+}
+
+/// Access to the kernel. Its allocations are [`uncharged`].
+pub(crate) struct KernelGuard {
+    kernel: MutexGuard<'static, Kernel>,
+    charged: Option<ProcessId>,
+}
+
+impl Drop for KernelGuard {
+    fn drop(&mut self) {
+        CHARGED.set(self.charged);
+    }
+}
+
+impl Deref for KernelGuard {
+    type Target = Kernel;
+
+    fn deref(&self) -> &Kernel {
+        &self.kernel
+    }
+}
+
+impl DerefMut for KernelGuard {
+    fn deref_mut(&mut self) -> &mut Kernel {
+        &mut self.kernel
+    }
+}
