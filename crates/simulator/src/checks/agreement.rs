@@ -1,0 +1,113 @@
+//! The state that must follow the faults: all nodes agree, and replicas equal their primaries.
+//!
+//! These checks ask the running nodes. The run repeats them until they pass, or its bound is over.
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::client::field;
+use crate::journals::{self, JOURNALS};
+use crate::operator::cluster::{self, Member};
+use crate::plan::{SERVICE, Topology};
+use crate::run::Run;
+use crate::world::{NodeId, node_at};
+
+/// The server that each server follows. Fails unless that is a primary, and the link is up.
+fn followed(run: &Run) -> Result<Vec<Option<NodeId>>> {
+    let mut followed = Vec::new();
+    for node in run.plan.server_nodes() {
+        let info = run.ask(node, "INFO replication")?;
+        let primary = field(&info, "master_host").and_then(node_at);
+        // A server with too few databases cannot load the snapshot.
+        let is_linked = field(&info, "master_link_status") != Some("down")
+            || run.plan.servers[node].is_misconfigured;
+        ensure!(is_linked, "node {node} has no link to its primary {primary:?}");
+        followed.push(primary);
+    }
+    let is_flat = followed.iter().flatten().all(|primary| followed[*primary].is_none());
+    ensure!(is_flat, "a replica follows a replica: {followed:?}");
+    Ok(followed)
+}
+
+/// All nodes agree on roles, slots and shards, and the links are as they say.
+pub(crate) fn of_roles(run: &Run) -> Result<()> {
+    let followed = followed(run)?;
+    if run.plan.topology == Topology::Cluster {
+        return of_shards(run, &followed);
+    }
+    let primaries = Vec::from_iter(run.plan.server_nodes().filter(|it| followed[*it].is_none()));
+    let [primary] = primaries[..] else { bail!("the nodes {primaries:?} are primaries") };
+    for sentinel in run.plan.sentinels.clone() {
+        let facts = run.ask(sentinel, &format!("SENTINEL MASTER {SERVICE}"))?;
+        let expected = [
+            format!(" ip {} ", crate::world::host(primary)),
+            " flags master ".to_owned(),
+            format!(" num-slaves {} ", followed.len() - 1),
+            format!(" num-other-sentinels {} ", run.plan.sentinels.len() - 1),
+        ];
+        for fact in expected {
+            ensure!(facts.contains(&fact), "node {sentinel} does not say{fact}but: {facts}");
+        }
+    }
+    Ok(())
+}
+
+/// All nodes of a cluster have the same view, which is returned. No slot is moving.
+pub(crate) fn of_cluster(run: &Run) -> Result<Vec<Member>> {
+    let members = cluster::view(run, 0)?;
+    for node in run.plan.server_nodes().skip(1) {
+        for (first, other) in members.iter().zip(cluster::view(run, node)?) {
+            ensure!(*first == other, "node 0 sees {first:?}, and node {node} sees {other:?}");
+        }
+    }
+    Ok(members)
+}
+
+fn of_shards(run: &Run, followed: &[Option<NodeId>]) -> Result<()> {
+    let members = of_cluster(run)?;
+    let mut shards = Vec::new();
+    for node in run.plan.server_nodes() {
+        let info = run.ask(node, "CLUSTER INFO")?;
+        ensure!(field(&info, "cluster_state") == Some("ok"), "node {node} finds the cluster down");
+        let named = members.iter().position(|member| member.id == members[node].primary);
+        ensure!(named == followed[node], "node {node} names {named:?}, and follows another");
+        shards.push(run.ask(node, "CLUSTER MYSHARDID")?);
+    }
+    for node in run.plan.server_nodes() {
+        let primary = followed[node].unwrap_or(node);
+        ensure!(shards[node] == shards[primary], "node {node} is not in the shard of its primary");
+        ensure!(!members[primary].slots.is_empty(), "node {primary} is a primary without slots");
+    }
+    Ok(())
+}
+
+/// Each replica has its primary's data (I10), and no primary has keys of a foreign slot (I19).
+pub(crate) fn of_data(run: &Run) -> Result<()> {
+    for (node, primary) in followed(run)?.into_iter().enumerate() {
+        match primary {
+            Some(_) if run.plan.servers[node].is_misconfigured => {}
+            Some(primary) => compare(run, node, primary)?,
+            None if run.plan.topology == Topology::Cluster => has_only_own_keys(run, node)?,
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn compare(run: &Run, replica: NodeId, primary: NodeId) -> Result<()> {
+    if run.ask(replica, "DEBUG DIGEST")? == run.ask(primary, "DEBUG DIGEST")? {
+        return Ok(());
+    }
+    let keys = format!("{} {}", run.ask(replica, "KEYS *")?, run.ask(primary, "KEYS *")?);
+    let digest = |node, key| run.ask(node, &format!("DEBUG DIGEST-VALUE {key}")).ok();
+    let key = keys.split(' ').find(|key| digest(replica, *key) != digest(primary, *key));
+    bail!("node {replica} differs from its primary {primary} in {}", key.unwrap_or("database 2"))
+}
+
+fn has_only_own_keys(run: &Run, node: NodeId) -> Result<()> {
+    let me = cluster::view(run, node)?.into_iter().nth(node).context("a node knows itself")?;
+    for slot in (0..JOURNALS).map(journals::slot).filter(|slot| !me.owns(*slot)) {
+        let count = run.ask(node, &format!("CLUSTER COUNTKEYSINSLOT {slot}"))?;
+        ensure!(count == "0", "node {node} has {count} keys of the foreign slot {slot}");
+    }
+    Ok(())
+}

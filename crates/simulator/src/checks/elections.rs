@@ -1,0 +1,105 @@
+//! The rules of elections, as the logs show them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Verdict;
+use crate::history::{Cause, History, Life, before};
+use crate::plan::{Plan, Topology};
+use crate::seconds;
+use crate::world::{NodeId, node_at};
+
+/// The candidate that has got each vote, by epoch and voter.
+type Votes<'a> = BTreeMap<(&'a str, NodeId), &'a str>;
+
+fn word(text: &str, index: usize) -> &str {
+    text.split(' ').nth(index).unwrap_or_default()
+}
+
+fn last_word(text: &str) -> &str {
+    text.rsplit(' ').next().unwrap_or_default()
+}
+
+pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
+    let votes = collect_votes(history, verdict);
+    for life in &history.lives {
+        match plan.topology {
+            Topology::Sentinel => check_sentinel(plan, history, life, &votes, verdict),
+            Topology::Cluster => check_member(plan, life, &votes, verdict),
+            Topology::Single | Topology::Replicas => {}
+        }
+    }
+}
+
+/// A node votes for one candidate in an epoch, also across a restart.
+fn collect_votes<'a>(history: &'a History, verdict: &mut Verdict) -> Votes<'a> {
+    let mut votes = Votes::new();
+    for life in &history.lives {
+        let node = life.node;
+        let of_sentinel = life.lines("+vote-for-leader").map(|line| (line, word(&line.text, 1)));
+        let of_member = life.lines("auth granted to").map(|line| (line, word(&line.text, 4)));
+        for (line, candidate) in of_sentinel.chain(of_member) {
+            let epoch = last_word(&line.text);
+            let first = votes.insert((epoch, node), candidate).unwrap_or(candidate);
+            // A vote that could not be stored is logged, but not sent.
+            let disk = [Cause::FailingDisk];
+            if first != candidate && !history.suffers(node, &disk, Duration::ZERO..line.time) {
+                verdict.broken(
+                    "vote",
+                    line.time,
+                    format!("node {node} votes twice in epoch {epoch}"),
+                );
+            }
+        }
+    }
+    votes
+}
+
+/// The number of votes in an epoch for the node that names its ID in a line with `introduction`.
+fn count(votes: &Votes<'_>, epoch: &str, life: &Life, introduction: &str) -> usize {
+    let id = life.lines(introduction).next().map_or("", |line| last_word(&line.text));
+    votes.iter().filter(|((other, _), candidate)| *other == epoch && **candidate == id).count()
+}
+
+fn check_member(plan: &Plan, life: &Life, votes: &Votes<'_>, verdict: &mut Verdict) {
+    for line in life.lines("after successful failover") {
+        let count = count(votes, word(&line.text, 3), life, ", I'm ");
+        if count <= plan.shards / 2 {
+            let text = format!("node {} takes over with {count} votes", life.node);
+            verdict.broken("majority", line.time, text);
+        }
+    }
+}
+
+fn check_sentinel(
+    plan: &Plan,
+    history: &History,
+    life: &Life,
+    votes: &Votes<'_>,
+    verdict: &mut Verdict,
+) {
+    let node = life.node;
+    let mut epoch = "";
+    let mut attempt = "";
+    for line in &life.log {
+        match word(&line.text, 0) {
+            "+new-epoch" => epoch = last_word(&line.text),
+            "+try-failover" => attempt = epoch,
+            "+elected-leader" => {
+                let count = count(votes, attempt, life, "Sentinel ID is");
+                if count <= plan.sentinels.len() / 2 {
+                    let text = format!("node {node} leads epoch {attempt} with {count} votes");
+                    verdict.broken("majority", line.time, text);
+                }
+            }
+            "+sdown" => {
+                let suspect = node_at(word(&line.text, 3));
+                if history.troubles_in(before(line.time, seconds(60))).next().is_none() {
+                    let text = format!("node {node} finds {suspect:?} down without any fault");
+                    verdict.broken("suspicion", line.time, text);
+                }
+            }
+            _ => {}
+        }
+    }
+}

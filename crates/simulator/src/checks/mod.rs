@@ -1,0 +1,44 @@
+//! The rules that a history must obey. `docs/internals/simulation.md` lists them by name.
+
+pub(crate) mod agreement;
+mod durability;
+mod elections;
+mod losses;
+mod processes;
+mod protection;
+mod replies;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::history::{History, Violation};
+use crate::plan::Plan;
+
+/// The result of all checks.
+#[derive(Debug, Default)]
+pub(crate) struct Verdict {
+    /// The earliest violation. Later ones are often its consequences.
+    pub(crate) violation: Option<Violation>,
+    /// The rows of `docs/loss.md` that explain the run's lost writes.
+    pub(crate) losses: BTreeSet<&'static str>,
+}
+
+impl Verdict {
+    fn broken(&mut self, rule: &'static str, time: Duration, text: String) {
+        if self.violation.as_ref().is_none_or(|earliest| time < earliest.time) {
+            self.violation = Some(Violation { rule, time, text });
+        }
+    }
+}
+
+pub(crate) fn judge(plan: &Plan, history: &History) -> Verdict {
+    let violation = history.violations.first().cloned();
+    let mut verdict = Verdict { violation, ..Verdict::default() };
+    processes::check(plan, history, &mut verdict);
+    replies::check(history, &mut verdict);
+    durability::check(plan, history, &mut verdict);
+    losses::check(plan, history, &mut verdict);
+    protection::check(plan, history, &mut verdict);
+    elections::check(plan, history, &mut verdict);
+    verdict
+}

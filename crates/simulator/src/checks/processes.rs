@@ -1,0 +1,57 @@
+//! A process ends only for a reason, and SIGTERM ends it in time.
+
+use ochre_os::process::SIGABRT;
+use ochre_os::simulation::Exit;
+
+use super::Verdict;
+use crate::history::{Cause, History, Life, Role, before};
+use crate::plan::Plan;
+use crate::seconds;
+
+pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
+    for life in &history.lives {
+        let node = life.node;
+        let has_bad_disk = history.suffers(node, &[Cause::FailingDisk], life.span.clone());
+        let is_unexpected = match life.exit {
+            Some(Exit::Signal(signal)) => signal == SIGABRT,
+            Some(Exit::Code(code)) => code != 0 && !has_bad_disk,
+            None => false,
+        };
+        if is_unexpected {
+            let last = life.log.last().map_or("", |line| &line.text);
+            let last = Vec::from_iter(last.lines().filter(|it| !it.is_empty()).take(3)).join(" ");
+            verdict.broken("exit", life.span.end, format!("node {node} has ended: {last}"));
+        }
+        let is_misconfigured = plan.servers.iter().any(|server| server.is_misconfigured);
+        if let Some(line) = life.lines("== CRITICAL ==").next().filter(|_| !is_misconfigured) {
+            verdict.broken("stream", line.time, format!("node {node}: {}", line.text));
+        }
+        check_shutdown(plan, history, life, verdict);
+    }
+}
+
+/// With no other trouble, a shutdown is quick, and a planned hand-over takes place.
+fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Verdict) {
+    let Some(asked) = life.lines("Received SIGTERM").next().map(|line| line.time) else { return };
+    let node = life.node;
+    let bound = asked + seconds(6);
+    let mut troubles = history.troubles_in(before(bound, seconds(30)));
+    if troubles.any(|it| it.node != node || it.cause != Cause::Down || it.span.end < asked) {
+        return;
+    }
+    if life.span.end > bound {
+        verdict.broken("shutdown", bound, format!("node {node} still runs 6 s after SIGTERM"));
+    }
+    let role = |life: &Life, time| life.state_at(time).map(|state| state.role);
+    let replicas = plan.server_nodes().filter_map(|other| history.life_at(other, asked));
+    let replicas = Vec::from_iter(replicas.filter(|other| {
+        role(other, asked) == Some(Role::Replica) && other.primary_at(asked) == Some(node)
+    }));
+    let can_hand_over = plan.hands_over
+        && life.exit == Some(Exit::Code(0))
+        && replicas.iter().any(|replica| !plan.servers[replica.node].is_misconfigured);
+    let due = life.span.end + seconds(1);
+    if can_hand_over && !replicas.iter().any(|replica| role(replica, due) == Some(Role::Primary)) {
+        verdict.broken("hand-over", due, format!("node {node} has ended without a successor"));
+    }
+}

@@ -1,0 +1,124 @@
+//! Restart protection keeps its promises, and does no harm (I18).
+
+use std::time::Duration;
+
+use super::Verdict;
+use crate::history::{Cause, History, Life, Role, State, before};
+use crate::journals::Outcome;
+use crate::plan::{Plan, Topology};
+use crate::seconds;
+
+/// A replica logs this when it waits for a failover.
+pub(crate) const HOLDS_OUT: &str = "Keeping the data for";
+
+pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
+    for life in history.lives.iter().filter(|life| !life.states.is_empty()) {
+        for line in life.lines(HOLDS_OUT) {
+            check_hold(history, life, line.time, verdict);
+        }
+        if plan.servers[life.node].is_protected && !plan.servers[life.node].is_misconfigured {
+            for line in life.lines("Finished with success") {
+                check_replacement(plan, history, life, line.time, verdict);
+            }
+        }
+    }
+}
+
+/// The process that a replica tries to follow.
+fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Option<&'a Life> {
+    let asked = replica.lines("Connecting to MASTER").rfind(|line| line.time <= time)?.time;
+    let primary = history.life_at(replica.primary_at(time)?, time)?;
+    // Otherwise either of two processes may have answered.
+    (primary.span.start < asked).then_some(primary)
+}
+
+/// Only a replica that is ahead holds out, and its primary then refuses writes.
+fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut Verdict) {
+    let Some(primary) = primary_of(history, replica, time) else { return };
+    let Some((own, theirs)) = replica.state_at(time).zip(primary.state_at(time)) else { return };
+    let journals = &history.journals;
+    let node = replica.node;
+    if let Some(entry) = history.missing(own, theirs).filter(|_| theirs.role == Role::Primary) {
+        let text = format!("node {node} holds out, but lacks {}", journals.describe(entry));
+        verdict.broken("hold", time, text);
+    }
+    if history.suffers(node, &[Cause::Stopped, Cause::CutOff], before(time, seconds(1))) {
+        return;
+    }
+    for (id, entry) in journals.entries.iter().enumerate() {
+        if let Outcome::Confirmed { time: confirmed, .. } = entry.outcome
+            && std::ptr::eq(&history.lives[entry.life], primary)
+            && time < entry.sent
+            && confirmed < time + seconds(1)
+        {
+            let entry = journals.describe(id);
+            let text =
+                format!("node {} confirms {entry} while node {node} holds out", primary.node);
+            verdict.broken("hold", confirmed, text);
+        }
+    }
+}
+
+/// A full synchronization, which has ended at `time`, drops nothing without a copy. It drops nothing
+/// at all if a failover could have saved the data.
+fn check_replacement(
+    plan: &Plan,
+    history: &History,
+    life: &Life,
+    time: Duration,
+    verdict: &mut Verdict,
+) {
+    let Some(began) = life.lines("Full resync").rfind(|line| line.time <= time) else { return };
+    let Some((old, new)) = life.state_at(began.time).zip(life.state_at(time)) else { return };
+    let Some(primary) = primary_of(history, life, time) else { return };
+    // In a cluster, a journal also leaves with its slot, and a replica with its shard.
+    let mut old = old.clone();
+    let Some(theirs) = primary.state_at(time).filter(|_| new.role != Role::Loading) else { return };
+    for (journal, last) in old.last.iter_mut().enumerate() {
+        if !theirs.claims[journal] || has_moved(history, journal, time) {
+            *last = crate::journals::EMPTY;
+        }
+    }
+    let Some(entry) = history.missing(new, &old) else { return };
+    let lost = history.journals.describe(entry);
+    let node = life.node;
+    let has_copy = life.logs("The old data is in", old.time.saturating_sub(seconds(60))..time)
+        || history.suffers(node, &[Cause::FailingDisk], old.time..time);
+    if !has_copy {
+        verdict.broken("copy", time, format!("node {node} drops {lost} without a copy"));
+    }
+    if could_fail_over(plan, history, life, primary, time) {
+        let text = format!("node {} has restarted, and wipes {lost} on node {node}", primary.node);
+        verdict.broken("protection", time, text);
+    }
+}
+
+fn has_moved(history: &History, journal: usize, time: Duration) -> bool {
+    let slot = format!(" {} ", crate::journals::slot(journal));
+    history.actions.iter().any(|action| action.time <= time && action.text.contains(&slot))
+}
+
+/// Whether a primary has led since its restart, and restarts of primaries were the only trouble.
+fn could_fail_over(
+    plan: &Plan,
+    history: &History,
+    replica: &Life,
+    primary: &Life,
+    time: Duration,
+) -> bool {
+    let has_electors = matches!(plan.topology, Topology::Sentinel | Topology::Cluster);
+    let is_leading = |state: &State| state.time > time || state.role == Role::Primary;
+    let Some(earlier) = history.life_before(primary) else { return false };
+    let mut troubles = history.troubles_in(Duration::ZERO..time);
+    let is_first_restart = |node| {
+        history.lives.iter().filter(|it| it.node == node && it.span.end <= time).count() <= 1
+    };
+    has_electors
+        && plan.servers[primary.node].is_protected
+        && primary.states.iter().chain(&earlier.states).all(is_leading)
+        && replica.span.start < earlier.span.end
+        && troubles.all(|it| {
+            it.cause == Cause::WrongClock
+                || it.cause == Cause::Down && it.node < plan.shards && is_first_restart(it.node)
+        })
+}

@@ -1,0 +1,83 @@
+//! A blocking connection to a simulated node. No partition is ever between a client and a node.
+
+use std::io;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use ochre_net::client::Stream;
+use ochre_os::net::Socket;
+use ochre_resp::parse::Value;
+use ochre_resp::push_command;
+
+use crate::world::{NodeId, address};
+
+/// One connection. After an error of the socket it must be dropped.
+#[derive(Debug)]
+pub struct Client {
+    connection: ochre_net::client::Client,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Connects. `timeout` limits that, and each later wait.
+    pub fn connect(node: NodeId, timeout: Duration) -> io::Result<Self> {
+        let socket = Socket::connect(address(node), None, timeout)?;
+        socket.set_write_timeout(Some(timeout))?;
+        Ok(Self { connection: ochre_net::client::Client::new(Stream::Tcp(socket)), timeout })
+    }
+
+    /// Sends commands, one a line, with blanks between the words. `""` is an empty word.
+    pub fn send(&mut self, lines: &str) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for line in lines.lines() {
+            let words = line.split(' ').map(|word| if word == "\"\"" { "" } else { word });
+            push_command(&mut bytes, &Vec::from_iter(words));
+        }
+        self.connection.send(&bytes)
+    }
+
+    /// The next reply, if it comes within `timeout`.
+    pub fn reply_within(&mut self, timeout: Duration) -> io::Result<Option<Value>> {
+        self.connection.reply(timeout)
+    }
+
+    /// The next reply.
+    pub fn reply(&mut self) -> io::Result<Value> {
+        Ok(self.reply_within(self.timeout)?.ok_or(io::ErrorKind::TimedOut)?)
+    }
+
+    /// Sends commands, and returns their replies.
+    pub fn pipeline(&mut self, lines: &str) -> io::Result<Vec<Value>> {
+        self.send(lines)?;
+        lines.lines().map(|_| self.reply()).collect()
+    }
+
+    /// Sends commands, and returns the last reply as [`text`]. Fails if any reply is an error.
+    pub fn call(&mut self, lines: &str) -> Result<String> {
+        let replies = self.pipeline(lines)?;
+        if let Some(error) = replies.iter().find(|reply| reply.error().is_some()) {
+            bail!("{}", text(error));
+        }
+        replies.last().map(text).context("no command was given")
+    }
+}
+
+/// A reply as text. The items of an array are joined by blanks.
+pub fn text(reply: &Value) -> String {
+    if let Some(bytes) = reply.error().or(reply.bytes()) {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
+    if let Some(items) = reply.items() {
+        return Vec::from_iter(items.iter().map(text)).join(" ");
+    }
+    match reply {
+        Value::Integer(number) => number.to_string(),
+        _ if reply.is_null() => "nil".to_owned(),
+        _ => format!("{reply:?}"),
+    }
+}
+
+/// The value of a field in the text of INFO.
+pub fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}

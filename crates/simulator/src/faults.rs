@@ -1,0 +1,266 @@
+//! The faults, and the service manager that starts each node again.
+//!
+//! A fault strikes after a random pause, or just after a line in a log. So many strike in the middle
+//! of a start, a save, a synchronization or an election. Faults overlap, and each one ends.
+
+use std::time::Duration;
+
+use ochre_disk::testing::{Image, Operation};
+use ochre_os::process::{SIGKILL, SIGTERM};
+use ochre_os::thread;
+
+use crate::dice::Dice;
+use crate::history::{Cause, Role};
+use crate::run::{Run, join, spawn};
+use crate::world::{NodeId, host};
+use crate::{millis, seconds};
+
+/// The time between two looks at all nodes.
+pub(crate) const LOOK: Duration = millis(25);
+/// The time after SIGTERM at which the service manager sends SIGKILL.
+pub(crate) const GRACE: Duration = seconds(30);
+/// The most faults in one run.
+const FAULTS_MAX: usize = 30;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Terminate,
+    Kill,
+    PowerCut,
+    /// A kill, and a start without data files.
+    EmptyStart,
+    /// A kill, and a start with the data files of an earlier time.
+    OldFiles,
+    Pause,
+    /// No packet passes between the victims and all other nodes.
+    Isolation,
+    /// Packets between the victims and some other nodes are held, often in one direction only.
+    Partition,
+    SlowDisk,
+    FailingDisk,
+    ClockStep,
+}
+
+impl Fault {
+    /// All kinds. The most fruitful ones are listed twice.
+    pub(crate) const ALL: &[Self] = &[
+        Self::Terminate,
+        Self::Terminate,
+        Self::Kill,
+        Self::PowerCut,
+        Self::EmptyStart,
+        Self::OldFiles,
+        Self::Pause,
+        Self::Isolation,
+        Self::Partition,
+        Self::Partition,
+        Self::SlowDisk,
+        Self::FailingDisk,
+        Self::ClockStep,
+    ];
+}
+
+/// The data files with which a node starts.
+#[derive(Debug, Clone)]
+enum Files {
+    Own,
+    Gone,
+    Old(Image),
+}
+
+/// The way in which a node starts after its process has ended.
+#[derive(Debug, Clone)]
+pub(crate) struct Restart {
+    delay: Duration,
+    files: Files,
+}
+
+impl Default for Restart {
+    fn default() -> Self {
+        Self { delay: seconds(1), files: Files::Own }
+    }
+}
+
+/// Watches all nodes, and starts those that have ended. Never returns.
+pub(crate) fn supervise(run: &Run) {
+    let world = run.world;
+    loop {
+        thread::sleep(LOOK);
+        for node in run.plan.nodes() {
+            world.observe(node);
+            if world.exit(node).is_none() {
+                continue;
+            }
+            let life = world.life(node);
+            let ended = world.history().lives[life].span.end;
+            if world.now() < ended + run.restarts.lock()[node].delay {
+                continue;
+            }
+            match std::mem::take(&mut run.restarts.lock()[node]).files {
+                Files::Own => {}
+                Files::Gone => world.replace_data(node, None),
+                Files::Old(image) => world.replace_data(node, Some(&image)),
+            }
+            let span = ended..world.now() + seconds(1);
+            world.history().troubles.push(crate::history::Trouble {
+                node,
+                cause: Cause::Down,
+                span,
+            });
+            world.note(format!("node {node} starts"));
+            world.start(node);
+        }
+    }
+}
+
+/// Causes faults for the length of the plan. Returns when all have ended.
+pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
+    let world = run.world;
+    let end = world.now() + run.plan.length;
+    let mut threads = Vec::new();
+    let mut old_images = Vec::from_iter(run.plan.nodes().map(|node| world.image(node)));
+    let mut victims = vec![0];
+    thread::sleep(dice.time(run.plan.length));
+    while world.now() < end && threads.len() < FAULTS_MAX {
+        choose_victims(run, dice, &mut victims);
+        let fault = dice.pick(&run.plan.faults);
+        let length = dice.time(4 * run.plan.node_timeout);
+        for &node in &victims {
+            let old = old_images[node].clone();
+            let blow = Blow { run, node, length, victims: victims.clone(), old };
+            let mut dice = dice.split();
+            threads.push(spawn(move || blow.deal(fault, &mut dice)));
+        }
+        let node = dice.below(old_images.len());
+        old_images[node] = world.image(node);
+        thread::sleep(dice.time(run.plan.gap).min(end.saturating_sub(world.now())));
+    }
+    join(threads);
+}
+
+/// Replaces the victims of the last fault, unless they are struck again.
+fn choose_victims(run: &Run, dice: &mut Dice, victims: &mut Vec<NodeId>) {
+    let nodes = run.plan.nodes();
+    match dice.below(10) {
+        0..=2 => {
+            // The first line of a burst is no better than a later one.
+            for _ in 0..=dice.below(8) {
+                *victims = vec![run.world.await_line(seconds(1))];
+            }
+            thread::sleep(dice.time(millis(5)));
+        }
+        3..=4 => *victims = Vec::from_iter(dice.any(&run.with_role(Role::Primary))),
+        5 => *victims = run.with_role(Role::Primary),
+        6 => *victims = vec![dice.below(nodes.len())],
+        7 => *victims = nodes.filter(|_| dice.one_in(2)).collect(),
+        _ => {}
+    }
+}
+
+/// One fault on one node.
+struct Blow {
+    run: &'static Run,
+    node: NodeId,
+    length: Duration,
+    /// All nodes that get this fault now.
+    victims: Vec<NodeId>,
+    /// The node's disk at an earlier time.
+    old: Image,
+}
+
+impl Blow {
+    /// Causes the fault, and returns when it is over.
+    fn deal(&self, fault: Fault, dice: &mut Dice) {
+        let Self { run: &Run { world, .. }, node, length, .. } = *self;
+        world.note(format!("{fault:?} of node {node}, for {length:.3?}"));
+        match fault {
+            Fault::Terminate => self.restart(Files::Own, || self.terminate()),
+            Fault::Kill => self.restart(Files::Own, || world.signal(node, SIGKILL)),
+            Fault::PowerCut => self.restart(Files::Own, || world.cut_power(node, dice.below(99))),
+            Fault::EmptyStart => self.restart(Files::Gone, || world.signal(node, SIGKILL)),
+            Fault::OldFiles => {
+                self.restart(Files::Old(self.old.clone()), || world.signal(node, SIGKILL));
+            }
+            Fault::Pause => {
+                let process = world.process(node);
+                world.simulation.stop_process(process);
+                self.endure(Cause::Stopped);
+                world.simulation.continue_process(process);
+            }
+            Fault::Isolation => self.partition(|| true),
+            Fault::Partition => self.partition(|| dice.one_in(3)),
+            Fault::SlowDisk => {
+                let delay = dice.time(seconds(2));
+                world.change_disk(node, |disk| disk.delay = delay);
+                self.endure(Cause::SlowDisk);
+                world.change_disk(node, |disk| disk.delay = Duration::ZERO);
+                // A sync that has begun is still slow.
+                world.note_trouble(node, Cause::SlowDisk, delay);
+            }
+            Fault::FailingDisk => {
+                use Operation::{Create, Rename, Sync, SyncDirectory, Write};
+                let failing: &[Operation] =
+                    dice.pick(&[&[Write, Create][..], &[Sync], &[Sync, SyncDirectory], &[Rename]]);
+                world.note(format!("the calls {failing:?} fail"));
+                world.change_disk(node, |disk| disk.failing = failing);
+                self.endure(Cause::FailingDisk);
+                world.change_disk(node, |disk| disk.failing = &[]);
+            }
+            Fault::ClockStep => {
+                let error_ms = dice.time(seconds(3600)).as_millis() as i64 * dice.pick(&[-1, 1]);
+                world.simulation.set_clock_error(host(node), error_ms);
+                self.endure(Cause::WrongClock);
+                world.simulation.set_clock_error(host(node), 0);
+            }
+        }
+    }
+
+    fn endure(&self, cause: Cause) {
+        self.run.world.note_trouble(self.node, cause, self.length);
+        thread::sleep(self.length);
+    }
+
+    /// Ends the process, and waits for the next one.
+    fn restart(&self, files: Files, end: impl FnOnce()) {
+        let life = self.run.world.life(self.node);
+        self.run.restarts.lock()[self.node] = Restart { delay: self.length, files };
+        end();
+        while self.run.world.life(self.node) == life {
+            thread::sleep(4 * LOOK);
+        }
+    }
+
+    fn terminate(&self) {
+        let world = self.run.world;
+        let process = world.process(self.node);
+        let deadline = world.now() + GRACE;
+        world.signal(self.node, SIGTERM);
+        while world.simulation.exit_of(process).is_none() {
+            if world.now() > deadline {
+                world.note(format!("node {} has not ended, and is killed", self.node));
+                world.signal(self.node, SIGKILL);
+            }
+            world.note_trouble(self.node, Cause::Down, 4 * LOOK);
+            thread::sleep(4 * LOOK);
+        }
+    }
+
+    /// Blocks each direction between this node and the other side for which `is_blocked` says so.
+    fn partition(&self, mut is_blocked: impl FnMut() -> bool) {
+        let world = self.run.world;
+        let others = self.run.plan.nodes().filter(|other| !self.victims.contains(other));
+        let routes = others.flat_map(|other| [(self.node, other), (other, self.node)]);
+        let routes = Vec::from_iter(routes.filter(|_| is_blocked()));
+        world.note(format!("the routes {routes:?} are blocked"));
+        for &(from, to) in &routes {
+            world.simulation.block(host(from), host(to));
+            // The held packets arrive only with the next retransmission.
+            world.note_trouble(from, Cause::CutOff, self.length + seconds(1));
+            world.note_trouble(to, Cause::CutOff, self.length + seconds(1));
+        }
+        thread::sleep(self.length);
+        for (from, to) in routes {
+            world.simulation.unblock(host(from), host(to));
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The record of a run: each process with its log and its data, each fault, and each client's call.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ochre_os::simulation::Exit;
+
+use crate::journals::{EntryId, JOURNALS, Journals};
+use crate::world::NodeId;
+
+/// The index of a process in [`History::lives`].
+pub(crate) type LifeId = usize;
+
+/// The end of a span that has not ended.
+pub(crate) const NEVER: Duration = Duration::from_secs(1 << 32);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Primary,
+    Replica,
+    /// A replica between its old and its new data.
+    Loading,
+}
+
+/// What a server has in memory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct State {
+    /// The time at which it was first seen.
+    pub(crate) time: Duration,
+    pub(crate) role: Role,
+    /// The last entry of each journal.
+    pub(crate) last: [EntryId; JOURNALS],
+    /// For each journal, whether the server takes its slot for its own, or imports it.
+    pub(crate) claims: [bool; JOURNALS],
+}
+
+/// A line of a log, without its prefix.
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub(crate) time: Duration,
+    pub(crate) text: String,
+}
+
+/// One process of a node.
+#[derive(Debug)]
+pub(crate) struct Life {
+    pub(crate) node: NodeId,
+    pub(crate) span: Range<Duration>,
+    pub(crate) exit: Option<Exit>,
+    /// The machine has lost power before the next process began.
+    pub(crate) lost_power: bool,
+    /// The data files were removed or replaced before the next process began.
+    pub(crate) lost_files: bool,
+    pub(crate) log: Vec<Line>,
+    /// A server's states, from the end of its start on.
+    pub(crate) states: Vec<State>,
+}
+
+impl Life {
+    pub(crate) fn state_at(&self, time: Duration) -> Option<&State> {
+        self.states[..self.states.partition_point(|state| state.time <= time)].last()
+    }
+
+    /// The lines that contain `text`.
+    pub(crate) fn lines<'a>(&'a self, text: &'a str) -> impl DoubleEndedIterator<Item = &'a Line> {
+        self.log.iter().filter(move |line| line.text.contains(text))
+    }
+
+    pub(crate) fn logs(&self, text: &str, span: Range<Duration>) -> bool {
+        self.lines(text).any(|line| span.start <= line.time && line.time <= span.end)
+    }
+
+    /// The node that this replica has last tried to follow by `time`.
+    pub(crate) fn primary_at(&self, time: Duration) -> Option<NodeId> {
+        let line = self.lines("Connecting to MASTER").rfind(|line| line.time <= time)?;
+        crate::world::node_at(line.text.rsplit(' ').next()?)
+    }
+}
+
+/// A reason for which a node may fail to do its work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// It ends, is gone, or starts.
+    Down,
+    Stopped,
+    /// It misses the packets of some nodes, or they miss its packets.
+    CutOff,
+    SlowDisk,
+    FailingDisk,
+    WrongClock,
+    /// An operator replaces a primary without its help.
+    Forced,
+    /// An operator changes roles, slots or links in an orderly way.
+    Operator,
+}
+
+#[derive(Debug)]
+pub(crate) struct Trouble {
+    pub(crate) node: NodeId,
+    pub(crate) cause: Cause,
+    pub(crate) span: Range<Duration>,
+}
+
+/// A read of a journal's last entry.
+#[derive(Debug)]
+pub(crate) struct Read {
+    pub(crate) journal: usize,
+    pub(crate) life: LifeId,
+    pub(crate) span: Range<Duration>,
+    pub(crate) last: EntryId,
+}
+
+/// A broken rule.
+#[derive(Debug, Clone)]
+pub(crate) struct Violation {
+    /// The rule's name in `docs/internals/simulation.md`.
+    pub(crate) rule: &'static str,
+    pub(crate) time: Duration,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) lives: Vec<Life>,
+    pub(crate) troubles: Vec<Trouble>,
+    /// The faults and the operator's commands, in words.
+    pub(crate) actions: Vec<Line>,
+    pub(crate) journals: Journals,
+    pub(crate) reads: Vec<Read>,
+    /// The rules that were seen to break during the run. The checks find the others afterwards.
+    pub(crate) violations: Vec<Violation>,
+}
+
+impl History {
+    /// The newest process of a node by `time`, which may have ended.
+    pub(crate) fn life_at(&self, node: NodeId, time: Duration) -> Option<&Life> {
+        self.lives.iter().rfind(|life| life.node == node && life.span.start <= time)
+    }
+
+    /// The process of the same node before this one.
+    pub(crate) fn life_before(&self, life: &Life) -> Option<&Life> {
+        self.lives.iter().rfind(|it| it.node == life.node && it.span.start < life.span.start)
+    }
+
+    /// The troubles that overlap `span`.
+    pub(crate) fn troubles_in(&self, span: Range<Duration>) -> impl Iterator<Item = &Trouble> {
+        self.troubles
+            .iter()
+            .filter(move |it| it.span.start <= span.end && span.start <= it.span.end)
+    }
+
+    pub(crate) fn suffers(&self, node: NodeId, causes: &[Cause], span: Range<Duration>) -> bool {
+        self.troubles_in(span).any(|it| it.node == node && causes.contains(&it.cause))
+    }
+
+    /// An entry of `part` that `whole` lacks, if there is one.
+    pub(crate) fn missing(&self, whole: &State, part: &State) -> Option<EntryId> {
+        let mut pairs = whole.last.into_iter().zip(part.last);
+        pairs.find(|(last, entry)| !self.journals.holds(*last, *entry)).map(|(_, entry)| entry)
+    }
+}
+
+/// The span of the given length that ends at `time`.
+pub(crate) fn before(time: Duration, length: Duration) -> Range<Duration> {
+    time.saturating_sub(length)..time
+}

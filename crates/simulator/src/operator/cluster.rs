@@ -1,0 +1,177 @@
+//! The operator's work on a cluster.
+
+use anyhow::{Context, Result, ensure};
+use ochre_base::slot::SLOTS;
+use ochre_os::thread;
+
+use super::tell;
+use crate::dice::Dice;
+use crate::journals::{self, JOURNALS};
+use crate::plan::PASSWORD;
+use crate::run::Run;
+use crate::world::{NodeId, PORT, host, node_at};
+use crate::{millis, seconds};
+
+/// A line of CLUSTER NODES.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) node: NodeId,
+    pub(crate) id: String,
+    /// The flags, without `myself`.
+    pub(crate) flags: String,
+    /// The ID of its primary, or `-`.
+    pub(crate) primary: String,
+    /// Its ranges of slots. Its own line also has the marks of moving slots.
+    pub(crate) slots: Vec<String>,
+}
+
+impl Member {
+    pub(crate) fn owns(&self, slot: u16) -> bool {
+        self.slots.iter().any(|range| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            first.parse().is_ok_and(|it: u16| it <= slot) && last.parse().is_ok_and(|it| slot <= it)
+        })
+    }
+
+    pub(crate) fn is_primary(&self) -> bool {
+        self.flags.contains("master")
+    }
+
+    /// The other node's ID, if the slot has a mark with this arrow.
+    fn mark(&self, slot: u16, arrow: &str) -> Option<&str> {
+        let start = format!("[{slot}{arrow}");
+        self.slots.iter().find_map(|word| word.strip_prefix(&start)?.strip_suffix(']'))
+    }
+}
+
+/// The cluster as a node sees it, in the order of the nodes.
+pub(crate) fn view(run: &Run, node: NodeId) -> Result<Vec<Member>> {
+    let mut members = Vec::new();
+    for line in run.ask(node, "CLUSTER NODES")?.lines() {
+        let words = Vec::from_iter(line.split(' '));
+        members.push(Member {
+            node: node_at(words[1]).with_context(|| format!("node {node} lists {line}"))?,
+            id: words[0].to_owned(),
+            flags: words[2].replace("myself,", ""),
+            primary: words[3].to_owned(),
+            slots: words[8..].iter().map(|word| (*word).to_owned()).collect(),
+        });
+    }
+    members.sort_by_key(|member| member.node);
+    ensure!(members.len() == run.plan.servers.len(), "node {node} knows {members:?}");
+    Ok(members)
+}
+
+/// What each node says of itself.
+fn own_lines(run: &Run) -> Result<Vec<Member>> {
+    run.plan.server_nodes().map(|node| Ok(view(run, node)?.swap_remove(node))).collect()
+}
+
+pub(super) fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<String> {
+    let id = run.ask(primary, "CLUSTER MYID")?;
+    tell(run, replica, &format!("CLUSTER REPLICATE {id}"))
+}
+
+pub(super) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
+    let shards = run.plan.shards;
+    for node in run.plan.server_nodes() {
+        if node < shards {
+            let slots = node * SLOTS / shards..(node + 1) * SLOTS / shards;
+            tell(run, node, &format!("CLUSTER ADDSLOTSRANGE {} {}", slots.start, slots.end - 1))?;
+        }
+        if node > 0 {
+            tell(run, node, &format!("CLUSTER MEET {} {PORT}", host(dice.below(node))))?;
+        }
+        thread::sleep(dice.time(millis(300)));
+        if node >= shards {
+            // This succeeds as soon as the node has heard of the primary.
+            let id = run.ask(node % shards, "CLUSTER MYID")?;
+            run.retry(millis(30), || run.ask(node, &format!("CLUSTER REPLICATE {id}")))?;
+        }
+    }
+    Ok(())
+}
+
+/// A slot on its way.
+struct Move {
+    slot: u16,
+    source: Member,
+    target: Member,
+}
+
+/// Chooses a journal's slot for `target`. As the tools do, it demands that all nodes agree first.
+fn plan_move(run: &Run, target: NodeId, dice: &mut Dice) -> Result<Move> {
+    let members = crate::checks::agreement::of_cluster(run)?;
+    let slot = journals::slot(dice.below(JOURNALS));
+    let source = members.iter().find(|member| member.owns(slot)).context("it has no owner")?;
+    ensure!(source.node != target, "the target has the slot already");
+    Ok(Move { slot, source: source.clone(), target: members[target].clone() })
+}
+
+pub(super) fn move_slot(run: &Run, target: NodeId, dice: &mut Dice) -> Result<String> {
+    let Move { slot, source, target } = plan_move(run, target, dice)?;
+    let command = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", target.id);
+    tell(run, source.node, &command)
+}
+
+pub(super) fn move_keys(run: &Run, target: NodeId, dice: &mut Dice) -> Result<String> {
+    plan_move(run, target, dice)?.key_by_key(run, || thread::sleep(dice.time(seconds(1))))
+}
+
+impl Move {
+    fn key_by_key(&self, run: &Run, mut pause: impl FnMut()) -> Result<String> {
+        let Self { slot, source, target } = self;
+        tell(run, target.node, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id))?;
+        pause();
+        tell(run, source.node, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.id))?;
+        let databases = if run.plan.servers[source.node].is_misconfigured { 1 } else { 3 };
+        for db in 0..databases {
+            loop {
+                let list = format!("SELECT {db}\nCLUSTER GETKEYSINSLOT {slot} 6");
+                let keys = run.ask(source.node, &list)?;
+                if keys.is_empty() {
+                    break;
+                }
+                pause();
+                let command = if db > 0 && run.plan.servers[target.node].is_misconfigured {
+                    format!("DEL {keys}")
+                } else {
+                    let to = host(target.node);
+                    format!(
+                        "MIGRATE {to} {PORT} \"\" {db} 2000 REPLACE AUTH {PASSWORD} KEYS {keys}"
+                    )
+                };
+                tell(run, source.node, &format!("SELECT {db}\n{command}"))?;
+            }
+        }
+        let assign = format!("CLUSTER SETSLOT {slot} NODE {}", target.id);
+        tell(run, target.node, &assign)?;
+        pause();
+        tell(run, source.node, &assign)
+    }
+}
+
+/// Finishes each move that has left a mark, as `ochre-cli --cluster fix` does.
+pub(super) fn repair(run: &Run) -> Result<()> {
+    if !run.plan.orders.contains(&super::Order::MoveKeys) {
+        return Ok(());
+    }
+    let members = own_lines(run)?;
+    let primaries = || members.iter().filter(|member| member.is_primary());
+    for slot in (0..JOURNALS).map(journals::slot) {
+        let owners = Vec::from_iter(primaries().filter(|member| member.owns(slot)));
+        let [source] = owners[..] else { continue };
+        let is_target = |member: &&Member| {
+            member.mark(slot, "-<-").is_some() || source.mark(slot, "->-") == Some(&member.id)
+        };
+        if let Some(target) = primaries().filter(|it| it.node != source.node).find(is_target) {
+            run.world.note_trouble(source.node, crate::history::Cause::Operator, super::AFTERMATH);
+            Move { slot, source: source.clone(), target: target.clone() }.key_by_key(run, || ())?;
+            continue;
+        }
+        for member in primaries().filter(|member| member.mark(slot, "-").is_some()) {
+            tell(run, member.node, &format!("CLUSTER SETSLOT {slot} STABLE"))?;
+        }
+    }
+    Ok(())
+}

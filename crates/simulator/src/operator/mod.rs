@@ -1,0 +1,186 @@
+//! The operator, who puts the servers together, gives orders during the faults, and afterwards does
+//! the repairs that the documentation leaves to a person. Any order may fail halfway.
+
+pub(crate) mod cluster;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ochre_os::thread;
+
+use crate::client::field;
+use crate::dice::Dice;
+use crate::history::{Cause, Role};
+use crate::plan::{SERVICE, Topology};
+use crate::run::Run;
+use crate::world::{NodeId, PORT, host, node_at};
+use crate::{millis, seconds};
+
+/// The time for which an order may still have effects.
+const AFTERMATH: Duration = seconds(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Save,
+    Rewrite,
+    /// Lowers `maxmemory` to what a server uses.
+    LimitMemory,
+    /// Closes the links of replication.
+    KillLinks,
+    /// A failover that must lose nothing.
+    HandOver,
+    /// A failover without the primary's help.
+    Force,
+    /// Makes a replica follow another server.
+    Reattach,
+    /// Moves a slot atomically.
+    MoveSlot,
+    /// Moves a slot key by key.
+    MoveKeys,
+}
+
+impl Order {
+    pub(crate) fn all(topology: Topology) -> Vec<Self> {
+        use Order::*;
+        let special: &[Self] = match topology {
+            Topology::Single => &[],
+            Topology::Replicas => &[KillLinks, HandOver, Force, Reattach],
+            Topology::Sentinel => &[KillLinks, HandOver, Force],
+            Topology::Cluster => &[KillLinks, HandOver, Force, Reattach, MoveSlot, MoveKeys],
+        };
+        [&[Save, Rewrite, LimitMemory], special].concat()
+    }
+}
+
+/// Records and runs commands that change something.
+fn tell(run: &Run, node: NodeId, lines: &str) -> Result<String> {
+    run.world.note(format!("the operator tells node {node}: {}", lines.replace('\n', "; ")));
+    run.ask(node, lines)
+}
+
+fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<String> {
+    tell(run, replica, &format!("REPLICAOF {} {PORT}\nCONFIG REWRITE", host(primary)))
+}
+
+/// Puts the servers together, at a random pace.
+pub(crate) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
+    for node in run.plan.server_nodes() {
+        run.retry(millis(10), || run.ask(node, "PING"))?;
+    }
+    if run.plan.topology == Topology::Cluster {
+        return cluster::assemble(run, dice);
+    }
+    for node in run.plan.server_nodes().skip(1) {
+        attach(run, node, 0)?;
+        thread::sleep(millis(100) + dice.time(seconds(1)));
+    }
+    Ok(())
+}
+
+/// Gives orders for the length of the plan.
+pub(crate) fn give_orders(run: &'static Run, dice: &mut Dice) {
+    let end = run.world.now() + run.plan.length;
+    loop {
+        let pause = millis(200) + dice.time(2 * run.plan.gap);
+        if run.world.now() + pause > end {
+            return;
+        }
+        thread::sleep(pause);
+        if let Err(error) = give(run, dice.pick(&run.plan.orders), dice) {
+            run.world.note(format!("the order has failed: {}", error.root_cause()));
+        }
+    }
+}
+
+fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<String> {
+    let node = dice.below(run.plan.servers.len());
+    match order {
+        Order::Save => tell(run, node, dice.pick(&["SAVE", "BGSAVE SCHEDULE"])),
+        Order::Rewrite => tell(run, node, "BGREWRITEAOF"),
+        Order::LimitMemory => {
+            let info = run.ask(node, "INFO memory")?;
+            let used = field(&info, "used_memory").context("INFO has no used_memory")?;
+            tell(run, node, &format!("CONFIG SET maxmemory {}", dice.pick(&[used, used, "0"])))
+        }
+        _ => {
+            let cause = if order == Order::Force { Cause::Forced } else { Cause::Operator };
+            run.world.note_trouble(node, cause, AFTERMATH);
+            rearrange(run, order, node, dice)
+        }
+    }
+}
+
+/// Gives an order that concerns several servers. `node` is any one.
+fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<String> {
+    let primary = dice.any(&run.with_role(Role::Primary)).context("no primary runs");
+    let replica = dice.any(&run.with_role(Role::Replica)).context("no replica runs");
+    let sentinel = run.plan.sentinels.start + dice.below(run.plan.sentinels.len());
+    match (order, run.plan.topology) {
+        (Order::KillLinks, _) => {
+            tell(run, node, "CLIENT KILL TYPE replica\nCLIENT KILL TYPE master")
+        }
+        (Order::MoveSlot, _) => cluster::move_slot(run, primary?, dice),
+        (Order::MoveKeys, _) => cluster::move_keys(run, primary?, dice),
+        (Order::HandOver, Topology::Cluster) => tell(run, replica?, "CLUSTER FAILOVER"),
+        (Order::Force, Topology::Cluster) => {
+            tell(run, replica?, dice.pick(&["CLUSTER FAILOVER FORCE", "CLUSTER FAILOVER TAKEOVER"]))
+        }
+        (_, Topology::Cluster) => cluster::attach(run, replica?, primary?),
+        (Order::HandOver, Topology::Sentinel) => {
+            tell(run, sentinel, &format!("SENTINEL FAILOVER {SERVICE} COORDINATED"))
+        }
+        (_, Topology::Sentinel) => tell(run, sentinel, &format!("SENTINEL FAILOVER {SERVICE}")),
+        (Order::HandOver, _) => {
+            let reply = tell(run, primary?, "FAILOVER TIMEOUT 2000")?;
+            thread::sleep(dice.time(seconds(1)));
+            for node in run.plan.server_nodes() {
+                tell(run, node, "CONFIG REWRITE")?;
+            }
+            Ok(reply)
+        }
+        (Order::Force, _) => lead(run, replica?),
+        // This makes chains of replicas, and even circles.
+        _ => attach(run, replica?, node),
+    }
+}
+
+/// Makes a server the primary of all others that answer.
+fn lead(run: &Run, primary: NodeId) -> Result<String> {
+    let mut result = Ok(tell(run, primary, "REPLICAOF NO ONE\nCONFIG REWRITE")?);
+    for node in run.plan.server_nodes().filter(|node| *node != primary) {
+        result = result.and(attach(run, node, primary));
+    }
+    result
+}
+
+/// Undoes the limits, and finishes the orders that have failed halfway.
+pub(crate) fn repair(run: &Run) -> Result<()> {
+    if run.plan.orders.contains(&Order::LimitMemory) {
+        for node in run.plan.server_nodes() {
+            run.ask(node, "CONFIG SET maxmemory 0")?;
+        }
+    }
+    match run.plan.topology {
+        Topology::Single | Topology::Sentinel => Ok(()),
+        Topology::Replicas => repair_roles(run),
+        Topology::Cluster => cluster::repair(run),
+    }
+}
+
+/// Leaves one primary, which all other servers follow directly.
+fn repair_roles(run: &Run) -> Result<()> {
+    let mut followed = Vec::new();
+    for node in run.plan.server_nodes() {
+        followed.push(field(&run.ask(node, "INFO replication")?, "master_host").and_then(node_at));
+    }
+    let Some(primary) = followed.iter().position(Option::is_none) else {
+        run.world.note_trouble(0, Cause::Forced, AFTERMATH);
+        return lead(run, 0).map(drop);
+    };
+    for node in run.plan.server_nodes() {
+        if node != primary && followed[node] != Some(primary) {
+            attach(run, node, primary)?;
+        }
+    }
+    Ok(())
+}

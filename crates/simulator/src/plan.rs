@@ -1,0 +1,223 @@
+//! What a seed decides before its run begins: the topology, the settings, and the kinds of faults.
+//!
+//! Each seed leaves most kinds out, so that the others meet often. Source: Groce and others, "Swarm
+//! Testing", 2012.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ochre_os::simulation::Settings;
+
+use crate::dice::Dice;
+use crate::faults::Fault;
+use crate::operator::Order;
+use crate::world::{NodeId, PORT, host};
+use crate::{millis, seconds};
+
+/// The password of the default user.
+pub(crate) const PASSWORD: &str = "secret";
+/// The name under which sentinels watch the primary.
+pub(crate) const SERVICE: &str = "main";
+
+/// The way in which the servers are put together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topology {
+    /// One server.
+    Single,
+    /// A primary with replicas. Only the operator changes the roles.
+    Replicas,
+    /// The same, with sentinels.
+    Sentinel,
+    /// A cluster.
+    Cluster,
+}
+
+impl Topology {
+    /// The topology of a seed.
+    pub fn of(seed: u64) -> Self {
+        match seed % 10 {
+            0 => Self::Single,
+            1..=2 => Self::Replicas,
+            3..=5 => Self::Sentinel,
+            _ => Self::Cluster,
+        }
+    }
+}
+
+/// The files that a server keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Persistence {
+    Nothing,
+    SavePoints,
+    EverySecond,
+    Always,
+}
+
+impl Persistence {
+    pub(crate) fn has_aof(self) -> bool {
+        matches!(self, Self::EverySecond | Self::Always)
+    }
+}
+
+/// The settings in which servers differ.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Server {
+    pub(crate) persistence: Persistence,
+    /// Without restart protection, a server answers its replicas as Redis and Valkey do.
+    pub(crate) is_protected: bool,
+    /// It has too few databases for some writes of its primary, and so diverges.
+    pub(crate) is_misconfigured: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) topology: Topology,
+    pub(crate) system: Settings,
+    /// The first nodes. The sentinels follow.
+    pub(crate) servers: Vec<Server>,
+    pub(crate) sentinels: Range<NodeId>,
+    /// The number of primaries at the beginning, which are the first servers.
+    pub(crate) shards: usize,
+    /// The silence after which a node counts as failed.
+    pub(crate) node_timeout: Duration,
+    /// SIGTERM makes a primary of a cluster hand over to a replica.
+    pub(crate) hands_over: bool,
+    /// The directives that all servers have.
+    pub(crate) directives: Vec<String>,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) orders: Vec<Order>,
+    /// The time for which faults strike.
+    pub(crate) length: Duration,
+    /// The longest time between two faults.
+    pub(crate) gap: Duration,
+}
+
+/// Directives, each with the values that a seed chooses from.
+const CHOICES: &[(&str, &[&str])] = &[
+    ("io-threads", &["1", "2", "2", "3"]),
+    ("repl-backlog-size", &["16kb", "1mb"]),
+    ("repl-backlog-ttl", &["3", "3600", "3600"]),
+    ("repl-diskless-sync", &["yes", "no"]),
+    ("repl-diskless-sync-delay", &["0", "0", "1"]),
+    ("repl-diskless-load", &["disabled", "disabled", "swapdb", "on-empty-db"]),
+    ("repl-ping-replica-period", &["1", "3"]),
+    ("repl-timeout", &["8", "20"]),
+    ("auto-aof-rewrite-min-size", &["32kb", "64mb"]),
+    ("rdb-key-save-delay", &["0", "0", "10000"]),
+    ("key-load-delay", &["0", "0", "5000"]),
+    ("replica-lazy-flush", &["yes", "no"]),
+    ("maxmemory-policy", &["volatile-lru", "volatile-ttl", "noeviction"]),
+];
+
+impl Plan {
+    pub(crate) fn new(seed: u64, planted: Option<&'static str>, dice: &mut Dice) -> Self {
+        let topology = Topology::of(seed);
+        let shards = if topology == Topology::Cluster { dice.pick(&[1, 2, 3, 3, 3, 3]) } else { 1 };
+        let servers = match topology {
+            Topology::Single => 1,
+            _ => 2 * shards + dice.pick(&[0, 1, 1]),
+        };
+        let sentinels = if topology == Topology::Sentinel { 3 } else { 0 };
+        let directives =
+            CHOICES.iter().map(|(name, values)| format!("{name} {}", dice.pick(values)));
+        let directives = directives.collect();
+        Self {
+            topology,
+            system: Settings {
+                seed,
+                preempts_every: dice.pick(&[30, 300, 300, 3000]),
+                longest_stall: millis(dice.pick(&[1, 10, 60])),
+                timer_slack: millis(dice.pick(&[8, 100, 100, 100])),
+                latency: Duration::from_micros(dice.pick(&[100, 500, 4000])),
+                socket_buffer: dice.pick(&[4 << 10, 256 << 10]),
+                planted,
+            },
+            servers: choose_servers(servers, dice),
+            sentinels: servers..servers + sentinels,
+            shards,
+            node_timeout: seconds(dice.pick(&[2, 2, 5])),
+            hands_over: topology == Topology::Cluster && dice.one_in(2),
+            directives,
+            faults: some_of(Fault::ALL, dice),
+            orders: some_of(&Order::all(topology), dice),
+            length: seconds(dice.pick(&[5, 15, 30])),
+            gap: seconds(dice.pick(&[3, 10, 30])),
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> Range<NodeId> {
+        0..self.sentinels.end
+    }
+
+    pub(crate) fn server_nodes(&self) -> Range<NodeId> {
+        0..self.servers.len()
+    }
+
+    /// The configuration file of a server.
+    pub(crate) fn server_file(&self, node: NodeId) -> String {
+        let server = self.servers[node];
+        let mut lines = self.directives.clone();
+        let mut add = |text: &str| lines.push(text.to_owned());
+        add(&format!("requirepass {PASSWORD}"));
+        // These are the rights that Valkey documents for a replica.
+        add("user replica on >copy +psync +replconf +ping");
+        // The source of an atomic slot migration logs in as this user too, and needs more.
+        if self.orders.contains(&Order::MoveSlot) {
+            add(&format!("masterauth {PASSWORD}"));
+        } else {
+            add("masteruser replica\nmasterauth copy");
+        }
+        add(match server.persistence {
+            Persistence::Nothing => "save \"\"",
+            Persistence::SavePoints => "save 5 1",
+            Persistence::EverySecond => "save 20 1\nappendonly yes",
+            Persistence::Always => "save \"\"\nappendonly yes\nappendfsync always",
+        });
+        if !server.is_protected {
+            add("restart-protection no");
+        }
+        let databases = if server.is_misconfigured { 1 } else { 4 };
+        add(&format!("databases {databases}"));
+        if self.topology == Topology::Cluster {
+            add(&format!("cluster-enabled yes\ncluster-databases {databases}"));
+            add(&format!("cluster-node-timeout {}", self.node_timeout.as_millis()));
+        }
+        if self.hands_over {
+            add("shutdown-on-sigterm failover");
+        }
+        lines.join("\n")
+    }
+
+    /// The configuration file of a sentinel.
+    pub(crate) fn sentinel_file(&self) -> String {
+        format!(
+            "requirepass {PASSWORD}\n\
+             sentinel monitor {SERVICE} {} {PORT} 2\n\
+             sentinel auth-pass {SERVICE} {PASSWORD}\n\
+             sentinel down-after-milliseconds {SERVICE} {}\n\
+             sentinel failover-timeout {SERVICE} 6000",
+            host(0),
+            self.node_timeout.as_millis(),
+        )
+    }
+}
+
+fn choose_servers(count: usize, dice: &mut Dice) -> Vec<Server> {
+    use Persistence::{Always, EverySecond, Nothing, SavePoints};
+    const KINDS: &[Persistence] = &[Nothing, SavePoints, EverySecond, Always];
+    let usual =
+        Server { persistence: dice.pick(KINDS), is_protected: true, is_misconfigured: false };
+    let mut servers = vec![usual; count];
+    if dice.one_in(4) {
+        servers.iter_mut().for_each(|server| server.persistence = dice.pick(KINDS));
+    }
+    servers[0].is_protected = !dice.one_in(8);
+    servers[count - 1].is_misconfigured = count > 2 && dice.one_in(8);
+    servers
+}
+
+/// A few of the kinds, or sometimes most of them.
+fn some_of<T: Copy>(kinds: &[T], dice: &mut Dice) -> Vec<T> {
+    let count = dice.pick(&[1, 1, 2, 3, 4, kinds.len()]);
+    (0..count).map(|_| dice.pick(kinds)).collect()
+}

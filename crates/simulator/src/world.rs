@@ -1,0 +1,357 @@
+//! The simulated machines, each with an address, a disk, and the program `ochre-server`.
+//!
+//! The world records a [`History`]. It looks into a server's memory at each line of its log, and
+//! whenever [`World::observe`] is called. A look takes no simulated time.
+//!
+//! Locks: `nodes`, then `history`. Neither is held during a call that blocks.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use ochre_disk::testing::{Image, Operation, TestDisk};
+use ochre_engine::engine::Engine;
+use ochre_keyspace::db::{Key, Text};
+use ochre_keyspace::shard::Shard;
+use ochre_os::simulation::{Exit, ProcessId, Settings, Simulation, uncharged};
+use ochre_os::sync::{Condvar, Mutex, MutexGuard};
+use ochre_os::thread;
+
+use crate::history::{Cause, History, Life, LifeId, Line, NEVER, Role, State, Trouble, Violation};
+use crate::journals::{self, EMPTY, JOURNALS};
+
+/// The port of every server and sentinel.
+pub const PORT: u16 = 6379;
+/// The directory of a node's files.
+pub const DIRECTORY: &str = "/data";
+const CONFIGURATION: &str = "/data/ochre.conf";
+/// The beginning of each configuration file.
+const COMMON: &str = "\
+port 6379
+bind *
+protected-mode no
+dir /data
+cluster-config-file /data/nodes.conf
+enable-debug-command yes
+jemalloc-bg-thread no
+";
+/// The time that a sound disk takes for a sync.
+const SYNC_TIME: Duration = Duration::from_micros(700);
+
+/// The number of a machine, from 0 on.
+pub type NodeId = usize;
+
+/// The address of a node. Its last part is the node's number.
+pub fn host(node: NodeId) -> IpAddr {
+    Ipv4Addr::new(10, 0, 1, node as u8).into()
+}
+
+/// The node with an address such as `10.0.1.2` or `10.0.1.2:6379`.
+pub fn node_at(address: &str) -> Option<NodeId> {
+    address.strip_prefix("10.0.1.")?.split(':').next()?.parse().ok()
+}
+
+pub(crate) fn address(node: NodeId) -> SocketAddr {
+    (host(node), PORT).into()
+}
+
+/// The condition of a disk.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DiskHealth {
+    /// Each sync takes this much longer.
+    pub delay: Duration,
+    /// These calls fail.
+    pub failing: &'static [Operation],
+}
+
+struct Node {
+    is_sentinel: bool,
+    disk: TestDisk,
+    health: DiskHealth,
+    /// The newest process.
+    life: LifeId,
+    engine: Option<&'static OnceLock<&'static Engine>>,
+    /// That process has loaded its data.
+    is_ready: bool,
+}
+
+/// Simulated process 0 is the simulator itself.
+fn process_of(life: LifeId) -> ProcessId {
+    life + 1
+}
+
+/// All machines of a simulation.
+pub struct World {
+    /// The operating system.
+    pub simulation: Simulation,
+    nodes: Mutex<Vec<Node>>,
+    history: Mutex<History>,
+    /// Notified at each line of a log.
+    logged: Condvar,
+}
+
+impl World {
+    /// Begins the one simulation of this process.
+    pub fn begin(settings: Settings) -> &'static Self {
+        let simulation = Simulation::begin(settings);
+        let world: &'static Self = Box::leak(Box::new(Self {
+            simulation,
+            nodes: Mutex::default(),
+            history: Mutex::default(),
+            logged: Condvar::default(),
+        }));
+        simulation.read_output(|process, text| match process.checked_sub(1) {
+            Some(life) => world.take_line(life, text),
+            None => eprint!("{text}"),
+        });
+        world
+    }
+
+    /// The simulated time.
+    pub fn now(&self) -> Duration {
+        self.simulation.now()
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock()
+    }
+
+    /// Adds a machine with this configuration file, and starts it. A line `sentinel monitor` makes
+    /// it a sentinel.
+    pub fn add(&'static self, configuration: &str) -> NodeId {
+        let text = format!("{COMMON}{configuration}\n");
+        let mut image = Image::new(Path::new(DIRECTORY));
+        image.put(Path::new(CONFIGURATION), text.as_bytes());
+        let node = self.nodes.lock().len();
+        self.nodes.lock().push(Node {
+            is_sentinel: configuration.contains("sentinel monitor"),
+            disk: TestDisk::new(image),
+            health: DiskHealth::default(),
+            life: 0,
+            engine: None,
+            is_ready: false,
+        });
+        self.start(node);
+        node
+    }
+
+    /// Starts a node whose process has ended.
+    pub fn start(&'static self, id: NodeId) {
+        let node = &mut self.nodes.lock()[id];
+        let lives = &mut self.history().lives;
+        node.life = lives.len();
+        node.is_ready = false;
+        lives.push(Life {
+            node: id,
+            span: self.now()..NEVER,
+            exit: None,
+            lost_power: false,
+            lost_files: false,
+            log: Vec::new(),
+            states: Vec::new(),
+        });
+        let disk = node.disk.clone();
+        disk.intercept(move |call| self.use_disk(id, call.operation));
+        let program = if node.is_sentinel { "ochre-sentinel" } else { "ochre-server" };
+        let started = self.simulation.start_process(host(id), move || {
+            disk.mount();
+            uncharged(|| self.nodes.lock()[id].engine = Some(ochre_server::program_engine()));
+            let code = ochre_server::run_program_with(vec![program.into(), CONFIGURATION.into()]);
+            i32::from(code != ExitCode::SUCCESS)
+        });
+        assert_eq!(started.expect("a process can be started"), process_of(node.life));
+    }
+
+    /// Delays or fails a call to the disk. Runs on the caller's thread.
+    fn use_disk(&self, node: NodeId, operation: Operation) -> io::Result<()> {
+        let health = self.nodes.lock()[node].health;
+        if matches!(operation, Operation::Sync | Operation::SyncDirectory) {
+            thread::sleep(SYNC_TIME + health.delay);
+        }
+        if health.failing.contains(&operation) {
+            return Err(rustix::io::Errno::IO.into());
+        }
+        Ok(())
+    }
+
+    /// Changes the condition of a node's disk.
+    pub fn change_disk(&self, node: NodeId, change: impl FnOnce(&mut DiskHealth)) {
+        change(&mut self.nodes.lock()[node].health);
+    }
+
+    /// The files of a node.
+    pub fn image(&self, node: NodeId) -> Image {
+        self.nodes.lock()[node].disk.image()
+    }
+
+    /// Replaces the data files of a node that is down by those of `old`, or by none. Its
+    /// configuration files stay.
+    pub fn replace_data(&self, node: NodeId, old: Option<&Image>) {
+        let is_configuration = |path: &Path| path.extension().is_some_and(|it| it == "conf");
+        let mut image = Image::new(Path::new(DIRECTORY));
+        for (path, bytes) in self.image(node).files().filter(|(path, _)| is_configuration(path)) {
+            image.put(path, bytes);
+        }
+        for (path, bytes) in old.into_iter().flat_map(Image::files) {
+            if !is_configuration(path) {
+                image.put(path, bytes);
+            }
+        }
+        let node = &mut self.nodes.lock()[node];
+        node.disk = TestDisk::new(image);
+        self.history().lives[node.life].lost_files = true;
+    }
+
+    pub(crate) fn life(&self, node: NodeId) -> LifeId {
+        self.nodes.lock()[node].life
+    }
+
+    /// The newest process of a node.
+    pub fn process(&self, node: NodeId) -> ProcessId {
+        process_of(self.life(node))
+    }
+
+    /// The way in which a node's newest process has ended, if it has.
+    pub fn exit(&self, node: NodeId) -> Option<Exit> {
+        self.simulation.exit_of(self.process(node))
+    }
+
+    /// Sends a signal to a node's process.
+    pub fn signal(&self, node: NodeId, signal: i32) {
+        self.simulation.signal(self.process(node), signal);
+        self.observe(node);
+    }
+
+    /// Cuts a node's power. `choice` selects one of the states that its disk may be left in. With 0
+    /// it loses all that is unsynced.
+    pub fn cut_power(&self, node: NodeId, choice: usize) {
+        self.simulation.cut_power(self.process(node));
+        self.observe(node);
+        let mut outcomes = self.image(node).power_cuts();
+        let outcome = outcomes.swap_remove(choice % outcomes.len());
+        self.note(format!("node {node} loses power: {}", outcome.description));
+        let node = &mut self.nodes.lock()[node];
+        node.disk = TestDisk::new(outcome.image);
+        self.history().lives[node.life].lost_power = true;
+    }
+
+    /// Records a fault or an operator's command.
+    pub(crate) fn note(&self, text: String) {
+        self.history().actions.push(Line { time: self.now(), text });
+    }
+
+    /// Records that a node is in trouble from now on, for `length`.
+    pub(crate) fn note_trouble(&self, node: NodeId, cause: Cause, length: Duration) {
+        let span = self.now()..self.now() + length;
+        self.history().troubles.push(Trouble { node, cause, span });
+    }
+
+    pub(crate) fn note_violation(&self, rule: &'static str, text: String) {
+        self.history().violations.push(Violation { rule, time: self.now(), text });
+    }
+
+    /// Waits for the next line of any log, at most for `timeout`. Returns the node that logged last.
+    pub(crate) fn await_line(&self, timeout: Duration) -> NodeId {
+        let mut history = self.history();
+        self.logged.wait_for(&mut history, timeout);
+        let latest = history.lives.iter().max_by_key(|life| life.log.last().map(|line| line.time));
+        latest.map_or(0, |life| life.node)
+    }
+
+    /// The number of lines with `text` in the log of a node's newest process.
+    pub fn count_lines(&self, node: NodeId, text: &str) -> usize {
+        let life = self.life(node);
+        self.history().lives[life].lines(text).count()
+    }
+
+    /// The role that a server was last seen in, if it runs.
+    pub(crate) fn role(&self, node: NodeId) -> Option<Role> {
+        let life = self.life(node);
+        let life = &self.history().lives[life];
+        life.states.last().filter(|_| life.exit.is_none()).map(|state| state.role)
+    }
+
+    fn take_line(&self, life: LifeId, line: &str) {
+        // Six words give the process, the date and the level.
+        let text = line.trim_end().splitn(7, ' ').last().unwrap_or_default().to_owned();
+        let node = self.history().lives[life].node;
+        self.nodes.lock()[node].is_ready |= text.starts_with("Ready to accept");
+        self.history().lives[life].log.push(Line { time: self.now(), text });
+        self.observe(node);
+        self.logged.notify_all();
+    }
+
+    /// Records what a node has in memory, and whether it has ended.
+    pub(crate) fn observe(&self, node: NodeId) {
+        let node = &self.nodes.lock()[node];
+        let history = &mut *self.history();
+        if history.lives[node.life].exit.is_some() {
+            return;
+        }
+        let engine = node.engine.filter(|_| node.is_ready).and_then(OnceLock::get);
+        let state = engine.and_then(|engine| look(engine, node.life, history, self.now()));
+        let life = &mut history.lives[node.life];
+        if let Some(state) = state
+            && life
+                .states
+                .last()
+                .is_none_or(|last| *last != State { time: last.time, ..state.clone() })
+        {
+            life.states.push(state);
+        }
+        life.exit = self.simulation.exit_of(process_of(node.life));
+        if life.exit.is_some() {
+            life.span.end = self.now();
+        }
+    }
+}
+
+/// The state of a server; `None` if a command is using one of the journals.
+fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) -> Option<State> {
+    let mut state =
+        State { time, role: Role::Loading, last: [EMPTY; JOURNALS], claims: [true; JOURNALS] };
+    if engine.loading.is_on() || engine.loading.is_incomplete() {
+        return Some(state);
+    }
+    state.role = if engine.primary_link.is_on() { Role::Replica } else { Role::Primary };
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    for journal in 0..JOURNALS {
+        let name = journals::key(journal);
+        let key = Key::new(name.as_bytes());
+        state.last[journal] =
+            engine.shards.try_lock_one(engine.shards.of(key.hash), |shard| {
+                let value = string(shard, key)?;
+                let last = history.journals.learn(journal, value, time);
+                if last.is_none() && history.violations.is_empty() {
+                    let end = String::from_utf8_lossy(&value[value.len().saturating_sub(48)..]);
+                    let node = history.lives[life].node;
+                    let text =
+                        format!("{name} on node {node} ends in {end:?}, which nobody has written");
+                    history.violations.push(Violation { rule: "journal", time, text });
+                }
+                last
+            })??;
+        if let Some(view) = &view {
+            let slot = journals::slot(journal);
+            state.claims[journal] = view.is_mine(slot) || view.importing.contains_key(&slot);
+        }
+    }
+    Some(state)
+}
+
+/// The value of a string in database 0; `None` if a slow command may have taken it out.
+fn string<'a>(shard: &'a Shard, key: Key<'_>) -> Option<&'a [u8]> {
+    if shard.has_detached() {
+        return None;
+    }
+    let db = shard.db(0);
+    let Some(found) = db.find(key) else { return Some(b"") };
+    Some(match db.text(&db.entry(found)) {
+        Some(Text::Bytes(bytes)) => bytes,
+        Some(Text::Blob(blob)) => blob,
+        Some(Text::Int(_)) | None => b"no text",
+    })
+}
