@@ -36,7 +36,7 @@ use crate::state::registry::{Registry, Row, RowId};
 use crate::state::replicas::Replicas;
 use crate::state::services::Services;
 use crate::state::shutdown::Shutdown;
-use crate::state::snapshots::SnapshotStatus;
+use crate::state::snapshots::{self, SnapshotStatus};
 use crate::state::tracking::TrackingTables;
 
 /// The removal of a spent waiter or watch from its shard.
@@ -519,7 +519,7 @@ impl ochre_command::server::Server for Engine {
 
     fn flushed_all(&self) {
         // A running snapshot would save obsolete data.
-        self.saves.cancel_background();
+        self.saves.cancel_if(|work| work == snapshots::Work::BackgroundSave);
         if !self.loading.is_on() && !self.runtime().0.settings.save_points.is_empty() {
             self.saves.change(|state| state.scheduled = true);
         }

@@ -17,6 +17,7 @@ use crate::state::clients::ClientInfo;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
 use crate::state::slot_migration::Move;
+use crate::state::snapshots::Claim;
 use crate::state::transfer::SyncRequest;
 
 /// The engine's interface to the process, implemented by the server crate.
@@ -44,13 +45,17 @@ pub trait Host: Send + Sync {
     /// Returns process memory statistics. Refreshing the allocator's statistics is slow.
     fn memory_facts(&self) -> MemoryFacts;
 
-    /// Saves a snapshot to the configured file on the calling thread. Releases the claim that the
-    /// caller made with `SnapshotStatus::begin`.
-    fn save(&self, engine: &'static Engine) -> Result<(), String>;
+    /// Saves a snapshot to the configured file on the calling thread.
+    fn save(&self, engine: &'static Engine, claim: Claim) -> Result<(), String>;
 
     /// Saves a snapshot on a background thread. The cut is now, or with `holds_locks` after the
     /// caller releases its locks.
-    fn save_in_background(&self, engine: &'static Engine, holds_locks: bool) -> io::Result<()>;
+    fn save_in_background(
+        &self,
+        engine: &'static Engine,
+        claim: Claim,
+        holds_locks: bool,
+    ) -> io::Result<()>;
 
     /// Saves a snapshot before shutdown, if `how` or the configuration requires one. Returns false
     /// on failure.
@@ -71,9 +76,8 @@ pub trait Host: Send + Sync {
     /// durable step that depends on them. Does nothing without an AOF.
     fn sync_log(&self, engine: &Engine) -> io::Result<()>;
 
-    /// Rewrites the AOF on a background thread. The caller must have claimed the rewrite with
-    /// `SnapshotStatus::begin_rewrite`.
-    fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()>;
+    /// Rewrites the AOF on a background thread.
+    fn rewrite_aof(&self, engine: &'static Engine, claim: Claim) -> io::Result<()>;
 
     /// Reads the append-only file again: DEBUG LOADAOF.
     fn reload_aof(&self, engine: &'static Engine) -> Result<(), String>;

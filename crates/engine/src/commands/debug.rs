@@ -19,6 +19,7 @@ use crate::context::{Context, SessionFn};
 use crate::request::{admit, gate};
 use crate::state::loading::UnderWay;
 use crate::state::registry::Row;
+use crate::state::snapshots::Work;
 
 const FLAGS: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
@@ -261,10 +262,9 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
     let _stopped = stop_clients(cx)?;
     if save {
-        if !engine.saves.begin(cx.worker.now.steady_ms / 1000) {
-            return Err(ReplyError::fixed("ERR Background save already in progress"));
-        }
-        engine.host.save(engine).map_err(|_| ReplyError::fixed("ERR"))?;
+        let claim = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms / 1000);
+        let claim = claim.ok_or(ReplyError::fixed("ERR Background save already in progress"))?;
+        engine.host.save(engine, claim).map_err(|_| ReplyError::fixed("ERR"))?;
     }
     if flush {
         flush_all(cx);
@@ -325,8 +325,8 @@ fn flush_all(cx: &mut Context<'_>) {
     engine.services.clear();
 }
 
-/// Maximum number of 10 ms waits of DEBUG LOADAOF for a running snapshot.
-const LOADAOF_TRIES: usize = 500;
+/// The time for which DEBUG LOADAOF waits for a running snapshot.
+const LOADAOF_WAIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     const FAILED: ReplyError =
@@ -337,20 +337,13 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let _stopped = stop_clients(cx)?;
     // A rewrite that has just begun ends soon; this command is for tests.
     let now_s = cx.worker.now.steady_ms / 1000;
-    if !(0..LOADAOF_TRIES).any(|_| {
-        let begun = cx.engine.saves.begin(now_s);
-        if !begun {
-            cx.engine.host.sleep(0.01);
-        }
-        begun
-    }) {
-        return Err(FAILED);
+    if cx.engine.saves.running().is_some() {
+        cx.engine.saves.await_idle(LOADAOF_WAIT);
     }
+    let _claim = cx.engine.saves.try_claim(Work::Save, now_s).ok_or(FAILED)?;
     let engine = cx.engine;
     flush_all(cx);
-    let result = engine.host.reload_aof(engine);
-    engine.saves.end(0, None, false);
-    result.map_err(|_| FAILED)?;
+    engine.host.reload_aof(engine).map_err(|_| FAILED)?;
     cx.reply().ok();
     Ok(())
 }

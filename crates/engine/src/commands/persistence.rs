@@ -8,6 +8,7 @@ use ochre_command::{ReplyError, Result};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::state::registry::Row;
+use crate::state::snapshots::Work;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
 /// Flags of a command that takes the cut of a snapshot.
@@ -48,11 +49,10 @@ pub const COMMANDS: &[SessionRow] = &[
 const UNDER_WAY: ReplyError = ReplyError::fixed("ERR Background save already in progress");
 
 fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if !cx.engine.saves.begin(cx.worker.now.steady_ms / 1000) {
-        return Err(UNDER_WAY);
-    }
+    let now_s = cx.worker.now.steady_ms / 1000;
+    let claim = cx.engine.saves.try_claim(Work::Save, now_s).ok_or(UNDER_WAY)?;
     // The cause of a failure is only logged, as in Redis and Valkey.
-    cx.engine.host.save(cx.engine).map_err(|_| ReplyError::fixed("ERR"))?;
+    cx.engine.host.save(cx.engine, claim).map_err(|_| ReplyError::fixed("ERR"))?;
     cx.reply().ok();
     Ok(())
 }
@@ -66,8 +66,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         [word] if is(word, "cancel") => {
             let scheduled = saves.state().scheduled;
             saves.change(|state| state.scheduled = false);
-            if saves.is_under_way() && !saves.state().is_rewrite {
-                saves.cancel();
+            if saves.cancel_if(|work| work != Work::Rewrite) {
                 cx.reply().status("Background saving cancelled");
             } else if scheduled {
                 cx.reply().status("Scheduled background saving cancelled");
@@ -80,16 +79,16 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     }
-    if !saves.begin(cx.worker.now.steady_ms / 1000) {
+    let Some(claim) = saves.try_claim(Work::BackgroundSave, cx.worker.now.steady_ms / 1000) else {
         if !schedule {
             return Err(UNDER_WAY);
         }
         saves.change(|state| state.scheduled = true);
         cx.reply().status("Background saving scheduled");
         return Ok(());
-    }
+    };
     let holds_locks = cx.held.is_some();
-    if cx.engine.host.save_in_background(cx.engine, holds_locks).is_err() {
+    if cx.engine.host.save_in_background(cx.engine, claim, holds_locks).is_err() {
         return Err(ReplyError::fixed("ERR"));
     }
     cx.reply().status("Background saving started");
@@ -101,15 +100,17 @@ fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     // Inside a transaction the save is deferred, as in Redis and Valkey, so that it includes the
     // whole transaction.
     let in_transaction = cx.held.is_some();
-    if !in_transaction && saves.begin_rewrite(cx.worker.now.steady_ms / 1000) {
-        if cx.engine.host.rewrite_aof(cx.engine).is_err() {
+    if !in_transaction
+        && let Some(claim) = saves.try_claim(Work::Rewrite, cx.worker.now.steady_ms / 1000)
+    {
+        if cx.engine.host.rewrite_aof(cx.engine, claim).is_err() {
             return Err(ReplyError::fixed(
                 "ERR Can't execute an AOF background rewriting. Please check the server logs for \
                  more information.",
             ));
         }
         cx.reply().status("Background append only file rewriting started");
-    } else if saves.is_under_way() && saves.state().is_rewrite {
+    } else if saves.running() == Some(Work::Rewrite) {
         return Err(ReplyError::fixed(
             "ERR Background append only file rewriting already in progress",
         ));

@@ -9,14 +9,17 @@ use ochre_observe::{fields, parts};
 use super::Observed;
 use crate::request::gate;
 use crate::state::primary_link::{Divergence, Freshness, LinkState, LostHistory, Primary};
+use crate::state::snapshots::Work;
 
 pub(super) fn persistence(server: &Observed, out: &mut Report) {
     let engine = server.engine;
-    let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
+    let saves = engine.saves.state();
+    let under_way = saves.running().is_some();
+    let is_rewrite = saves.running() == Some(Work::Rewrite);
     let now_s = server.now.steady_ms / 1000;
     let aof = engine.host.aof_facts(engine);
     let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
-    let under_way = under_way && !saves.is_rewrite;
+    let under_way = under_way && !is_rewrite;
     fields!(out,
         "loading": engine.loading.is_on(),
         "async_loading": engine.loading.is_aside(),
@@ -37,10 +40,10 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
         "rdb_last_load_keys_expired": saves.expired_keys,
         "rdb_last_load_keys_loaded": saves.loaded_keys,
         "aof_enabled": aof.is_on,
-        "aof_rewrite_in_progress": saves.is_rewrite,
+        "aof_rewrite_in_progress": is_rewrite,
         "aof_rewrite_scheduled": saves.rewrite_scheduled,
         "aof_last_rewrite_time_sec": saves.rewrite_took_s.unwrap_or(-1),
-        "aof_current_rewrite_time_sec": if saves.is_rewrite { now_s - saves.began_s } else { -1 },
+        "aof_current_rewrite_time_sec": if is_rewrite { now_s - saves.began_s } else { -1 },
         "aof_last_bgrewrite_status": if saves.failed_rewrites > 0 { "err" } else { "ok" },
         "aof_rewrites": saves.rewrites,
         "aof_rewrites_consecutive_failures": saves.failed_rewrites,

@@ -22,6 +22,7 @@ use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
 use crate::request::run::{Step, execute};
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
+use crate::state::snapshots::Work;
 use crate::worker::{Source, Worker};
 
 /// Commands per batch: enough memory accesses in flight for one core.
@@ -344,9 +345,8 @@ fn save_flushed(cx: &mut Context<'_>) {
     }
     cx.flush_counts();
     cx.worker.runner.release();
-    if engine.saves.begin(cx.worker.now.steady_ms / 1000) {
-        engine.saves.change(|state| state.scheduled = false);
+    if let Some(claim) = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms / 1000) {
         // A failure is logged and shown in INFO; the changes remain unsaved.
-        drop(engine.host.save(engine));
+        drop(engine.host.save(engine, claim));
     }
 }

@@ -1,19 +1,95 @@
-//! The status of snapshots, AOF rewrites and backups.
+//! The owner of saving: the one running snapshot, and the status of saves, AOF rewrites and backups.
 //!
-//! The host takes the snapshots. Commands, INFO and the gate read their status here.
+//! One snapshot runs at a time. The right to take it is a [`Claim`], whose drop wakes the next
+//! claimant. The host takes the snapshots. Commands, INFO and the gate read their status here.
+//!
+//! Invariant: a cancellation hits the snapshot that was running then, and never a later one.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use ochre_base::compat::Predecessor;
-use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_os::sync::{Condvar, Mutex, MutexGuard};
+
+/// The purpose of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    /// A save to the RDB file that a client, a link or the shutdown waits for.
+    Save,
+    /// A save to the RDB file on a thread of its own.
+    BackgroundSave,
+    /// A new base of the AOF.
+    Rewrite,
+    /// A full synchronization of replicas.
+    Transfer,
+    /// A backup. It gives way to a scheduled save.
+    Backup,
+    /// A copy of data that is about to be dropped.
+    Copy,
+}
+
+/// The right to take a snapshot.
+#[derive(Debug)]
+#[must_use = "the claim ends at once"]
+pub struct Claim {
+    status: &'static SnapshotStatus,
+    work: Work,
+}
+
+impl Claim {
+    /// The purpose for which the claim was made.
+    pub fn work(&self) -> Work {
+        self.work
+    }
+
+    /// Ends a save. On success, `dirty` is the change counter at its cut.
+    pub fn end_save(self, now_s: i64, dirty: Option<u64>) {
+        debug_assert!(matches!(self.work, Work::Save | Work::BackgroundSave));
+        let status = self.status;
+        let mut state = status.lock();
+        let is_background = self.work == Work::BackgroundSave;
+        if is_background {
+            state.took_s = Some(now_s - state.began_s);
+        }
+        if let Some(dirty) = dirty {
+            state.last_s = now_s;
+            state.dirty = dirty;
+            state.count += 1;
+        }
+        if dirty.is_some() || (is_background && !status.is_cancelled()) {
+            status.failed.store(dirty.is_none(), Ordering::Relaxed);
+        }
+    }
+
+    /// Ends an AOF rewrite. A cancelled one has not failed.
+    pub fn end_rewrite(self, now_s: i64, is_good: bool) {
+        debug_assert_eq!(self.work, Work::Rewrite);
+        let mut state = self.status.lock();
+        state.rewrite_took_s = Some(now_s - state.began_s);
+        let has_failed = u64::from(!self.status.is_cancelled());
+        state.failed_rewrites = if is_good { 0 } else { state.failed_rewrites + has_failed };
+        state.rewrites += u64::from(is_good);
+        // From the third failure on: one minute, then twice as long each time, up to an hour.
+        let minutes = state.failed_rewrites.checked_sub(3).map_or(0, |n| 1 << n.min(6));
+        state.rewrite_not_before_s = now_s + 60 * minutes.min(60);
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let running = self.status.lock().running.take();
+        debug_assert_eq!(running, Some(self.work));
+        self.status.idle.notify_all();
+    }
+}
 
 /// The persistence status, and the claim that allows one snapshot at a time.
 #[derive(Debug, Default)]
 pub struct SnapshotStatus {
     state: Mutex<State>,
-    /// A snapshot is in progress. The thread that sets this flag takes the snapshot.
-    under_way: AtomicBool,
-    /// The running snapshot must abort.
+    /// Notified when a claim ends.
+    idle: Condvar,
+    /// The running snapshot must abort. Changes only under the lock of `state`.
     cancelled: AtomicBool,
     /// The last background save failed.
     failed: AtomicBool,
@@ -39,8 +115,7 @@ pub struct State {
     pub dirty: u64,
     /// Successful saves since startup.
     pub count: u64,
-    /// The running snapshot is a background save to the RDB file.
-    pub is_background: bool,
+    running: Option<Work>,
     /// A save is scheduled to start as soon as possible.
     pub scheduled: bool,
     /// Time of the last attempt, in steady seconds.
@@ -51,8 +126,6 @@ pub struct State {
     pub expired_keys: u64,
     /// An AOF rewrite is scheduled to start as soon as possible.
     pub rewrite_scheduled: bool,
-    /// The running snapshot is an AOF rewrite.
-    pub is_rewrite: bool,
     /// Duration of the last AOF rewrite, if any, in seconds.
     pub rewrite_took_s: Option<i64>,
     /// Rewrites that have failed since the last one that succeeded.
@@ -74,6 +147,17 @@ pub struct State {
     pub aof_left: bool,
     /// The status of backups.
     pub backup: Backup,
+}
+
+impl State {
+    /// The purpose of the running snapshot, if one runs.
+    pub fn running(&self) -> Option<Work> {
+        self.running
+    }
+
+    fn admits(&self, work: Work) -> bool {
+        self.running.is_none() && !(work == Work::Backup && self.scheduled)
+    }
 }
 
 /// The status of backups, part of [`State`].
@@ -115,81 +199,45 @@ impl SnapshotStatus {
         change(&mut self.lock());
     }
 
-    /// Claims the right to take a snapshot. Returns false if one is in progress.
-    pub fn begin(&self, now_s: i64) -> bool {
-        if self.under_way.swap(true, Ordering::AcqRel) {
-            return false;
-        }
-        self.cancelled.store(false, Ordering::Release);
-        self.change(|state| {
-            (state.began_s, state.tried_s, state.scheduled) = (now_s, now_s, false);
-            state.is_background = false;
-        });
-        true
+    /// Claims the snapshot, unless one is running.
+    pub fn try_claim(&'static self, work: Work, now_s: i64) -> Option<Claim> {
+        let mut state = self.lock();
+        state.admits(work).then(|| self.grant(&mut state, work, now_s))
     }
 
-    /// Claims a snapshot for another destination, and records only its start time. Also returns
-    /// false if a snapshot that clients requested is scheduled.
-    pub fn begin_beside(&self, now_s: i64) -> bool {
-        if self.lock().scheduled || self.under_way.swap(true, Ordering::AcqRel) {
-            return false;
+    /// Waits until no snapshot is running or scheduled, or one ends, at most for `patience`.
+    pub fn await_idle(&self, patience: Duration) {
+        let mut state = self.lock();
+        if state.running.is_some() || state.scheduled {
+            self.idle.wait_for(&mut state, patience);
         }
-        self.cancelled.store(false, Ordering::Release);
-        self.change(|state| (state.began_s, state.is_background) = (now_s, false));
-        true
     }
 
-    /// Claims the right to take a snapshot for replicas. A scheduled save to disk stays scheduled.
-    pub fn begin_transfer(&self, now_s: i64) -> bool {
-        if self.under_way.swap(true, Ordering::AcqRel) {
-            return false;
+    /// Claims the snapshot as soon as possible. Cancels each one that runs meanwhile, except a
+    /// [`Work::Save`], which may be the last before a shutdown.
+    pub fn claim_urgently(&'static self, work: Work, now_s: i64) -> Claim {
+        let mut state = self.lock();
+        while let Some(running) = state.running {
+            self.cancelled.fetch_or(running != Work::Save, Ordering::AcqRel);
+            self.idle.wait(&mut state);
         }
-        self.cancelled.store(false, Ordering::Release);
-        self.change(|state| state.began_s = now_s);
-        true
+        self.grant(&mut state, work, now_s)
     }
 
-    /// Records the end of a snapshot. On success, `dirty` is the change counter at its cut.
-    pub fn end(&self, now_s: i64, dirty: Option<u64>, background: bool) {
-        self.change(|state| {
-            state.is_background = false;
-            if background {
-                state.took_s = Some(now_s - state.began_s);
+    fn grant(&'static self, state: &mut State, work: Work, now_s: i64) -> Claim {
+        debug_assert_eq!(state.running, None);
+        self.cancelled.store(false, Ordering::Release);
+        state.running = Some(work);
+        state.began_s = now_s;
+        match work {
+            Work::Save | Work::BackgroundSave => {
+                state.tried_s = now_s;
+                state.scheduled = false;
             }
-            if let Some(dirty) = dirty {
-                (state.last_s, state.dirty) = (now_s, dirty);
-                state.count += 1;
-            }
-        });
-        let cancelled = self.cancelled.load(Ordering::Acquire);
-        if dirty.is_some() || (background && !cancelled) {
-            self.failed.store(dirty.is_none(), Ordering::Relaxed);
+            Work::Rewrite => state.rewrite_scheduled = false,
+            Work::Transfer | Work::Backup | Work::Copy => {}
         }
-        self.under_way.store(false, Ordering::Release);
-    }
-
-    /// Claims the right to rewrite the AOF. Returns false if a snapshot is in progress.
-    pub fn begin_rewrite(&self, now_s: i64) -> bool {
-        if !self.begin(now_s) {
-            return false;
-        }
-        self.change(|state| (state.is_rewrite, state.rewrite_scheduled) = (true, false));
-        true
-    }
-
-    /// Records the end of an AOF rewrite. A cancelled one has not failed.
-    pub fn rewrite_ended(&self, now_s: i64, good: bool) {
-        self.change(|state| {
-            state.is_rewrite = false;
-            state.rewrite_took_s = Some(now_s - state.began_s);
-            let has_failed = u64::from(!self.is_cancelled());
-            state.failed_rewrites = if good { 0 } else { state.failed_rewrites + has_failed };
-            state.rewrites += u64::from(good);
-            // From the third failure on: one minute, then twice as long each time, up to an hour.
-            let minutes = state.failed_rewrites.checked_sub(3).map_or(0, |n| 1 << n.min(6));
-            state.rewrite_not_before_s = now_s + 60 * minutes.min(60);
-        });
-        self.under_way.store(false, Ordering::Release);
+        Claim { status: self, work }
     }
 
     /// The reason the append-only file cannot be written, if it cannot.
@@ -230,9 +278,9 @@ impl SnapshotStatus {
         is_time
     }
 
-    /// Whether a snapshot is in progress.
-    pub fn is_under_way(&self) -> bool {
-        self.under_way.load(Ordering::Acquire)
+    /// The purpose of the running snapshot, if one runs.
+    pub fn running(&self) -> Option<Work> {
+        self.lock().running
     }
 
     /// Whether the last background save failed.
@@ -241,25 +289,17 @@ impl SnapshotStatus {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Aborts the running snapshot if it is a background save.
-    pub fn cancel_background(&self) {
-        if self.is_under_way() && self.lock().is_background {
-            self.cancel();
-        }
-    }
-
-    /// Aborts a running AOF rewrite. Returns false if there is none.
-    pub fn cancel_rewrite(&self) -> bool {
-        let is_rewrite = self.is_under_way() && self.lock().is_rewrite;
-        if is_rewrite {
-            self.cancel();
-        }
-        is_rewrite
+    /// Aborts the running snapshot if `is_meant` says so. Returns whether it has.
+    pub fn cancel_if(&self, is_meant: impl FnOnce(Work) -> bool) -> bool {
+        let state = self.lock();
+        let is_meant = state.running.is_some_and(is_meant);
+        self.cancelled.fetch_or(is_meant, Ordering::AcqRel);
+        is_meant
     }
 
     /// Aborts the running snapshot.
     pub fn cancel(&self) {
-        self.cancelled.store(true, Ordering::Release);
+        self.cancel_if(|_| true);
     }
 
     /// Whether the running snapshot must abort.
@@ -274,10 +314,9 @@ mod tests {
 
     #[test]
     fn rewrites_that_keep_failing_are_delayed() {
-        let saves = SnapshotStatus::default();
+        let saves: &SnapshotStatus = Box::leak(Box::default());
         let delay_s = |good| {
-            assert!(saves.begin_rewrite(100));
-            saves.rewrite_ended(100, good);
+            saves.try_claim(Work::Rewrite, 100).unwrap().end_rewrite(100, good);
             saves.state().rewrite_not_before_s - 100
         };
         let delays = [false; 10].map(delay_s);

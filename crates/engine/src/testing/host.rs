@@ -21,6 +21,7 @@ use crate::state::mailbox::Wake;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
 use crate::state::slot_migration::Move;
+use crate::state::snapshots::Claim;
 use crate::state::transfer::SyncRequest;
 
 #[derive(Debug, Default)]
@@ -79,11 +80,11 @@ impl Host for NoProcess {
         Facts::default()
     }
 
-    fn save(&self, _: &'static Engine) -> Result<(), String> {
+    fn save(&self, _: &'static Engine, _: Claim) -> Result<(), String> {
         unsupported()
     }
 
-    fn save_in_background(&self, _: &'static Engine, _: bool) -> io::Result<()> {
+    fn save_in_background(&self, _: &'static Engine, _: Claim, _: bool) -> io::Result<()> {
         unsupported()
     }
 
@@ -105,7 +106,7 @@ impl Host for NoProcess {
         Ok(())
     }
 
-    fn rewrite_aof(&self, _: &'static Engine) -> io::Result<()> {
+    fn rewrite_aof(&self, _: &'static Engine, _: Claim) -> io::Result<()> {
         unsupported()
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::recording;
+use ochre_engine::state::snapshots::Work;
 use ochre_engine::worker::Worker;
 
 use super::{EventLoop, INSPECTION_MS, Shared, ThreadResources, replicas};
@@ -89,10 +90,10 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     }
     holds::tend(engine, &shared.aof);
     replicas::keep_log(engine, shared, worker);
-    if !loading && save::when_due(engine, now_ms / 1000) {
+    if !loading && let Some(claim) = save::when_due(engine, now_ms / 1000) {
         // The snapshot's thread takes the cut, which may wait for a slow command. A failure is
         // logged, shown in INFO and retried later.
-        drop(engine.host.save_in_background(engine, true));
+        drop(engine.host.save_in_background(engine, claim, true));
     }
     let max = worker.runtime.settings.tracking_table_max_keys;
     if max > 0 {
@@ -112,8 +113,8 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
     let wanted = (settings.append_only && aof.needs_rewrite())
         || saves.rewrite_scheduled
         || (has_gaps || aof.is_rewrite_due(settings)) && now_s >= saves.rewrite_not_before_s;
-    if wanted && engine.saves.begin_rewrite(now_s) {
+    if wanted && let Some(claim) = engine.saves.try_claim(Work::Rewrite, now_s) {
         // A failure is logged, shown in INFO and retried later.
-        drop(engine.host.rewrite_aof(engine));
+        drop(engine.host.rewrite_aof(engine, claim));
     }
 }

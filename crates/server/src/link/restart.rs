@@ -10,13 +10,12 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use ochre_config::Settings;
 use ochre_disk as disk;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::{Freshness, LostHistory};
-use ochre_os::thread;
+use ochre_engine::state::snapshots::Work;
 
 use super::transfer::is_empty;
 use crate::persist::save;
@@ -26,8 +25,6 @@ use crate::process::{log, reason, unfinished_snapshot};
 const HOLD_MS: i64 = 30_000;
 /// Age after which a kept file is replaced even by a smaller one, in seconds.
 const KEPT_FOR_S: i64 = 24 * 3600;
-/// Polling interval while another snapshot runs.
-const STEP: Duration = Duration::from_millis(10);
 
 /// The replica's stance on its current primary's history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -100,12 +97,7 @@ impl Guard {
 /// Saves the data beside the RDB file. A primary that restarts again must not cost the first copy,
 /// nor fill the disk. So there are two names, and the larger copy keeps the first for a day.
 fn save_aside(engine: &'static Engine, settings: &Settings) -> io::Result<PathBuf> {
-    while !engine.saves.begin_beside(engine.host.now().steady_ms / 1000) {
-        if engine.is_stopping() {
-            return Err(io::Error::other("the server is shutting down"));
-        }
-        thread::sleep(STEP);
-    }
+    let _claim = engine.saves.claim_urgently(Work::Copy, engine.host.now().steady_ms / 1000);
     let write = || {
         let now = engine.host.now();
         let file = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?;
@@ -118,7 +110,5 @@ fn save_aside(engine: &'static Engine, settings: &Settings) -> io::Result<PathBu
         let path = if is_precious { first.with_added_extension("2") } else { first };
         file.commit(&path).map(|()| path)
     };
-    let saved = write();
-    engine.saves.end(engine.host.now().steady_ms / 1000, None, false);
-    saved
+    write()
 }

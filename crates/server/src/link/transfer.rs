@@ -22,7 +22,6 @@
 //! restarts it afterwards.
 
 use std::io::{self, Read, Write};
-use std::time::Duration;
 
 use ochre_cluster::Replicated;
 use ochre_cluster::setslot::OPEN_SLOTS_FIELD;
@@ -31,8 +30,8 @@ use ochre_disk::{File, Replacement};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
+use ochre_engine::state::snapshots::Work;
 use ochre_keyspace::lock::ShardId;
-use ochre_os::thread;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::replica::{Broken, Conversation};
@@ -113,7 +112,6 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 /// Installs the received RDB as this server's own, so that a restart finds the new data. A failure
 /// is only logged, because the data is in memory for the next save.
 fn keep(talk: &Conversation<'_>, received: Replacement) {
-    const STEP: Duration = Duration::from_millis(2);
     let (engine, clock) = (talk.wire.engine, &talk.wire.services.clock);
     let settings = &engine.runtime().0.settings;
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
@@ -122,12 +120,7 @@ fn keep(talk: &Conversation<'_>, received: Replacement) {
         return;
     }
     // A running save holds the old data and must not overwrite this file.
-    while !engine.saves.begin(clock.now().steady_ms / 1000) {
-        if !engine.shutdown.is_final() {
-            engine.saves.cancel();
-        }
-        thread::sleep(STEP);
-    }
+    let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms / 1000);
     let dirty = engine.counters().dirty;
     let is_logged = talk.wire.services.aof.is_on();
     let kept = received
@@ -141,7 +134,7 @@ fn keep(talk: &Conversation<'_>, received: Replacement) {
             reason(error)
         ));
     }
-    engine.saves.end(clock.now().steady_ms / 1000, kept.is_ok().then_some(dirty), false);
+    claim.end_save(clock.now().steady_ms / 1000, kept.is_ok().then_some(dirty));
 }
 
 /// Whether no database has a key.

@@ -17,8 +17,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_backup::{Destination, Keep, Schedule, name, retry_after_s, surplus};
@@ -27,6 +26,7 @@ use ochre_config::special;
 use ochre_disk::Replacement;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Backup;
+use ochre_engine::state::snapshots::Work;
 use ochre_os::thread::{self, JoinHandle};
 
 use super::save;
@@ -45,20 +45,17 @@ const END_STEP: Duration = Duration::from_millis(1);
 pub(crate) struct Backups {
     engine: &'static Engine,
     thread: JoinHandle,
-    /// Set while the backup thread takes a snapshot.
-    saves: Arc<AtomicBool>,
 }
 
 impl Backups {
     /// Starts the thread.
     pub(crate) fn start(engine: &'static Engine, clock: &'static Clock) -> io::Result<Self> {
-        let saves = Arc::new(AtomicBool::new(false));
         let run_id = engine.host.facts().run_id;
         let worker = BackupTask {
             engine,
             clock,
             run_id,
-            saves: Arc::clone(&saves),
+
             url: String::new(),
             newest_s: None,
             is_listed: false,
@@ -66,16 +63,14 @@ impl Backups {
             rest_until_s: 0,
         };
         let thread = instance::spawn_joined("backup", move || worker.run())?;
-        Ok(Self { engine, thread, saves })
+        Ok(Self { engine, thread })
     }
 
     /// Joins the thread. `Engine::stopping` must be set.
     pub(crate) fn finish(self) {
         self.thread.thread().unpark();
         while !self.thread.is_finished() {
-            if self.saves.load(Ordering::Acquire) {
-                self.engine.saves.cancel();
-            }
+            self.engine.saves.cancel_if(|work| work == Work::Backup);
             thread::sleep(END_STEP);
         }
         // A panic has ended the process already.
@@ -89,7 +84,6 @@ struct BackupTask {
     engine: &'static Engine,
     clock: &'static Clock,
     run_id: String,
-    saves: Arc<AtomicBool>,
     /// The destination that the cached state refers to.
     url: String,
     newest_s: Option<i64>,
@@ -220,27 +214,25 @@ impl BackupTask {
     /// Writes a snapshot once no other is running. Also returns the Unix second of its cut.
     fn take(&self, file: &Path) -> Result<(Replacement, i64), String> {
         let engine = self.engine;
-        self.saves.store(true, Ordering::Release);
-        let result = loop {
+        loop {
             if self.is_stopping() {
                 break Err("stopped".to_owned());
             }
-            if engine.loading.is_on()
-                || !engine.saves.begin_beside(self.clock.now().steady_ms / 1000)
-            {
+            if engine.loading.is_on() {
                 thread::sleep(STEP);
                 continue;
             }
             let now = self.clock.now();
+            let Some(_claim) = engine.saves.try_claim(Work::Backup, now.steady_ms / 1000) else {
+                engine.saves.await_idle(STEP);
+                continue;
+            };
             let mut written = save::write_aside(engine, file, now).map_err(|error| reason(&error));
-            engine.saves.end(self.clock.now().steady_ms / 1000, None, false);
             if engine.loading.is_on() {
                 written = Err("the data set was reloaded during the snapshot".to_owned());
             }
             break written.map(|file| (file, now.unix_ms / 1000));
-        };
-        self.saves.store(false, Ordering::Release);
-        result
+        }
     }
 }
 

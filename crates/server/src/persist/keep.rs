@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use ochre_aof::manifest::Manifest;
 use ochre_disk::{self as disk, File, Temporary};
 use ochre_engine::engine::Engine;
+use ochre_engine::state::snapshots::Work;
 
 use super::save;
 use crate::process::{log, unfinished_snapshot};
@@ -65,13 +66,8 @@ pub(crate) fn loaded_data(engine: &'static Engine) -> io::Result<()> {
     let copy = disk::unused_name(&settings.dbfilename.with_added_extension("before-cleanup"))?;
     if settings.append_only {
         let now = engine.host.now();
-        if !engine.saves.begin_transfer(now.steady_ms / 1000) {
-            return Err(io::Error::other("a snapshot is in progress"));
-        }
-        let saved = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)
-            .and_then(|file| file.commit(&copy));
-        engine.saves.end(engine.host.now().steady_ms / 1000, None, false);
-        saved?;
+        let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
+        save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?.commit(&copy)?;
     } else {
         // Each start until the next save finds the same keys. Links to one file take no space.
         disk::link_or_copy(&settings.dbfilename, &copy)?;

@@ -18,6 +18,7 @@ use ochre_config::Settings;
 use ochre_disk::{File, Replacement, Temporary};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
+use ochre_engine::state::snapshots::{Claim, Work};
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
@@ -32,31 +33,21 @@ use crate::process::{instance, log, reason, unfinished_snapshot};
 
 /// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
-/// Polling interval while a cancelled snapshot finishes.
-pub(crate) const CANCEL_STEP: Duration = Duration::from_millis(2);
 /// Maximum sleep before a delayed snapshot checks for cancellation.
 const WAIT_STEP: Duration = Duration::from_millis(10);
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
 
-/// Saves a snapshot to the configured file. The caller must have called `SnapshotStatus::begin`.
-pub(crate) fn save(
-    engine: &'static Engine,
-    now: &dyn Fn() -> Now,
-    background: bool,
-) -> Result<(), String> {
-    let mut cut = Cut::take(Reader::File, engine, now(), || ());
-    cut.rests = background;
-    save_cut(engine, cut, now, background)
+/// Saves a snapshot to the configured file.
+pub(crate) fn save(engine: &'static Engine, claim: Claim) -> Result<(), String> {
+    let mut cut = Cut::take(Reader::File, engine, engine.host.now(), || ());
+    cut.rests = claim.work() == Work::BackgroundSave;
+    save_cut(engine, claim, cut)
 }
 
 /// Writes an already started snapshot to the configured file.
-fn save_cut(
-    engine: &'static Engine,
-    cut: Cut,
-    now: &dyn Fn() -> Now,
-    background: bool,
-) -> Result<(), String> {
+fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> Result<(), String> {
+    let background = claim.work() == Work::BackgroundSave;
     let settings = &engine.runtime().0.settings;
     let path = &settings.dbfilename;
     let temporary = unfinished_snapshot(&settings.dir);
@@ -75,14 +66,14 @@ fn save_cut(
             ))
         })
     });
-    let ended_s = now().steady_ms / 1000;
+    let ended_s = engine.host.now().steady_ms / 1000;
     match result {
         Ok(()) => {
             log::notice("DB saved on disk");
             if background {
                 log::notice("Background saving terminated with success");
             }
-            engine.saves.end(ended_s, Some(dirty), background);
+            claim.end_save(ended_s, Some(dirty));
             Ok(())
         }
         Err(error) => {
@@ -95,7 +86,7 @@ fn save_cut(
                     log::warning("Background saving error");
                 }
             }
-            engine.saves.end(ended_s, None, background);
+            claim.end_save(ended_s, None);
             Err(reason)
         }
     }
@@ -205,6 +196,7 @@ impl Cut {
         now: Now,
         at_cut: impl FnOnce(),
     ) -> Self {
+        debug_assert!(engine.saves.running().is_some(), "a snapshot needs a claim");
         let runtime = engine.runtime().0;
         let settings = &runtime.settings;
         let clock = AccessClock {
@@ -500,40 +492,31 @@ fn after_keys(engine: &Engine, keys: u64) {
 /// Takes a snapshot on a thread of its own. Its cut is taken at once, unless the calling thread holds locks.
 pub(crate) fn in_background(
     engine: &'static Engine,
-    now: impl Fn() -> Now + Send + 'static,
+    claim: Claim,
     holds_locks: bool,
 ) -> io::Result<()> {
-    let began_s = now().steady_ms / 1000;
-    engine.saves.change(|state| state.is_background = true);
-    let cut = (!holds_locks).then(|| Cut::take(Reader::File, engine, now(), || ()));
-    // A failed spawn drops the closure, so keep what is needed to finish the scan here.
-    let begun = cut.as_ref().map(|cut| (Arc::clone(&cut.records), cut.walker.clone()));
-    let result = instance::spawn("snapshot", move || {
+    let cut = (!holds_locks).then(|| Cut::take(Reader::File, engine, engine.host.now(), || ()));
+    let work = move |(claim, cut)| {
         // The result is logged, and shown in INFO.
         drop(match cut {
-            Some(cut) => save_cut(engine, cut, &now, true),
-            None => save(engine, &now, true),
+            Some(cut) => save_cut(engine, claim, cut),
+            None => save(engine, claim),
         });
-    });
-    match result {
-        Ok(()) => {
-            log::notice("Background saving started");
-            Ok(())
+    };
+    let give_up = |(claim, cut): (Claim, Option<Cut>)| {
+        if let Some(cut) = cut {
+            cut.abandon(engine);
         }
-        Err(error) => {
-            if let Some((records, walker)) = begun {
-                records.give_up();
-                walker.walk(&engine.shards, &|| 0, || records.discard());
-            }
-            engine.saves.end(began_s, None, true);
-            Err(error)
-        }
-    }
+        claim.end_save(engine.host.now().steady_ms / 1000, None);
+    };
+    instance::spawn_with("snapshot", (claim, cut), work, give_up)?;
+    log::notice("Background saving started");
+    Ok(())
 }
 
 /// Saves at shutdown if required. Returns false on failure. Cancels a running snapshot, whose cut
 /// may be old.
-pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: LastSave) -> bool {
+pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
     if engine.loading.is_on() || engine.loading.is_incomplete() {
         // Partially loaded data must not overwrite its source file.
         log::notice("Not saving: the data is not completely loaded.");
@@ -543,37 +526,30 @@ pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: La
     if how == LastSave::Never || (how == LastSave::AsConfigured && !configured) {
         return true;
     }
-    while !engine.saves.begin(now().steady_ms / 1000) {
-        engine.saves.cancel();
-        thread::sleep(CANCEL_STEP);
-    }
+    engine.saves.cancel();
+    let claim = engine.saves.claim_urgently(Work::Save, engine.host.now().steady_ms / 1000);
     log::notice("Saving the final RDB snapshot before exiting.");
-    save(engine, now, false).is_ok() || engine.loading.is_incomplete()
+    save(engine, claim).is_ok() || engine.loading.is_incomplete()
 }
 
-/// Claims the save and returns true if a save point or a scheduled save is due. Called about once a
+/// Claims the save if a save point or a scheduled save is due. Called about once a
 /// second.
-pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> bool {
+pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
     /// Seconds after a failed save during which save points are ignored.
     const REST_S: i64 = 5;
     let saves = &engine.saves;
-    if saves.is_under_way() {
-        return false;
-    }
     let state = saves.state();
     if state.scheduled {
-        return saves.begin(now_s);
+        return saves.try_claim(Work::BackgroundSave, now_s);
     }
     let points = &engine.runtime().0.settings.save_points;
     if points.is_empty() || (saves.has_failed() && now_s - state.tried_s < REST_S) {
-        return false;
+        return None;
     }
     let dirty = i64::try_from(engine.unsaved_changes()).unwrap_or(i64::MAX);
     let due = points.iter().find(|p| dirty >= p.changes && now_s - state.last_s > p.seconds);
-    let Some(point) = due else { return false };
-    if dirty == 0 || !saves.begin(now_s) {
-        return false;
-    }
+    let point = due.filter(|_| dirty > 0)?;
+    let claim = saves.try_claim(Work::BackgroundSave, now_s)?;
     log::notice(&format!("{} changes in {} seconds. Saving...", point.changes, point.seconds));
-    true
+    Some(claim)
 }

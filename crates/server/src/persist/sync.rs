@@ -28,17 +28,15 @@ use ochre_disk::File;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::{Form, Message, Snapshot};
+use ochre_engine::state::snapshots::Work;
 use ochre_engine::state::transfer::{SnapshotContent, SnapshotStream, SyncRequest};
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
-use ochre_os::thread;
 
 use super::Reader;
 use super::save::{self, Cut, Target};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 
-/// Polling interval while another snapshot runs.
-const STEP: Duration = Duration::from_millis(5);
 /// Maximum sleep during the sync delay, in milliseconds.
 const LOOK_MS: i64 = 100;
 /// Size of a snapshot chunk sent to replicas, in bytes.
@@ -193,12 +191,11 @@ impl Syncs {
                 }
                 due => {
                     drop(queue);
-                    if !engine.saves.begin_transfer(now.steady_ms / 1000) {
-                        thread::sleep(STEP);
-                        continue;
+                    // After a wait, more replicas may be due.
+                    match engine.saves.try_claim(Work::Transfer, now.steady_ms / 1000) {
+                        Some(_claim) => self.serve(engine, clock, due),
+                        None => engine.saves.await_idle(Duration::from_millis(LOOK_MS as u64)),
                     }
-                    self.serve(engine, clock, due);
-                    engine.saves.end(clock.now().steady_ms / 1000, None, false);
                 }
             }
         }

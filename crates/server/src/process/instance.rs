@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::Message;
+use ochre_os::channel::{SendError, channel};
 use ochre_os::process::Local;
 use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_os::thread::{self, JoinHandle};
@@ -68,6 +69,25 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Res
         threads.push(handle);
     }
     Ok(())
+}
+
+/// Spawns a thread that works on `input`. If there can be no thread, `give_up` gets the input.
+pub(crate) fn spawn_with<T: Send + 'static>(
+    name: &str,
+    input: T,
+    work: impl FnOnce(T) + Send + 'static,
+    give_up: impl FnOnce(T),
+) -> io::Result<()> {
+    let (sender, receiver) = channel();
+    let spawned = spawn(name, move || {
+        if let Ok(input) = receiver.recv() {
+            work(input);
+        }
+    });
+    if let Err(SendError(input)) = sender.send(input) {
+        give_up(input);
+    }
+    spawned
 }
 
 /// Spawns a thread for the current server. The caller joins it.

@@ -22,6 +22,7 @@ use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::slot_migration::Move;
+use ochre_engine::state::snapshots::{Claim, Work};
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_observe::deletions::{Deletion, Hold};
 use ochre_os::sync::Mutex;
@@ -174,10 +175,12 @@ impl Process {
         let now_s = self.clock.now().steady_ms / 1000;
         if !on {
             self.aof.switch_off(engine);
-        } else if !self.aof.is_on() && engine.saves.begin_rewrite(now_s) {
+        } else if !self.aof.is_on()
+            && let Some(claim) = engine.saves.try_claim(Work::Rewrite, now_s)
+        {
             // A failure is in the log and in INFO; the loop's periodic work tries again.
-            drop(self.start_rewrite(engine, After::Written));
-        } else if !self.aof.is_on() && !engine.saves.state().is_rewrite {
+            drop(self.start_rewrite(engine, claim, After::Written));
+        } else if !self.aof.is_on() && engine.saves.running() != Some(Work::Rewrite) {
             engine.saves.change(|state| state.rewrite_scheduled = true);
         }
     }
@@ -193,23 +196,17 @@ impl Process {
         }
         // The AOF is off for up to a second after a full synchronization, or an fsync has failed.
         if self.aof.needs_rewrite() || engine.saves.state().rewrite_scheduled {
-            while !engine.saves.begin_rewrite(self.now().steady_ms / 1000) {
-                engine.saves.cancel();
-                thread::sleep(save::CANCEL_STEP);
-            }
-            self.aof.rewrite(engine, After::Written, &|| self.clock.now());
+            let claim = engine.saves.claim_urgently(Work::Rewrite, self.now().steady_ms / 1000);
+            self.aof.rewrite(engine, claim, After::Written, &|| self.clock.now());
         }
         self.aof.finish(engine)
     }
 
-    fn start_rewrite(&self, engine: &'static Engine, after: After) -> io::Result<()> {
+    fn start_rewrite(&self, engine: &'static Engine, claim: Claim, after: After) -> io::Result<()> {
         let (clock, aof) = (self.clock, self.aof);
-        let rewrite = move || aof.rewrite(engine, after, &|| clock.now());
-        let result = instance::spawn("aof-rewrite", rewrite);
-        if result.is_err() {
-            engine.saves.rewrite_ended(clock.now().steady_ms / 1000, false);
-        }
-        result
+        let rewrite = move |claim| aof.rewrite(engine, claim, after, &|| clock.now());
+        let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms / 1000, false);
+        instance::spawn_with("aof-rewrite", claim, rewrite, give_up)
     }
 
     fn go_back(&self, before: PathBuf) {
@@ -394,13 +391,17 @@ impl Host for Process {
         crate::process::allocator::stats()
     }
 
-    fn save(&self, engine: &'static Engine) -> Result<(), String> {
-        save::save(engine, &|| self.clock.now(), false)
+    fn save(&self, engine: &'static Engine, claim: Claim) -> Result<(), String> {
+        save::save(engine, claim)
     }
 
-    fn save_in_background(&self, engine: &'static Engine, holds_locks: bool) -> io::Result<()> {
-        let clock = self.clock;
-        save::in_background(engine, move || clock.now(), holds_locks)
+    fn save_in_background(
+        &self,
+        engine: &'static Engine,
+        claim: Claim,
+        holds_locks: bool,
+    ) -> io::Result<()> {
+        save::in_background(engine, claim, holds_locks)
     }
 
     fn save_before_end(&self, engine: &'static Engine, how: LastSave) -> bool {
@@ -425,7 +426,7 @@ impl Host for Process {
             LastSave::Always => true,
         };
         let _busy = saves.then(|| self.manager.busy("Saving data before shutdown"));
-        save::before_end(engine, &|| self.clock.now(), how) && is_logged
+        save::before_end(engine, how) && is_logged
     }
 
     fn reload(&self, engine: &'static Engine) -> Result<(), String> {
@@ -450,9 +451,9 @@ impl Host for Process {
         self.aof.sync_now(engine)
     }
 
-    fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()> {
+    fn rewrite_aof(&self, engine: &'static Engine, claim: Claim) -> io::Result<()> {
         let is_wanted = engine.runtime().0.settings.append_only;
-        self.start_rewrite(engine, if is_wanted { After::Written } else { After::Off })
+        self.start_rewrite(engine, claim, if is_wanted { After::Written } else { After::Off })
     }
 
     fn reload_aof(&self, engine: &'static Engine) -> Result<(), String> {

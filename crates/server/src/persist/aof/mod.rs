@@ -50,6 +50,7 @@ use ochre_disk::{self as disk, File};
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::AofFacts;
+use ochre_engine::state::snapshots::Work;
 use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_os::thread;
 
@@ -299,7 +300,7 @@ impl Aof {
     pub(crate) fn writes_first(&self, engine: &Engine) -> bool {
         // Before the snapshot cut only the request is visible: the rewrite thread may not have
         // started.
-        let is_ordered = engine.saves.state().is_rewrite;
+        let is_ordered = engine.saves.running() == Some(Work::Rewrite);
         !self.is_on() && is_ordered && engine.runtime().0.settings.append_only
             || self.state().phase == Phase::First
     }

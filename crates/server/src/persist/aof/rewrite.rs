@@ -18,6 +18,7 @@ use ochre_config::Settings;
 use ochre_disk::{self as disk, Replacement};
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
+use ochre_engine::state::snapshots::{Claim, Work};
 
 use super::directory::Directory;
 use super::writer::Writer;
@@ -49,9 +50,14 @@ pub(crate) enum After {
 }
 
 impl Aof {
-    /// Rewrites the AOF, or creates it if it was just enabled. The caller must have called
-    /// `SnapshotStatus::begin`.
-    pub(crate) fn rewrite(&self, engine: &'static Engine, after: After, now: &dyn Fn() -> Now) {
+    /// Rewrites the AOF, or creates it if it was just enabled.
+    pub(crate) fn rewrite(
+        &self,
+        engine: &'static Engine,
+        claim: Claim,
+        after: After,
+        now: &dyn Fn() -> Now,
+    ) {
         let settings = &engine.runtime().0.settings;
         let phase = self.state().phase;
         let gaps = engine.saves.aof_gaps.load(Ordering::Relaxed);
@@ -75,7 +81,7 @@ impl Aof {
                 log::warning(&format!("Background AOF rewrite failed: {}", reason(error)));
             }
         }
-        engine.saves.rewrite_ended(now().steady_ms / 1000, result.is_ok());
+        claim.end_rewrite(now().steady_ms / 1000, result.is_ok());
     }
 
     /// Rewrites an AOF that has all data.
@@ -164,7 +170,7 @@ impl Aof {
     pub(crate) fn switch_off(&self, engine: &Engine) {
         let mut state = self.state();
         state.finish(engine);
-        if engine.saves.cancel_rewrite() {
+        if engine.saves.cancel_if(|work| work == Work::Rewrite) {
             log::notice("Killing the running AOF rewrite (a thread, not a child process)");
         }
         self.stop(&mut state, engine);

@@ -16,6 +16,7 @@ use ochre_base::compat::Predecessor;
 use ochre_config::Settings;
 use ochre_disk::{self as disk, File};
 use ochre_engine::engine::Engine;
+use ochre_engine::state::snapshots::Work;
 
 use super::directory::{Directory, read_manifest};
 use super::load::read_all;
@@ -230,11 +231,9 @@ fn replace_by_memory(
     now: &dyn Fn() -> Now,
 ) -> io::Result<()> {
     let settings = &engine.runtime().0.settings;
-    if !engine.saves.begin_rewrite(now().steady_ms / 1000) {
-        return Err(io::Error::other("a snapshot is in progress"));
-    }
+    let claim = engine.saves.claim_urgently(Work::Rewrite, now().steady_ms / 1000);
     let base = save::write_base(engine, settings, &temporary(settings), now(), || Ok(()));
-    engine.saves.rewrite_ended(now().steady_ms / 1000, base.is_ok());
+    claim.end_rewrite(now().steady_ms / 1000, base.is_ok());
     let base = base?;
     if !is_empty(directory) {
         let copy = directory.path.join(format!("{}.{label}.{}", directory.stem, now().unix_ms));

@@ -196,6 +196,8 @@ impl Writer {
         }
         self.written.bytes += self.part.len() as u64;
         self.written.offset = self.part_end;
+        debug_assert!(self.synced.offset <= self.written.offset);
+        debug_assert!(self.written.offset <= engine.log.end());
         engine.log.pin(PIN, self.part_end);
         recycle(&mut self.part);
         self.uncounted.set(0);

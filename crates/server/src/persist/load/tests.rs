@@ -11,6 +11,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::process;
 use ochre_engine::session::Session;
 use ochre_engine::state::clients::ClientInfo;
+use ochre_engine::state::snapshots::Work;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_rdb::{Dialect, Item, KeyMeta, RdbReader, RdbWriter, ReadOptions, ValueRef};
@@ -124,10 +125,9 @@ fn fill(engine: &'static Engine) {
 
 fn snapshot(engine: &'static Engine, folder: &Path) -> Vec<u8> {
     let path = folder.join("sample.rdb");
-    assert!(engine.saves.begin(0));
+    let _claim = engine.saves.try_claim(Work::Copy, 0).unwrap();
     let file = save::write_aside(engine, &path.with_extension("tmp"), now()).unwrap();
     file.commit(&path).unwrap();
-    engine.saves.end(0, None, false);
     std::fs::read(path).unwrap()
 }
 
