@@ -5,6 +5,7 @@ pub mod compat;
 pub mod glob;
 pub mod hand_off;
 pub mod hash;
+pub mod key_hasher;
 pub mod lock_waits;
 pub mod long_double;
 pub mod lzf;

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 
-use crate::key_hasher::KeyHasher;
+use ochre_base::key_hasher::KeyHasher;
 
 /// Hashes with expiring fields, indexed both by deadline and by name.
 #[derive(Debug, Default)]

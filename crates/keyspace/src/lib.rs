@@ -13,7 +13,6 @@ pub mod evict;
 pub mod expire;
 mod field_expiry;
 pub mod inline;
-mod key_hasher;
 pub mod lazyfree;
 pub mod lock;
 pub mod log;

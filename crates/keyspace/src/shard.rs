@@ -16,10 +16,10 @@ use ochre_types::value::{Type, Value};
 
 use crate::db::{Db, Key};
 use crate::detach::{Changed, Changes, Missing};
-use crate::key_hasher::KeyHasher;
 use crate::notify::Reader;
 use crate::snapshot::{Next, Place, Shared, Ticket};
 use crate::written::Written;
+use ochre_base::key_hasher::KeyHasher;
 
 /// The zero-based index of a database.
 pub type DbIndex = u16;

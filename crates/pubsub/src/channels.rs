@@ -13,9 +13,11 @@
 //! O(N + P) with P patterns.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasherDefault;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ochre_base::glob::{self, Case};
+use ochre_base::key_hasher::KeyHasher;
 use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The kind of subscription.
@@ -44,7 +46,7 @@ pub struct Subscriber {
 /// subscriptions.
 pub type Subscribers = BTreeMap<Subscriber, u64>;
 
-type Table = HashMap<Box<[u8]>, Subscribers>;
+type Table = HashMap<Box<[u8]>, Subscribers, BuildHasherDefault<KeyHasher>>;
 
 /// The registry of channel, pattern and shard channel subscriptions.
 #[derive(Debug, Default)]

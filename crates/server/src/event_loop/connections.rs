@@ -8,7 +8,9 @@
 //!   reviews every connection after its commands have run, and finds that work again.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasherDefault;
 
+use ochre_base::key_hasher::KeyHasher;
 use ochre_engine::state::mailbox::Message;
 use slab::Slab;
 
@@ -41,7 +43,7 @@ pub(super) enum Place<'c> {
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     entries: Slab<Entry>,
-    by_client: HashMap<u64, usize>,
+    by_client: HashMap<u64, usize, BuildHasherDefault<KeyHasher>>,
     /// IDs of the clients whose connections are away.
     away: Vec<u64>,
 }

@@ -2,9 +2,9 @@
 
 use std::hash::Hasher;
 
-/// Adapts the hash function of `base` to the `Hasher` trait.
+/// Adapts [`crate::hash`] to the `Hasher` trait. Unlike the default hasher, it repeats in a simulation.
 #[derive(Debug, Default)]
-pub(crate) struct KeyHasher(u64);
+pub struct KeyHasher(u64);
 
 impl Hasher for KeyHasher {
     fn finish(&self) -> u64 {
@@ -12,7 +12,7 @@ impl Hasher for KeyHasher {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        self.0 = self.0.rotate_left(23) ^ ochre_base::hash::hash(bytes);
+        self.0 = self.0.rotate_left(23) ^ crate::hash::hash(bytes);
     }
 
     fn write_u16(&mut self, n: u16) {
