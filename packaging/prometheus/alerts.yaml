@@ -43,6 +43,12 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has a replication link that is down, behind or diverged'
           description: *next
+      - alert: OchreSetAside
+        expr: ochre_finding_level{rule="set-aside"} > 0
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has kept a copy of data that its primary may lack'
+          description: *next
       - alert: OchreNoReplica
         expr: ochre_finding_level{rule="no-replica"} > 0
         for: 5m

@@ -7,7 +7,7 @@
 //! #+SIZE                       only in a part of a sector or more: the bytes from here to the seal
 //! #TS:UNIX_SECONDS             only with `aof-timestamp-enabled`
 //! ...commands...
-//! #POS:ID OFFSET               the replication position; `#POS:none` if there is none
+//! #POS:ID OFFSET LINEAGE       the replication position; `#POS:none` if there is none
 //! #LENGTH CHECKSUM [UNSYNCED]  the seal
 //! ```
 //!
@@ -30,6 +30,8 @@ pub struct Position {
     pub id: String,
     /// The replication offset.
     pub offset: u64,
+    /// The data's lineage when the position was last noted, as one word. It may be empty.
+    pub lineage: String,
 }
 
 /// The note that ends a part.
@@ -63,8 +65,13 @@ impl Note {
             return Some(Self::Announcement(hex(size)?));
         }
         if let Some(words) = text.strip_prefix("POS:") {
-            let position = words.split_once(' ').and_then(|(id, offset)| {
-                Some(Position { id: id.to_owned(), offset: offset.parse().ok()? })
+            let position = words.split_once(' ').and_then(|(id, rest)| {
+                let (offset, lineage) = rest.split_once(' ').unwrap_or((rest, ""));
+                Some(Position {
+                    id: id.to_owned(),
+                    offset: offset.parse().ok()?,
+                    lineage: lineage.to_owned(),
+                })
             });
             return Some(Self::Position(position));
         }
@@ -83,7 +90,9 @@ impl Note {
         drop(match self {
             Self::Announcement(size) => write!(out, "#+{size:x}\r\n"),
             Self::Position(None) => write!(out, "#POS:none\r\n"),
-            Self::Position(Some(Position { id, offset })) => write!(out, "#POS:{id} {offset}\r\n"),
+            Self::Position(Some(Position { id, offset, lineage })) => {
+                write!(out, "#POS:{id} {offset} {lineage}\r\n")
+            }
             Self::Seal(Seal { length, checksum, unsynced: None }) => {
                 write!(out, "#{length:x} {checksum:08x}\r\n")
             }

@@ -38,6 +38,8 @@ pub enum Tail {
 /// The result of checking the commands of one file. Offsets count from the file's start.
 #[derive(Debug)]
 pub struct Verdict {
+    /// The offset of the first record. A snapshot may precede it.
+    pub start: u64,
     /// The end of the last usable record, outside any transaction.
     pub good: u64,
     /// The condition of the bytes from `good` on.
@@ -50,8 +52,59 @@ pub struct Verdict {
     pub edited: Option<Range<u64>>,
     /// The replication position at `good`, if the notes prove it.
     pub position: Option<Position>,
+    /// The replication stream that leads to `position`.
+    pub stream: Stream,
     /// Continues the file at `good`.
     pub sealer: Sealer,
+}
+
+/// The commands since the last note of the position. They are the replication stream, byte for byte.
+#[derive(Debug, Clone, Default)]
+pub struct Stream {
+    /// The database that is selected at its end.
+    pub db: u16,
+    /// The replication offset after its last write, if it has one.
+    pub last_write: Option<u64>,
+    /// The file offset and the replication offset of its first part, and of some later ones.
+    marks: Vec<(u64, u64)>,
+}
+
+impl Stream {
+    fn mark(&mut self, file_offset: u64, offset: u64) {
+        /// Bytes between two marks, at least.
+        const SPACING: u64 = 64 << 10;
+        if self.marks.last().is_none_or(|(last, _)| file_offset - last >= SPACING) {
+            self.marks.push((file_offset, offset));
+        }
+    }
+}
+
+impl Verdict {
+    /// The end of the replication stream, `bytes` long if the file has that much of it.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has changed.
+    pub fn backlog(&self, file: &mut (impl Read + Seek), bytes: u64) -> io::Result<Vec<u8>> {
+        let Some(position) = &self.position else { return Ok(Vec::new()) };
+        let from = position.offset.saturating_sub(bytes);
+        let marks = &self.stream.marks;
+        let mark = marks.iter().rfind(|(_, offset)| *offset <= from).or(marks.first());
+        let Some(&(start, mut offset)) = mark else { return Ok(Vec::new()) };
+        let mut walk = Walk::new(section(file, start..self.good)?, Vec::new(), start);
+        let mut backlog = Vec::new();
+        while offset < position.offset {
+            match walk.step(usize::MAX)? {
+                Step::Commands => {
+                    let skipped = from.saturating_sub(offset) as usize;
+                    backlog.extend_from_slice(walk.bytes().get(skipped..).unwrap_or_default());
+                    offset = offset.saturating_add(walk.bytes().len() as u64);
+                }
+                Step::Note(_) => {}
+                _ => return Err(io::Error::other("the file has changed")),
+            }
+        }
+        Ok(backlog)
+    }
 }
 
 /// Checks the records in `span`, which runs from the first command to the end of the file.
@@ -69,9 +122,9 @@ pub fn verify(file: &mut (impl Read + Seek), span: Range<u64>) -> io::Result<Ver
         let count = bytes.len();
         unsealed.consume(count);
     }
-    let Check { sealed, synced, edited, position, .. } = check;
+    let Check { sealed, synced, edited, position, stream, .. } = check;
     let position = position.filter(|_| edited.is_none() && good == sealed);
-    Ok(Verdict { good, tail, sealed, synced, edited, position, sealer })
+    Ok(Verdict { start: span.start, good, tail, sealed, synced, edited, position, stream, sealer })
 }
 
 /// The place at which the first pass has ended.
@@ -91,6 +144,17 @@ struct LaterSeals {
     synced: u64,
 }
 
+/// The effect of the open part on the replication position.
+#[derive(Default)]
+struct Progress {
+    /// The content of its note `#POS`. The other fields count from there, or from the part's start.
+    stated: Option<Option<Position>>,
+    /// The bytes of its commands.
+    bytes: u64,
+    /// Those of them up to the end of its last write.
+    written: Option<u64>,
+}
+
 /// The facts up to the last seal that was accepted.
 struct Check {
     span: Range<u64>,
@@ -100,6 +164,7 @@ struct Check {
     synced: u64,
     edited: Option<Range<u64>>,
     position: Option<Position>,
+    stream: Stream,
     /// The offset at which the open part has announced its seal.
     announced: Option<u64>,
 }
@@ -113,6 +178,7 @@ impl Check {
             span,
             edited: None,
             position: None,
+            stream: Stream::default(),
             announced: None,
         }
     }
@@ -120,7 +186,7 @@ impl Check {
     /// Accepts parts until the file ends or something is wrong.
     fn walk(&mut self, mut walk: Walk<impl Read>) -> io::Result<Stop> {
         let mut part = Sealer::default();
-        let mut position: Option<Position> = None;
+        let mut progress = Progress::default();
         loop {
             let step = walk.step(usize::MAX)?;
             let stop = Stop { step, at: walk.offset(), good: walk.good() };
@@ -128,9 +194,10 @@ impl Check {
             match step {
                 Step::End | Step::Cut | Step::Broken(_) => return Ok(stop),
                 Step::Commands => {
-                    if let Some(position) = &mut position {
-                        position.offset = position.offset.saturating_add(size);
+                    if walk.changed_to() > stop.at {
+                        progress.written = Some(progress.bytes + walk.changed_to() - stop.at);
                     }
+                    progress.bytes += size;
                 }
                 Step::Note(_) => match Note::parse(walk.bytes()) {
                     Some(Note::Seal(seal)) => {
@@ -146,19 +213,36 @@ impl Check {
                         self.sealed = walk.end();
                         self.sealed_length = part.length;
                         self.synced = self.synced.max(synced_by(seal, stop.at));
-                        self.position.clone_from(&position);
+                        self.advance(std::mem::take(&mut progress));
+                        self.stream.db = walk.selected();
                         self.announced = None;
                         continue;
                     }
                     Some(Note::Announcement(bytes)) if stop.at == self.sealed => {
                         self.announced = Some(walk.end().saturating_add(bytes));
                     }
-                    Some(Note::Position(stated)) => position = stated,
+                    Some(Note::Position(stated)) => {
+                        progress = Progress { stated: Some(stated), ..Progress::default() }
+                    }
                     _ => {}
                 },
             }
             part.add(walk.bytes());
         }
+    }
+
+    /// Moves the position over a part that was accepted.
+    fn advance(&mut self, part: Progress) {
+        if let Some(stated) = part.stated {
+            self.position = stated;
+            self.stream = Stream::default();
+        }
+        let Some(position) = &mut self.position else { return };
+        if let Some(bytes) = part.written {
+            self.stream.last_write = Some(position.offset.saturating_add(bytes));
+        }
+        position.offset = position.offset.saturating_add(part.bytes);
+        self.stream.mark(self.sealed, position.offset);
     }
 
     /// Decides where the usable records end, and why.

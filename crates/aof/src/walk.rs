@@ -50,6 +50,8 @@ pub struct Walk<R> {
     multi: Option<u64>,
     good: u64,
     lines: u64,
+    selected: u16,
+    changed_to: u64,
 }
 
 impl<R: Read> Walk<R> {
@@ -68,6 +70,8 @@ impl<R: Read> Walk<R> {
             multi: None,
             good: at,
             lines: 0,
+            selected: 0,
+            changed_to: 0,
         }
     }
 
@@ -155,6 +159,7 @@ impl<R: Read> Walk<R> {
                         return Ok(Step::Broken(why));
                     }
                     self.take(length, 1 + 2 * self.args.len() as u64);
+                    self.follow_command();
                     count += 1;
                 }
                 Record::Note(length) => {
@@ -181,6 +186,31 @@ impl<R: Read> Walk<R> {
         self.lines += lines;
         if self.multi.is_none() {
             self.good = self.base + self.to as u64;
+        }
+    }
+
+    /// The database that the last SELECT has named, or 0.
+    pub fn selected(&self) -> u16 {
+        self.selected
+    }
+
+    /// The file offset after the last command that may have changed data, or 0.
+    pub fn changed_to(&self) -> u64 {
+        self.changed_to
+    }
+
+    /// Notes the effect of the command that was just taken.
+    fn follow_command(&mut self) {
+        const IDLE: [&[u8]; 4] = [b"ping", b"publish", b"spublish", b"replconf"];
+        let mut args = self.args();
+        let name = args.next().unwrap_or_default();
+        if name.eq_ignore_ascii_case(b"select") {
+            let db = args.next().and_then(|db| str::from_utf8(db).ok()?.parse().ok());
+            drop(args);
+            self.selected = db.unwrap_or(self.selected);
+        } else if !IDLE.iter().any(|idle| name.eq_ignore_ascii_case(idle)) {
+            drop(args);
+            self.changed_to = self.end();
         }
     }
 

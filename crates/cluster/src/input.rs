@@ -113,6 +113,8 @@ pub struct Facts {
     /// In a replica: milliseconds since the last byte of the primary, or since the link broke.
     /// `None` if this server has never been synchronized with that primary.
     pub data_age: Option<Millis>,
-    /// In a primary that may have lost writes in a restart: the offset of the data that it has loaded.
-    pub loaded_up_to: Option<u64>,
+    /// In a primary that may have lost writes in a restart: a replica with a higher offset may be ahead.
+    pub cleared_offset: Option<u64>,
+    /// In a restarted primary: a replica is ahead. In a replica: it is that one.
+    pub awaits_failover: bool,
 }

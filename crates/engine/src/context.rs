@@ -43,6 +43,13 @@ impl Context<'_> {
         }
     }
 
+    /// Adds a command that changes no data, such as PUBLISH, to the effects.
+    pub(crate) fn log_message(&mut self, args: &[&[u8]]) {
+        if self.engine.log.is_on() {
+            self.worker.work.effects.push_message(self.session.db, args.iter());
+        }
+    }
+
     /// Adds a session command to the effects that are logged at the commit.
     pub(crate) fn log_command(&mut self, args: &[&[u8]]) {
         if self.engine.log.is_on() {

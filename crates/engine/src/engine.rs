@@ -23,6 +23,7 @@ use crate::state::clients::Clients;
 use crate::state::cluster::Cluster;
 use crate::state::config::RuntimeConfig;
 use crate::state::failover::Failover;
+use crate::state::history::History;
 use crate::state::hotkeys::HotKeys;
 use crate::state::key_counts::KeyCounts;
 use crate::state::loading::Loading;
@@ -177,6 +178,8 @@ pub struct Engine {
     pub loading: Loading,
     /// The replicas connected to this server.
     pub replicas: Replicas,
+    /// The replication history of the data.
+    pub history: History,
     /// The link to the primary, if this server is a replica.
     pub primary_link: PrimaryLink,
     /// The progress of FAILOVER.
@@ -257,7 +260,8 @@ impl Engine {
             pubsub_clients: AtomicU32::new(0),
             saves: SnapshotStatus::default(),
             loading: Loading::default(),
-            replicas: Replicas::new(host.facts().run_id),
+            replicas: Replicas::default(),
+            history: History::new(host.facts().run_id),
             primary_link: PrimaryLink::default(),
             failover: Failover::default(),
             shutdown: Shutdown::default(),
@@ -342,15 +346,6 @@ impl Engine {
     #[inline]
     pub(crate) fn interest(&self) -> Interest {
         Interest(self.interest.load(Ordering::Relaxed))
-    }
-
-    /// Disables the replication log. Later writes are not logged, so earlier offsets become
-    /// meaningless. The caller holds all shard locks.
-    pub fn stop_log(&self) {
-        if self.log.is_on() {
-            self.log.turn_off();
-            self.replicas.forget_history();
-        }
     }
 
     /// Frees the data and metadata of a stopped server whose process continues.

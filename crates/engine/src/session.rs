@@ -12,6 +12,7 @@ use ochre_base::clock::Millis;
 use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
+use ochre_replication::lineage::{Lineage, Relation};
 use ochre_resp::Protocol;
 
 use crate::context::Context;
@@ -129,9 +130,12 @@ pub struct ReplicaSays {
     pub psync2: bool,
     /// The replica accepts a snapshot of unknown size.
     pub eof: bool,
-    /// Set if the replica keeps its data from a server that has lost it: the bytes at the end of its
-    /// stream that have changed no data.
-    pub idle_bytes: Option<u64>,
+    /// The lineage of the replica's data. Only Ochre sends it.
+    pub lineage: Option<Box<Lineage>>,
+    /// The replica would wait for a failover if it is ahead.
+    pub holds_out: bool,
+    /// The result of comparing that lineage, for the reply to PSYNC.
+    pub relation: Option<Relation>,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
     /// The requested snapshot's format and content.

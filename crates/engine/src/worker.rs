@@ -108,8 +108,6 @@ pub enum Source {
 pub(crate) struct Obeyed {
     /// Number of commands that ran.
     pub(crate) count: usize,
-    /// A command of the primary may have changed data.
-    pub(crate) has_written: bool,
     /// The error that aborts the replay of a file, if any.
     pub(crate) refusal: Option<String>,
     /// The error of the last command, if it failed.

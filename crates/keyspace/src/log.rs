@@ -55,6 +55,8 @@ pub struct Effects {
     ends: Vec<(usize, DbIndex)>,
     /// At least one effect is a write; expirations alone need no MULTI.
     done: bool,
+    /// The record changes data. Messages do not.
+    pub changes_data: bool,
     /// The number with which the record is marked for the AOF.
     pub mark: Option<u64>,
 }
@@ -62,12 +64,23 @@ pub struct Effects {
 impl Effects {
     /// Records a write command as an effect.
     pub fn push<A: AsRef<[u8]>>(&mut self, db: DbIndex, args: impl ExactSizeIterator<Item = A>) {
+        self.changes_data = true;
+        self.push_message(db, args);
+    }
+
+    /// Records a command that replicas must run, although it changes no data.
+    pub fn push_message<A: AsRef<[u8]>>(
+        &mut self,
+        db: DbIndex,
+        args: impl ExactSizeIterator<Item = A>,
+    ) {
         self.done = true;
         self.add(db, args);
     }
 
     /// Adds the deletion of an expired key. Such deletions need no MULTI.
     pub fn push_expired(&mut self, log: &ReplicationLog, db: DbIndex, name: &[u8]) {
+        self.changes_data = true;
         self.add(db, [log.deletion(), name].iter());
     }
 
@@ -98,7 +111,9 @@ impl Effects {
     pub fn clear(&mut self) {
         recycle(&mut self.bytes);
         recycle(&mut self.ends);
-        (self.done, self.mark) = (false, None);
+        self.done = false;
+        self.changes_data = false;
+        self.mark = None;
     }
 
     /// Each effect's bytes with its database.
@@ -127,6 +142,8 @@ struct Window {
     start: u64,
     /// Offset after the last byte.
     end: u64,
+    /// Offset after the last record that has changed data, since the log was restarted or off.
+    last_write: Option<u64>,
     /// Backlog size limit in bytes.
     limit: usize,
     /// The database that a reader at `end` has selected.
@@ -172,6 +189,7 @@ impl ReplicationLog {
                 held: 0,
                 start: 0,
                 end: 0,
+                last_write: None,
                 limit: limit.max(LIMIT_MIN),
                 selected: None,
                 pins: BTreeMap::new(),
@@ -222,6 +240,7 @@ impl ReplicationLog {
     /// Turns the log off. The caller holds all shard locks. Later effects are not logged, so
     /// offsets from before and after must not be compared.
     pub fn turn_off(&self) {
+        lock(&self.window).last_write = None;
         self.on.store(false, Ordering::Relaxed);
     }
 
@@ -259,18 +278,31 @@ impl ReplicationLog {
         window.drop_chunks();
         window.replica_only.clear();
         window.marks.clear();
+        window.last_write = None;
         (window.start, window.end) = (offset, offset);
         window.selected = selected;
     }
 
+    /// Fills a log that has just been restarted with the bytes that have preceded its offset.
+    pub fn restore_backlog(&self, bytes: &[u8]) {
+        let mut window = lock(&self.window);
+        debug_assert_eq!(window.start, window.end);
+        let Some(start) = window.end.checked_sub(bytes.len() as u64) else { return };
+        window.start = start;
+        window.end = start;
+        bytes.chunks(window.chunk_size()).for_each(|chunk| window.write(chunk));
+        window.trim();
+    }
+
     /// Appends bytes from the primary, after which database `selected` is current. The caller holds
-    /// the locks of any shards they changed. Ignored unless the log mirrors a primary.
-    pub fn append_raw(&self, bytes: &[u8], selected: DbIndex, mark: Option<u64>) {
+    /// the locks of any shards they changed. Ignored unless the log mirrors a primary. `effects` only
+    /// describes the bytes.
+    pub fn append_raw(&self, bytes: &[u8], selected: DbIndex, effects: &Effects) {
         let mut window = lock(&self.window);
         if window.follows {
             let start = window.end;
             window.write(bytes);
-            window.mark(mark, start);
+            window.note(effects, start);
             window.selected = Some(selected);
             window.trim();
         }
@@ -373,7 +405,7 @@ impl ReplicationLog {
         if wrap {
             window.write(b"*1\r\n$4\r\nEXEC\r\n");
         }
-        window.mark(effects.mark, start);
+        window.note(effects, start);
         window.trim();
         window.end
     }
@@ -391,6 +423,11 @@ impl ReplicationLog {
     /// Offset after the last byte.
     pub fn end(&self) -> u64 {
         lock(&self.window).end
+    }
+
+    /// Offset after the last record that has changed data; `None` if none has since the log began.
+    pub fn last_write(&self) -> Option<u64> {
+        lock(&self.window).last_write
     }
 
     /// Offset of the first byte still held.
@@ -428,10 +465,13 @@ impl ReplicationLog {
 }
 
 impl Window {
-    /// Marks the record from `start` to the end.
+    /// Notes the kind of the record from `start` to the end.
     #[inline]
-    fn mark(&mut self, number: Option<u64>, start: u64) {
-        if let Some(number) = number {
+    fn note(&mut self, effects: &Effects, start: u64) {
+        if effects.changes_data {
+            self.last_write = Some(self.end);
+        }
+        if let Some(number) = effects.mark {
             self.marks.push((number, start..self.end));
         }
     }
@@ -519,9 +559,9 @@ mod tests {
         log.follow();
         log.append_for_replicas(b"ignored: not from the primary", false);
         log.append_for_replicas(b"12", true);
-        log.append_raw(b"ab", 0, None);
+        log.append_raw(b"ab", 0, &Effects::default());
         log.append_for_replicas(b"34", true);
-        log.append_raw(b"cd", 0, Some(7));
+        log.append_raw(b"cd", 0, &Effects { mark: Some(7), ..Effects::default() });
         log.append_for_replicas(b"56", true);
         assert_eq!(read_all(&log), "12ab34cd56");
         for (offset, wanted) in [(0, "abcd"), (2, "abcd"), (4, "cd"), (8, ""), (10, "")] {
@@ -529,7 +569,7 @@ mod tests {
             let marks = Vec::from_iter(wanted.find("cd").map(|at| (7, at as u64..at as u64 + 2)));
             assert_eq!((log.read_for_aof(offset, &mut out), out), (Ok((10, marks)), wanted.into()));
         }
-        (0..3).for_each(|_| log.append_raw(&vec![0; LIMIT_MIN], 0, None));
+        (0..3).for_each(|_| log.append_raw(&vec![0; LIMIT_MIN], 0, &Effects::default()));
         assert!(lock(&log.window).replica_only.is_empty());
     }
 
@@ -574,10 +614,10 @@ mod tests {
         assert_eq!(log.append(&effects), 1000);
         assert_eq!(log.append_control(&[b"PING"]), 1000);
         assert_eq!(log.begin_reader(), (1000, 3));
-        log.append_raw(b"*1\r\n$4\r\nPING\r\n", 5, None);
+        log.append_raw(b"*1\r\n$4\r\nPING\r\n", 5, &Effects::default());
         assert_eq!(log.begin_reader(), (1014, 5));
         assert_eq!(log.lead(), 1014);
-        log.append_raw(b"late", 5, None);
+        log.append_raw(b"late", 5, &Effects::default());
         effects.clear();
         effects.push(5, ["DEL", "b"].iter());
         log.append(&effects);

@@ -66,6 +66,7 @@ const RULES: &[(&str, Rule)] = &[
     ("backup", backup),
     ("cluster", cluster),
     ("replication", replication),
+    ("set-aside", set_aside),
     ("no-replica", no_replica),
     ("memory", memory),
     ("evictions", evictions),
@@ -224,6 +225,11 @@ fn cluster(it: &Evidence<'_>) -> Found {
 /// A replica acknowledges once a second, so ten seconds are no hiccup.
 fn replication(it: &Evidence<'_>) -> Found {
     let (report, link) = (it.report, "nodes".into());
+    if report.get("waiting_for_failover").or(report.get("master_lost_history")).is_some() {
+        let title = phrase!("The primary has restarted with less data than a replica");
+        let detail = phrase!("It refuses writes until that replica takes over, for 30 s at most.");
+        return Some((Action, title, detail, link));
+    }
     if let Some(reason) = report.get("replica_diverged_reason") {
         let title = phrase!("This replica lacks a write of its primary");
         return Some((Action, title, phrase!("The error was: {0}", reason), link));
@@ -253,6 +259,17 @@ fn replication(it: &Evidence<'_>) -> Found {
         let detail = phrase!("A failover to it would lose {0} of writes.", size(behind));
         Some((Look, title, detail, link.clone()))
     })
+}
+
+/// The copy may have writes that no server has any more. The finding lasts for a day.
+fn set_aside(it: &Evidence<'_>) -> Found {
+    let file = it.report.get("set_aside_file")?;
+    if it.unix_s as f64 - it.report.number("set_aside_time") > DAY_S {
+        return None;
+    }
+    let title = phrase!("A full synchronization may have dropped writes");
+    let detail = phrase!("The data before a full synchronization is kept in {0}", file);
+    Some((Look, title, detail, "nodes".into()))
 }
 
 /// A server that never had a replica is meant to be alone.

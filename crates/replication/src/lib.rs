@@ -2,6 +2,8 @@
 //! and events come out. Nothing here opens a socket or reads a clock.
 //!
 //! - [`link`]: from the handshake to the stream, with offsets, acknowledgements and timeouts;
+//! - [`follower`]: the pauses between links;
+//! - [`lineage`]: which of two data sets has more;
 //! - [`payload`]: framing of the RDB transfer.
 //!
 //! Source: the published description of the replication protocol; redis-server 7.0.15, valkey-server 9.1 and
@@ -9,6 +11,8 @@
 
 #![forbid(unsafe_code)]
 
+pub mod follower;
+pub mod lineage;
 pub mod link;
 pub mod payload;
 

@@ -12,6 +12,9 @@
 //! <- the stream                               -> REPLCONF ACK offset, each second and when asked
 //! ```
 //!
+//! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT` and `holds-out`, the
+//! replica's [`Relation`] after +FULLRESYNC, and `capa diverged` in an acknowledgement.
+//!
 //! [`Link::connected`] starts the handshake, [`Link::receive`] consumes input, and [`Link::tick`]
 //! runs a few times a second. Outgoing bytes are appended to `out`. A busy primary sends empty
 //! lines as keepalives.
@@ -26,10 +29,9 @@ use ochre_base::num::parse_u64;
 use ochre_resp::push_command;
 
 use crate::LINE_MAX;
+use crate::lineage::{Lineage, Relation, is_id};
 use crate::payload::Payload;
 
-/// Length of a replication ID.
-const ID: usize = 40;
 /// Time between two acknowledgements, in milliseconds.
 const ACK_EVERY_MS: i64 = 1000;
 /// Time between keepalives while a snapshot is being received or loaded, in milliseconds.
@@ -52,11 +54,23 @@ pub struct Introduction {
     pub timeout_ms: i64,
     /// Send PSYNC FAILOVER, asking the target replica to promote itself.
     pub takes_over: bool,
-    /// Asks an Ochre primary to refuse the synchronization if it has lost this replica's history.
-    /// The number is that of the bytes at the end of the stream that have changed no data.
-    pub keeps_history: Option<u64>,
+    /// The lineage of the replica's data.
+    pub lineage: Option<Lineage>,
+    /// The replica would wait for a failover if it is ahead.
+    pub holds_out: bool,
     /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
+}
+
+/// What a replica acknowledges.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Progress {
+    /// The offset up to which all writes are applied.
+    pub applied: u64,
+    /// The offset up to which they are on the disk, if there is an AOF.
+    pub synced: Option<u64>,
+    /// A write has failed, so these offsets will not rise.
+    pub has_diverged: bool,
 }
 
 /// A protocol event on the replication link.
@@ -68,8 +82,8 @@ pub enum Event {
         id: String,
         /// The offset at the snapshot.
         offset: u64,
-        /// The primary has understood [`Introduction::keeps_history`], and has lost nothing.
-        is_checked: bool,
+        /// The relation of the replica's data to the primary's, if the primary has compared them.
+        relation: Option<Relation>,
     },
     /// +CONTINUE: the stream resumes at the requested offset.
     Continue {
@@ -95,8 +109,10 @@ pub enum Event {
 /// The reason a link failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// The primary has restarted without the history that the replica has.
+    /// The primary has restarted without writes that the replica has, and waits for a failover.
     NoHistory,
+    /// The target of PSYNC FAILOVER is a primary already.
+    AlreadyPrimary,
     /// The primary was silent for too long.
     TimedOut(
         /// The phase that timed out.
@@ -131,6 +147,7 @@ impl std::fmt::Display for Failure {
                 f.write_str("MASTER timeout: no data nor PING received...")
             }
             Failure::NoHistory => f.write_str("the primary has lost its history"),
+            Failure::AlreadyPrimary => f.write_str("the failover target is a primary already"),
             Failure::NotReady(words) => write!(f, "MASTER is not ready: {words}"),
             Failure::Refused(words) => f.write_str(words),
             Failure::Nonsense(words) => write!(f, "unexpected reply from the primary: {words}"),
@@ -341,9 +358,12 @@ impl Link {
             request(out, &[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
         let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"];
-        let keep = self.who.keeps_history.map(|idle_bytes| format!("keep-history={idle_bytes}"));
-        if let Some(keep) = &keep {
-            capabilities.extend([&b"capa"[..], keep.as_bytes()]);
+        let lineage = self.who.lineage.as_ref().map(|lineage| format!("lineage={lineage}"));
+        if let Some(lineage) = &lineage {
+            capabilities.extend([&b"capa"[..], lineage.as_bytes()]);
+        }
+        if self.who.holds_out {
+            capabilities.extend([&b"capa"[..], b"holds-out"]);
         }
         request(out, &capabilities);
         // Send this option separately: a primary that does not know it rejects the whole command.
@@ -365,10 +385,14 @@ impl Link {
                 Ok(Event::FullSync {
                     id: id.to_owned(),
                     offset,
-                    is_checked: words.next() == Some("checked"),
+                    relation: words.next().and_then(Relation::named),
                 })
             }
             Some("-NOHISTORY") => Err(Failure::NoHistory),
+            // The peers have no error code for it.
+            Some("-ERR") if text.contains("can't be sent to a master") => {
+                Err(Failure::AlreadyPrimary)
+            }
             Some("+CONTINUE") => {
                 let Some((known, _)) = &self.who.resume else {
                     return Err(Failure::Nonsense(text));
@@ -389,46 +413,39 @@ impl Link {
         }
     }
 
-    /// Switches to streaming after the RDB is loaded at `offset`. Sends an ACK, which a diskless
+    /// Switches to streaming after the RDB is loaded. Sends an ACK, which a diskless
     /// primary awaits and others tolerate.
-    pub fn loaded(&mut self, offset: u64, synced: Option<u64>, now_ms: i64, out: &mut Vec<u8>) {
+    pub fn loaded(&mut self, progress: Progress, now_ms: i64, out: &mut Vec<u8>) {
         if let Phase::Loading { .. } = self.phase {
             self.phase = Phase::Streaming;
             self.heard_ms = now_ms;
-            self.acknowledge(offset, synced, now_ms, out);
+            self.acknowledge(progress, now_ms, out);
         }
     }
 
-    /// Tells the primary that the stream is applied up to `offset`, and is on disk up to `synced` when
-    /// there is an append-only file.
-    pub fn acknowledge(
-        &mut self,
-        offset: u64,
-        synced: Option<u64>,
-        now_ms: i64,
-        out: &mut Vec<u8>,
-    ) {
+    /// Tells the primary how far the replica is.
+    pub fn acknowledge(&mut self, progress: Progress, now_ms: i64, out: &mut Vec<u8>) {
         if !self.is_streaming() {
             return;
         }
         self.acked_ms = now_ms;
-        let offset = offset.to_string();
-        match synced {
-            Some(synced) => {
-                let synced = synced.to_string();
-                let (offset, synced) = (offset.as_bytes(), synced.as_bytes());
-                request(out, &[b"REPLCONF", b"ACK", offset, b"FACK", synced]);
-            }
-            None => request(out, &[b"REPLCONF", b"ACK", offset.as_bytes()]),
+        let applied = progress.applied.to_string();
+        let synced = progress.synced.map(|offset| offset.to_string());
+        let mut words = vec!["REPLCONF", "ACK", &applied];
+        if let Some(synced) = &synced {
+            words.extend(["FACK", synced]);
         }
+        if progress.has_diverged {
+            words.extend(["capa", "diverged"]);
+        }
+        push_command(out, &words);
     }
 
     /// Sends due messages and checks the timeout, which is suspended while loading. Call it a few
     /// times a second.
     pub fn tick(
         &mut self,
-        offset: u64,
-        synced: Option<u64>,
+        progress: Progress,
         now_ms: i64,
         out: &mut Vec<u8>,
     ) -> Result<(), Failure> {
@@ -441,7 +458,7 @@ impl Link {
             }));
         }
         if self.is_streaming() && now_ms - self.acked_ms >= ACK_EVERY_MS {
-            self.acknowledge(offset, synced, now_ms, out);
+            self.acknowledge(progress, now_ms, out);
         }
         let syncs = loads || matches!(self.phase, Phase::Payload(_));
         if syncs && now_ms - self.newline_ms >= NEWLINE_EVERY_MS {
@@ -462,10 +479,6 @@ fn line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, Failure> {
         None if bytes.len() >= LINE_MAX => Err(Failure::Nonsense("line too long".into())),
         None => Ok(None),
     }
-}
-
-fn is_id(text: &str) -> bool {
-    text.len() == ID && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn shown(bytes: &[u8]) -> String {

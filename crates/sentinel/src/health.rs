@@ -7,7 +7,7 @@ use crate::link::LinkId;
 use crate::machine::Core;
 use crate::mutation::Mutation;
 use crate::output::Level;
-use crate::primary::{LostHistory, Node, Primary, Role};
+use crate::primary::{Node, Primary, Role};
 
 /// Enters TILT mode after a clock jump or stall, and leaves it after a stable period.
 pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
@@ -68,17 +68,13 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
     check_objectively(core, primary, script.as_ref());
 }
 
-/// Time after a primary's restart in which replicas' reports about it count, in milliseconds.
-const RESTART_WINDOW: Millis = 60_000;
-
 /// Whether the primary has just restarted without data that a replica keeps for a failover.
 fn has_lost_data(core: &mut Core, primary: &Primary) -> bool {
-    let restart = primary.node.restart.filter(|(at, _)| core.now - at < RESTART_WINDOW);
-    let Some((_, has_aof)) = restart.filter(|_| !core.has(Mutation::TrustEmptyStart)) else {
+    if core.has(Mutation::TrustEmptyStart) {
         return false;
-    };
+    }
     primary.replicas.values().any(|replica| {
-        replica.lost_history.is_some_and(|lost| lost == LostHistory::Yes || !has_aof)
+        replica.holds_out
             && replica.priority != 0
             && !replica.node.is_down()
             && crate::info::is_at(core, &replica.follows, &primary.node.addr)

@@ -13,7 +13,7 @@ use crate::link::Target;
 use crate::machine::Core;
 use crate::mutation::Mutation;
 use crate::output::Level;
-use crate::primary::{LostHistory, Node, Primary, Reconf, Role, Step};
+use crate::primary::{Node, Primary, Reconf, Role, Step};
 
 /// The fields parsed from an INFO reply.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -33,8 +33,7 @@ struct Facts<'a> {
     announced: Option<bool>,
     /// The server runs a FAILOVER command.
     in_failover: bool,
-    has_aof: bool,
-    lost_history: Option<LostHistory>,
+    holds_out: bool,
 }
 
 fn facts(text: &str) -> Facts<'_> {
@@ -53,9 +52,7 @@ fn facts(text: &str) -> Facts<'_> {
                 facts.link_down_s = value.parse::<i64>().unwrap_or(0).max(0);
             }
             "master_failover_state" => facts.in_failover = value != "no-failover",
-            "aof_enabled" => facts.has_aof = value == "1",
-            "master_lost_history" if value == "yes" => facts.lost_history = Some(LostHistory::Yes),
-            "master_lost_history" => facts.lost_history = Some(LostHistory::Maybe),
+            "master_lost_history" => facts.holds_out = value == "yes",
             "slave_priority" => facts.priority = value.parse().ok(),
             "slave_repl_offset" => facts.offset = value.parse().ok(),
             "master_repl_offset" => facts.end = value.parse().ok(),
@@ -128,7 +125,6 @@ fn note(core: &Core, node: &mut Node, facts: &Facts<'_>, text: &str) -> (bool, b
 fn of_primary(core: &mut Core, primary: &mut Primary, facts: &Facts<'_>, text: &str) {
     let (restarted, changed) = note(core, &mut primary.node, facts, text);
     if restarted {
-        primary.node.restart = Some((core.now, facts.has_aof));
         if primary.options.reboot_down_after > 0 {
             primary.rebooted_at = Some(core.now);
         }
@@ -175,7 +171,7 @@ fn of_replica(core: &mut Core, primary: &mut Primary, key: &str, facts: &Facts<'
         replica.link_up = facts.link_up;
         replica.link_down_ms = facts.link_down_s.saturating_mul(1000);
     }
-    replica.lost_history = facts.lost_history;
+    replica.holds_out = facts.holds_out;
     replica.priority = facts.priority.unwrap_or(replica.priority);
     // A promoted replica no longer reports a replica offset, and its previous one is stale.
     let offset = match facts.role {

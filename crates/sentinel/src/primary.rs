@@ -8,15 +8,6 @@ use ochre_base::clock::Millis;
 use crate::addr::Addr;
 use crate::link::LinkId;
 
-/// An Ochre replica's report that its primary has restarted without their common history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LostHistory {
-    /// The primary has said so.
-    Yes,
-    /// The primary is no Ochre server, and may have loaded all data from an AOF.
-    Maybe,
-}
-
 /// The role that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -53,8 +44,6 @@ pub struct Node {
     pub went_down_at: Option<Millis>,
     /// The last time at which the link was found closed, after the server had answered.
     pub closed_at: Option<Millis>,
-    /// In a primary: the time at which a restart was noticed, and whether the AOF was on then.
-    pub restart: Option<(Millis, bool)>,
     /// Time of the last hello sent to the instance.
     pub hello_sent_at: Millis,
     /// The last INFO reply, for INFO-CACHE.
@@ -81,7 +70,6 @@ impl Node {
             sdown_since: None,
             went_down_at: None,
             closed_at: None,
-            restart: None,
             hello_sent_at: now,
             info_text: String::new(),
             info_at: None,
@@ -130,8 +118,8 @@ pub struct Replica {
     pub link_up: bool,
     /// Downtime of the replication link, in milliseconds.
     pub link_down_ms: Millis,
-    /// Set while the replica keeps its data from a primary that has restarted.
-    pub(crate) lost_history: Option<LostHistory>,
+    /// The replica is ahead of its restarted primary, and waits for a failover.
+    pub(crate) holds_out: bool,
     /// The replica was selected for promotion.
     pub promoted: bool,
     /// The reconfiguration progress.
@@ -151,7 +139,7 @@ impl Replica {
             follows_at: now,
             link_up: false,
             link_down_ms: 0,
-            lost_history: None,
+            holds_out: false,
             promoted: false,
             reconf: Reconf::None,
             reconf_at: now,

@@ -45,7 +45,7 @@ fn synced_file() -> Vec<u8> {
 }
 
 fn position(offset: usize) -> Option<Position> {
-    Some(Position { id: "id".into(), offset: offset as u64 })
+    Some(Position { id: "id".into(), offset: offset as u64, lineage: "text".into() })
 }
 
 fn verdict(file: &[u8]) -> Verdict {

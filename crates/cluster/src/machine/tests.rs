@@ -166,7 +166,7 @@ impl Net {
             self.now += 100;
             for at in 0..self.hosts.len() {
                 let facts =
-                    Facts { offset: 100, link_is_up: true, data_age: Some(0), loaded_up_to: None };
+                    Facts { offset: 100, link_is_up: true, data_age: Some(0), ..Facts::default() };
                 self.handle(at, Input::Facts(facts));
                 self.handle(at, Input::Tick);
                 self.deliver();

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use ochre_keyspace::shard::Waiter;
 use ochre_resp::{Protocol, Reply};
 
+use crate::actions::history;
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::replicas::{AckWait, Replica, Required};
@@ -17,7 +18,7 @@ pub fn promote(engine: &'static Engine) {
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
     if engine.log.follows() {
-        engine.replicas.begin_history(engine.log.lead());
+        history::lead(engine);
     }
     engine.loading.set_incomplete(false);
     let settings = &engine.runtime().0.settings;

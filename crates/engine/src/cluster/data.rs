@@ -20,7 +20,7 @@ use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
 use ochre_os::thread;
 use ochre_pubsub::Kind;
 
-use crate::actions::{pubsub, replication};
+use crate::actions::{pubsub, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::apply;
@@ -123,9 +123,12 @@ impl Server for NodeData {
             return Facts::default();
         }
         if !primary_link.is_on() {
-            let is_protected = |_: &u64| self.engine.runtime().0.settings.restart_protection;
-            let loaded_up_to = self.engine.replicas.loaded_up_to().filter(is_protected);
-            return Facts { offset: self.engine.log.end(), loaded_up_to, ..Facts::default() };
+            return Facts {
+                offset: self.engine.log.end(),
+                cleared_offset: restart::cleared_offset(self.engine),
+                awaits_failover: restart::is_yielding(self.engine, (self.clock)().steady_ms),
+                ..Facts::default()
+            };
         }
         let (view, now) = (primary_link.view(), (self.clock)().steady_ms);
         let link_is_up = primary_link.is_linked();
@@ -137,7 +140,8 @@ impl Server for NodeData {
         Facts {
             offset: if has_data { self.engine.log.end() } else { 0 },
             link_is_up,
-            loaded_up_to: None,
+            cleared_offset: None,
+            awaits_failover: view.holds_out,
             data_age: match view.freshness {
                 Freshness::At(since) => Some((now - since).max(0)),
                 Freshness::Unknown | Freshness::Unrelated => None,

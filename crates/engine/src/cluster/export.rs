@@ -31,6 +31,7 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 use ochre_resp::push_command;
 
+use crate::actions::history;
 use crate::cluster::moves::FLUSHED;
 use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
@@ -95,10 +96,10 @@ impl LogReader {
         // Count down to avoid client IDs, which also identify pins. Running exports share no slot.
         let pin = u64::MAX - u64::from(job.slots().next().unwrap_or(0));
         let _all = engine.shards.lock_all();
-        engine.log.turn_on();
+        history::start_log(engine);
         let (offset, db) = engine.log.begin_reader();
         engine.log.pin(pin, offset);
-        Self { engine, pin, offset, db, epoch: engine.replicas.epoch() }
+        Self { engine, pin, offset, db, epoch: engine.history.epoch() }
     }
 
     /// Visits each command up to the current end of the log, with its database and end offset.
@@ -106,7 +107,7 @@ impl LogReader {
         let log = &self.engine.log;
         let (end, mut copied) = (log.end(), self.offset);
         let (mut parser, mut input) = (ReplyParser::new(ReplyLimits::default()), Vec::new());
-        while copied < end && self.engine.replicas.epoch() == self.epoch {
+        while copied < end && self.engine.history.epoch() == self.epoch {
             let most = (end - copied).min(BATCH_BYTES as u64) as usize;
             copied = log.read(copied, most, &mut input).map_err(|_| LOG_LOST)?;
             let mut parsed = 0;
@@ -125,7 +126,7 @@ impl LogReader {
             self.offset += parsed as u64;
             log.pin(self.pin, self.offset);
         }
-        if self.engine.replicas.epoch() == self.epoch { Ok(()) } else { Err(LOG_LOST) }
+        if self.engine.history.epoch() == self.epoch { Ok(()) } else { Err(LOG_LOST) }
     }
 }
 

@@ -306,7 +306,7 @@ fn holds_anything(cx: &mut Context<'_>) -> bool {
 
 fn change_history(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     cx.engine.host.log("Changing replication IDs after receiving change-repl-id");
-    cx.engine.replicas.forget_history();
+    crate::actions::history::forget(cx.engine);
     cx.reply().ok();
     Ok(())
 }

@@ -290,7 +290,7 @@ fn publish_on(cx: &mut Context<'_>, kind: Kind, args: &[&[u8]]) -> Result {
     let receivers = pubsub::publish(cx, kind, args[1], args[2]);
     // In a cluster, replicas get the message over the bus.
     if !cx.engine.cluster.is_on() && cx.engine.replicas.count() > 0 {
-        cx.log_command(args);
+        cx.log_message(args);
     }
     cx.reply().integer(receivers as i64);
     Ok(())

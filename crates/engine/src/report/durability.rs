@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering;
 use ochre_config::Compat;
 use ochre_observe::report::{Report, Value};
 use ochre_observe::{fields, parts};
+use ochre_replication::lineage::{Point, Segment};
 
 use super::Observed;
+use crate::actions::{history, restart};
 use crate::request::gate;
-use crate::state::primary_link::{Divergence, Freshness, LinkState, LostHistory, Primary};
+use crate::state::primary_link::{Divergence, Freshness, LinkState, Primary};
 use crate::state::snapshots::Work;
 
 pub(super) fn persistence(server: &Observed, out: &mut Report) {
@@ -118,18 +120,24 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         }
         out.add(format!("slave{at}"), line);
     }
-    let history = engine.replicas.history();
-    let (before, until) = match history.before {
-        Some((id, until)) => (id, until as i64 + 1),
-        None => ("0".repeat(40), -1),
+    let lineage = history::lineage(engine);
+    let (before, until) = match lineage.ancestors.first() {
+        Some(Segment { id, end: Point::Logged(until) }) => (id.clone(), *until as i64 + 1),
+        _ => ("0".repeat(40), -1),
     };
+    if restart::is_yielding(engine, server.now.steady_ms) {
+        fields!(out, "waiting_for_failover": 1,);
+    }
+    if let Some(copy) = &*engine.history.set_aside.lock() {
+        fields!(out, "set_aside_file": copy.file, "set_aside_time": copy.unix_s,);
+    }
     if settings.compat == Compat::Valkey9 {
         let waiting = replicas.iter().filter(|r| !r.online.load(Ordering::Relaxed)).count();
         fields!(out, "replicas_waiting_psync": waiting,);
     }
     fields!(out,
         "master_failover_state": engine.failover.name(),
-        "master_replid": history.id,
+        "master_replid": lineage.current.id,
         "master_replid2": before,
         "master_repl_offset": end,
         "second_repl_offset": until,
@@ -174,8 +182,8 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
         let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
         fields!(out, "master_link_down_since_seconds": since,);
     }
-    if let Some(lost) = view.lost_history {
-        fields!(out, "master_lost_history": if lost == LostHistory::Yes { "yes" } else { "maybe" },);
+    if view.holds_out {
+        fields!(out, "master_lost_history": "yes",);
     }
     if gate::disk_error(engine, &server.runtime.settings).is_some() {
         // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.

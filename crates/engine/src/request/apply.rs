@@ -26,6 +26,7 @@ use ochre_keyspace::log::Effects;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser};
 
+use crate::actions::history::{self, Position};
 use crate::actions::tracking;
 use crate::engine::Engine;
 use crate::request::batch::{Processed, process};
@@ -77,11 +78,6 @@ impl Applier {
         (done, is_paused)
     }
 
-    /// Whether a command may have changed data since the previous call.
-    pub fn has_written(&mut self) -> bool {
-        std::mem::take(&mut self.worker.obeyed.has_written)
-    }
-
     /// Whether the primary has asked for an acknowledgement since the previous call.
     pub fn was_asked(&mut self) -> bool {
         std::mem::take(&mut self.session.ack_wanted)
@@ -94,7 +90,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
     let mut tables = Vec::new();
     {
         let mut locked = engine.shards.lock_all();
-        engine.replicas.forget_history();
+        history::forget(engine);
         if engine.log.is_on() {
             // After CLUSTER RESET the AOF goes on, and must not bring the old data back.
             let mut effects = Effects::default();
@@ -121,7 +117,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
     }
 }
 
-/// Replaces the data set, with its history `id` at `offset`, where `db` is selected. `fresh` has
+/// Replaces the data set by one that is at `position` of its history. `fresh` has
 /// the databases of each shard. Functions are removed. The old tables are freed on the calling
 /// thread, or in the background (`lazy`).
 pub fn exchange(
@@ -129,7 +125,7 @@ pub fn exchange(
     (bin, lazy): (&LazyFree, bool),
     now: Now,
     fresh: Vec<Vec<Db>>,
-    (id, offset, db): (String, u64, DbIndex),
+    position: Position,
 ) {
     let mut tables = Vec::new();
     {
@@ -146,8 +142,7 @@ pub fn exchange(
         tracking::invalidate_all(engine, &mut locked);
         engine.scripts.clear_libraries();
         engine.services.clear();
-        engine.log.restart_at(offset, Some(db));
-        engine.replicas.join_history(id);
+        history::adopt(engine, position);
         engine.primary_link.end_divergence();
     }
     for table in tables {

@@ -76,7 +76,7 @@ fn commit_with_pushes(
 #[inline]
 pub(crate) fn log(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
     if !work.raw.is_empty() {
-        engine.log.append_raw(&work.raw, db, work.effects.mark);
+        engine.log.append_raw(&work.raw, db, &work.effects);
         work.effects.clear();
         ochre_keyspace::log::recycle(&mut work.raw);
     } else if !work.effects.is_empty() {

@@ -113,8 +113,9 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
         {
             warn_of_disk(cx);
         }
-        const MAY_WRITE: Flags = Flags::WRITE.union(Flags::RUNS_SCRIPT).union(Flags::RUNS_QUEUE);
-        cx.worker.obeyed.has_written |= row.is_none_or(|row| row.spec.flags.intersects(MAY_WRITE));
+        const MAY_WRITE: Flags = Flags::WRITE.union(Flags::RUNS_SCRIPT);
+        cx.worker.work.effects.changes_data |=
+            row.is_none_or(|row| row.spec.flags.intersects(MAY_WRITE));
         cx.worker.work.raw.extend_from_slice(raw);
     }
 }

@@ -8,6 +8,7 @@ pub mod clients;
 pub mod cluster;
 pub mod config;
 pub mod failover;
+pub mod history;
 pub mod hotkeys;
 pub mod key_counts;
 pub mod loading;

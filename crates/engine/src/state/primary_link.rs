@@ -71,15 +71,6 @@ pub enum Freshness {
     At(i64),
 }
 
-/// The replica's knowledge that its primary has restarted without their common history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LostHistory {
-    /// The primary has said so.
-    Yes,
-    /// The primary has a new ID and a lower offset. It may have loaded all data from an AOF.
-    Maybe,
-}
-
 /// The link's status for INFO and ROLE.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkView {
@@ -91,14 +82,12 @@ pub struct LinkView {
     pub down_since_ms: i64,
     /// Offset up to which the stream was received.
     pub received: u64,
-    /// Bytes at the end of the applied stream that have changed no data, such as PING and PUBLISH.
-    pub idle_bytes: u64,
     /// The snapshot in progress.
     pub incoming: Option<Incoming>,
     /// The age of the data.
     pub freshness: Freshness,
-    /// Set while the replica keeps its data from a restarted primary.
-    pub lost_history: Option<LostHistory>,
+    /// The primary has said that this replica is ahead, and waits for a failover.
+    pub holds_out: bool,
 }
 
 /// The first write of the primary that this replica could not apply.

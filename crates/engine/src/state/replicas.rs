@@ -1,4 +1,4 @@
-//! The connected replicas, their offsets, the replication IDs, and the clients that wait for
+//! The connected replicas, their offsets, and the clients that wait for
 //! acknowledgements.
 //!
 //! A replica is a client that asked for the stream (SYNC, PSYNC). It receives a snapshot, or
@@ -9,24 +9,16 @@
 //! Offsets on the wire count bytes that were received; a replica that has received up to the
 //! replication offset N asks to continue with N + 1.
 //!
-//! **Histories.** A replication ID of 40 hexadecimal digits names a history; an offset is
-//! meaningful only within one. A replica adopts its primary's ID. On promotion it creates a new one
-//! and keeps the old ID with the fork offset, so that its former siblings can resynchronize
-//! partially. Each ID change starts a new *epoch*. Replicas of an older epoch are disconnected, and
-//! learn the new ID when they reconnect.
-//!
 //! **Waiting** (WAIT, WAITAOF): a client waits with a waiter that is in no key's queue but in the
 //! list here. The thread that receives an acknowledgement scans the list; [`Waiter::claim`] ensures
 //! that only one thread ends a wait.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
-use ochre_base::hash::hash;
-use ochre_base::rng::Rng;
 use ochre_keyspace::shard::Waiter;
-use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_os::sync::Mutex;
 
 /// The part of a replica's state that other threads may read.
 #[derive(Debug)]
@@ -53,6 +45,10 @@ pub struct Replica {
     pub acknowledges: bool,
     /// The replica resumed the stream, or has acknowledged since its snapshot.
     pub has_loaded: AtomicBool,
+    /// The replica has said that it lacks a write, so it will never catch up.
+    pub has_diverged: AtomicBool,
+    /// The replica takes CLUSTER FAILOVER from the stream, as Valkey 9 and Ochre do.
+    pub obeys_failover: bool,
 }
 
 impl Replica {
@@ -68,36 +64,6 @@ impl Replica {
     pub fn is_good(&self, since: i64) -> bool {
         let online = self.online.load(Ordering::Relaxed);
         online && self.acknowledged_ms.load(Ordering::Relaxed) >= since
-    }
-}
-
-/// The current and previous replication IDs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct History {
-    /// The current replication ID.
-    pub id: String,
-    /// The previous replication ID, and the offset up to which both histories agree.
-    pub before: Option<(String, u64)>,
-}
-
-/// A start without an AOF. The server may have had more data before.
-#[derive(Debug)]
-struct DoubtfulStart {
-    /// The replication ID at the start.
-    id: String,
-    /// The ID of the loaded snapshot's history, if it names one.
-    loaded: Option<String>,
-    /// The offset up to which that history has no write that the snapshot lacks.
-    complete_to: AtomicU64,
-    /// The server has found a snapshot file.
-    had_file: bool,
-}
-
-impl History {
-    /// Whether the replication log continues history `id` from `offset`.
-    pub fn continues(&self, id: &[u8], offset: u64) -> bool {
-        let before = |(name, until): &(String, u64)| name.as_bytes() == id && offset <= *until;
-        self.id.as_bytes() == id || self.before.as_ref().is_some_and(before)
     }
 }
 
@@ -126,10 +92,6 @@ pub enum Required {
 /// The connected replicas and the shared replication state.
 #[derive(Debug)]
 pub struct Replicas {
-    history: Mutex<History>,
-    /// Set if the data at the start may have lacked writes.
-    doubtful_start: OnceLock<DoubtfulStart>,
-    epoch: AtomicU64,
     count: AtomicUsize,
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
     pub(crate) waiting: Mutex<Vec<(Arc<Waiter>, AckWait)>>,
@@ -154,24 +116,9 @@ pub struct Replicas {
     pub bytes_out: AtomicU64,
 }
 
-/// Generates a new replication ID.
-fn new_id(old: &str) -> String {
-    let mut bytes = [0; 20];
-    if ochre_os::random::fill(&mut bytes).is_err() {
-        // Without system randomness, derive the ID from the previous one, which was random.
-        let mut rng = Rng::new(hash(old.as_bytes()));
-        bytes.fill_with(|| rng.next_u64() as u8);
-    }
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-impl Replicas {
-    /// Creates an empty set with this replication ID.
-    pub fn new(id: String) -> Self {
+impl Default for Replicas {
+    fn default() -> Self {
         Self {
-            doubtful_start: OnceLock::new(),
-            history: Mutex::new(History { id, before: None }),
-            epoch: AtomicU64::new(0),
             count: AtomicUsize::new(0),
             by_client: Mutex::default(),
             waiting: Mutex::default(),
@@ -187,94 +134,9 @@ impl Replicas {
             bytes_out: AtomicU64::new(0),
         }
     }
+}
 
-    fn lock_history(&self) -> MutexGuard<'_, History> {
-        self.history.lock()
-    }
-
-    /// The replication IDs.
-    pub fn history(&self) -> History {
-        self.lock_history().clone()
-    }
-
-    /// The current replication epoch. Replicas of an older epoch must be disconnected.
-    #[inline]
-    pub fn epoch(&self) -> u64 {
-        self.epoch.load(Ordering::Acquire)
-    }
-
-    fn change(&self, change: impl FnOnce(&mut History)) {
-        let mut history = self.lock_history();
-        change(&mut history);
-        self.epoch.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Forks a new history from the current one at `offset`. The caller holds all shard locks.
-    pub fn begin_history(&self, offset: u64) {
-        self.change(|history| {
-            let id = new_id(&history.id);
-            history.before = Some((std::mem::replace(&mut history.id, id), offset));
-        });
-    }
-
-    /// Starts an unrelated history, because effects were not logged. The caller holds all shard
-    /// locks.
-    pub fn forget_history(&self) {
-        self.change(|history| *history = History { id: new_id(&history.id), before: None });
-    }
-
-    /// Adopts a primary's replication ID along with its data. The caller holds all shard locks.
-    pub fn join_history(&self, id: String) {
-        self.change(|history| *history = History { id, before: None });
-    }
-
-    /// Continues the history under a new replication ID from `offset`. The caller holds all shard
-    /// locks.
-    pub fn rename_history(&self, id: String, offset: u64) {
-        self.change(|history| {
-            history.before = Some((std::mem::replace(&mut history.id, id), offset));
-        });
-    }
-
-    /// Records at startup that the data equals history `id` up to `offset`.
-    pub fn descend_from(&self, id: String, offset: u64) {
-        self.change(|history| history.before = Some((id, offset)));
-    }
-
-    /// Records that the data comes from no AOF, but from a snapshot with this ID and offset, or from none.
-    pub fn doubt_start(&self, snapshot: Option<(String, u64)>, had_file: bool) {
-        let (loaded, offset) = snapshot.unzip();
-        let (id, complete_to) = (self.history().id, offset.unwrap_or(0).into());
-        self.doubtful_start.get_or_init(|| DoubtfulStart { id, loaded, complete_to, had_file });
-    }
-
-    /// The doubtful start, while its history lasts.
-    fn doubt(&self) -> Option<&DoubtfulStart> {
-        self.doubtful_start.get().filter(|start| start.id == self.lock_history().id)
-    }
-
-    /// The offset of the data that was loaded at a doubtful start.
-    pub(crate) fn loaded_up_to(&self) -> Option<u64> {
-        Some(self.doubt()?.complete_to.load(Ordering::Relaxed))
-    }
-
-    /// Whether the start has certainly lost writes of a replica that had followed `id` up to `offset`.
-    /// The last `idle_bytes` of its stream have changed no data. If nothing is lost, the start is
-    /// complete up to `offset` from now on.
-    pub(crate) fn has_lost(&self, id: &[u8], offset: u64, idle_bytes: u64) -> bool {
-        let Some(start) = self.doubt().filter(|start| start.id.as_bytes() != id) else {
-            return false;
-        };
-        let is_same_history = start.loaded.as_ref().is_some_and(|loaded| loaded.as_bytes() == id);
-        let written_to = offset.saturating_sub(idle_bytes);
-        if !is_same_history || written_to > start.complete_to.load(Ordering::Relaxed) {
-            // A snapshot names only its last history, so it may be newer than the replica's data.
-            return !start.had_file;
-        }
-        start.complete_to.fetch_max(offset, Ordering::Relaxed);
-        false
-    }
-
+impl Replicas {
     /// Number of replicas.
     #[inline]
     pub fn count(&self) -> usize {
@@ -313,28 +175,5 @@ impl Replicas {
     #[inline]
     pub fn are_awaited(&self) -> bool {
         self.waiting_count.load(Ordering::Relaxed) > 0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_promoted_replica_goes_on_with_its_siblings() {
-        let replicas = Replicas::new("a".repeat(40));
-        let old = "b".repeat(40);
-        replicas.join_history(old.clone());
-        assert!(replicas.history().continues(old.as_bytes(), 99));
-        replicas.begin_history(50);
-        let history = replicas.history();
-        assert_ne!(history.id, old);
-        assert_eq!(history.id.len(), 40);
-        assert!(history.continues(old.as_bytes(), 50));
-        assert!(!history.continues(old.as_bytes(), 51));
-        assert!(history.continues(history.id.as_bytes(), 51));
-        let epoch = replicas.epoch();
-        replicas.forget_history();
-        assert!(replicas.epoch() > epoch && replicas.history().before.is_none());
     }
 }

@@ -33,7 +33,7 @@ fn converse(who: &Introduction, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
                 Some(Event::Payload { bytes, is_last }) => {
                     outcome.payload.extend_from_slice(&held[..bytes]);
                     if is_last {
-                        link.loaded(100, None, 2, &mut sent);
+                        link.loaded(progress(100, None), 2, &mut sent);
                     }
                 }
                 Some(Event::Stream) => outcome.stream.extend_from_slice(&held[..consumed]),
@@ -62,6 +62,10 @@ fn everywhere(who: &Introduction, bytes: &[u8]) -> Outcome {
     whole
 }
 
+fn progress(applied: u64, synced: Option<u64>) -> Progress {
+    Progress { applied, synced, has_diverged: false }
+}
+
 #[test]
 fn a_full_synchronisation_by_file() {
     let answers = format!(
@@ -69,7 +73,7 @@ fn a_full_synchronisation_by_file() {
         id('a')
     );
     let outcome = everywhere(&someone(), answers.as_bytes());
-    let full = Event::FullSync { id: id('a'), offset: 42, is_checked: false };
+    let full = Event::FullSync { id: id('a'), offset: 42, relation: None };
     assert_eq!(outcome.events, [full, Event::PayloadBegins { total: Some(9) }]);
     assert_eq!(outcome.payload, b"REDIS0011");
     assert_eq!(outcome.stream, b"*1\r\n$4\r\nPING\r\n");
@@ -168,13 +172,19 @@ fn acknowledgements_and_silence() {
         bytes = &bytes[consumed..];
     }
     out.clear();
-    link.tick(7, None, 500, &mut out).unwrap();
+    link.tick(progress(7, None), 500, &mut out).unwrap();
     assert!(out.is_empty());
-    link.tick(7, Some(5), 1000, &mut out).unwrap();
+    link.tick(progress(7, Some(5)), 1000, &mut out).unwrap();
     let text = String::from_utf8_lossy(&out).replace("\r\n", " ");
     assert_eq!(text, "*5 $8 REPLCONF $3 ACK $1 7 $4 FACK $1 5 ");
-    assert_eq!(link.tick(7, None, 60_010, &mut out), Ok(()));
-    assert_eq!(link.tick(7, None, 60_011, &mut out), Err(Failure::TimedOut(Wait::Stream)));
+    assert_eq!(link.tick(progress(7, None), 60_010, &mut out), Ok(()));
+    assert_eq!(
+        link.tick(progress(7, None), 60_011, &mut out),
+        Err(Failure::TimedOut(Wait::Stream))
+    );
     let mut link = Link::connected(someone(), 0, &mut out);
-    assert_eq!(link.tick(0, None, 60_001, &mut out), Err(Failure::TimedOut(Wait::Answer)));
+    assert_eq!(
+        link.tick(progress(0, None), 60_001, &mut out),
+        Err(Failure::TimedOut(Wait::Answer))
+    );
 }

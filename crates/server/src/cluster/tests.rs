@@ -25,7 +25,7 @@ impl Empty {
 
 impl ochre_cluster::Server for Empty {
     fn facts(&self) -> Facts {
-        Facts { offset: 1, link_is_up: true, data_age: Some(0), loaded_up_to: None }
+        Facts { offset: 1, link_is_up: true, data_age: Some(0), ..Facts::default() }
     }
 
     fn follow(&mut self, ip: &str, port: u16, _: bool) {

@@ -13,6 +13,7 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_config::special::CLASS_REPLICA;
+use ochre_engine::actions::history;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{ReplicaState, Supply};
@@ -57,12 +58,14 @@ impl EventLoop {
         self.engine.log.pin(client, snapshot.offset);
         let out = output.buffer();
         if snapshot.announces {
-            let checked = if session.replica_says.idle_bytes.is_some() { " checked" } else { "" };
-            let line = format!("+FULLRESYNC {} {}{checked}\r\n", snapshot.history, snapshot.offset);
+            let relation = session.replica_says.relation.map(|it| format!(" {}", it.name()));
+            let relation = relation.unwrap_or_default();
+            let line =
+                format!("+FULLRESYNC {} {}{relation}\r\n", snapshot.history, snapshot.offset);
             out.extend_from_slice(line.as_bytes());
         }
-        // Only Ochre's replicas say `keep-history`. One that does not loses nothing by the repetition.
-        if session.replica_says.idle_bytes.is_none() && !session.replica_says.rdb_only {
+        // Only Ochre's replicas send a lineage, and only they find the definitions in the snapshot.
+        if session.replica_says.lineage.is_none() && !session.replica_says.rdb_only {
             self.engine.services.repeat_definitions();
         }
         state.took_ms = self.worker.now.steady_ms;
@@ -124,7 +127,7 @@ impl EventLoop {
             0 => 0,
             bytes => bytes.max(settings.backlog_bytes),
         };
-        let epoch = self.engine.replicas.epoch();
+        let epoch = self.engine.history.epoch();
         let now_ms = self.worker.now.steady_ms;
         for _ in 0..ROUNDS {
             let Some(connection) = self.io.connections.here(index) else { return false };
@@ -269,7 +272,7 @@ pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
     let is_alone = worker.runner.lock_exclusive().is_ok();
     if is_alone && engine.replicas.count() == 0 && !shared.aof.is_on() && !exports() {
         log::notice("Replication backlog freed: no replica connected within repl-backlog-ttl");
-        engine.stop_log();
+        history::stop_log(engine);
     }
     worker.runner.leave();
 }

@@ -1,21 +1,21 @@
 //! Links to other servers, each driven by a thread of its own.
 //!
 //! - [`replica`]: to the primary that this server follows;
-//! - [`restart`]: keeps the data from a primary that has lost it;
+//! - [`set_aside`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`migrate`]: to targets of MIGRATE;
 //! - [`export`]: to the target of a slot migration;
 //! - [`node`]: to other nodes of the cluster, command by command;
 //! - [`pseudo_client`]: a link's entry in CLIENT LIST;
-//! - [`history`]: restores the replication ID and offset at startup.
+//! - [`role`]: the primary at the start.
 
 pub(crate) mod export;
-pub(crate) mod history;
 pub(crate) mod migrate;
 pub(crate) mod node;
 mod pseudo_client;
 mod replica;
-mod restart;
+pub(crate) mod role;
+mod set_aside;
 mod transfer;
 
 use std::io;
@@ -41,5 +41,5 @@ pub(crate) struct Services {
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
     let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
-    instance::spawn("replica-link", move || replica::Follower::new(engine, services, bin).run())
+    instance::spawn("replica-link", move || replica::LinkThread::new(engine, services, bin).run())
 }

@@ -20,31 +20,35 @@
 //! port is announced if there is one. Changes to that directive or to certificates apply to the
 //! next connection.
 //!
-//! Failure: any error is logged and closes the link. The thread reconnects immediately, or after
-//! [`RETRY`] if the link was short-lived, and resumes from the applied offset. An incomplete
+//! Failure: any error is logged and closes the link. The thread reconnects after the pause that
+//! [`Follower`] chooses, and resumes from the applied offset. An incomplete
 //! transaction is discarded and received again from its start.
 
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_config::Settings;
-use ochre_engine::actions::{failover, replication};
+use ochre_engine::actions::{failover, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply::Applier;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
-use ochre_engine::state::primary_link::{Incoming, LinkState, LostHistory, Primary};
+use ochre_engine::state::primary_link::{Freshness, Incoming, LinkState, Primary};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::{Stream, is_silence};
 use ochre_os::net::{Socket, resolve};
+use ochre_os::simulation::is_planted;
 use ochre_os::thread;
-use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
+use ochre_replication::follower::{Ending, Follower, RETRY};
+use ochre_replication::lineage::{Lineage, Point};
+use ochre_replication::link::{Event, Failure, Introduction, Link, Progress, Received};
 
 use super::pseudo_client::pseudo_client;
-use super::restart::Guard;
+use super::set_aside::SetAside;
 use super::{Services, transfer};
 use crate::process::{log, reason};
 
@@ -52,12 +56,6 @@ use crate::process::{log, reason};
 const PATIENCE: Duration = Duration::from_millis(100);
 /// Connect timeout.
 const CONNECT: Duration = Duration::from_secs(5);
-/// Minimum link lifetime for an immediate reconnect, in milliseconds.
-const SETTLED_MS: i64 = 100;
-/// Delay between connection attempts.
-const RETRY: Duration = Duration::from_secs(1);
-/// Longest delay after a snapshot that cannot be loaded. Each attempt costs the primary a snapshot.
-const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Polling interval while DEBUG SLEEP suspends the server.
 const HALT: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
@@ -83,18 +81,20 @@ pub(super) enum Broken {
     Lost(String),
     /// The primary's snapshot cannot be loaded.
     Unreadable(String),
-    /// The primary rejected the replica.
-    Refused(String),
-    /// The primary has restarted without this replica's data.
-    NoHistory(LostHistory),
+    /// No connection was made.
+    Unreachable(String),
+    /// The protocol has ended the link.
+    Failed(Failure),
 }
 
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Broken::Void => f.write_str("the primary changed or the server is shutting down"),
-            Broken::NoHistory(_) => Failure::NoHistory.fmt(f),
-            Broken::Lost(why) | Broken::Unreadable(why) | Broken::Refused(why) => f.write_str(why),
+            Broken::Failed(failure) => failure.fmt(f),
+            Broken::Lost(why) | Broken::Unreadable(why) | Broken::Unreachable(why) => {
+                f.write_str(why)
+            }
         }
     }
 }
@@ -107,40 +107,40 @@ impl From<io::Error> for Broken {
 
 impl From<Failure> for Broken {
     fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Refused(why) => Broken::Refused(why),
-            Failure::NoHistory => Broken::NoHistory(LostHistory::Yes),
-            other => Broken::Lost(other.to_string()),
-        }
+        Broken::Failed(failure)
     }
 }
 
 /// State of the replica link thread across connections.
-pub(super) struct Follower {
+pub(super) struct LinkThread {
     wire: Wire,
     /// The last role version handled.
     version: u64,
     /// Whether the data matches the log's end offset, allowing a partial resync; `None` if not yet
     /// determined.
     resumable: Option<bool>,
-    guard: Guard,
+    follower: Follower,
+    set_aside: SetAside,
+    /// The time at which the link went down, in steady milliseconds.
+    down_since_ms: i64,
 }
 
-impl Follower {
+impl LinkThread {
     pub(super) fn new(engine: &'static Engine, services: Services, bin: LazyFree) -> Self {
         Self {
             wire: Wire { engine, services, bin },
             version: 0,
             resumable: None,
-            guard: Guard::Armed,
+            follower: Follower::new(false),
+            set_aside: SetAside::default(),
+            down_since_ms: 0,
         }
     }
 
     /// Runs until the process ends.
     pub(super) fn run(mut self) {
         let engine = self.wire.engine;
-        let mut down_since_ms = 0;
-        let (mut pause, mut backoff) = (RETRY, RETRY);
+        let mut pause = RETRY;
         while !engine.stopping.load(Ordering::Relaxed) {
             let patience = std::mem::replace(&mut pause, RETRY);
             let (primary, version) = engine.primary_link.await_change(self.version, patience);
@@ -149,71 +149,92 @@ impl Follower {
                 continue;
             };
             if version != self.version {
-                let is_from_file = self.resumable.is_none() && engine.log.follows();
+                let is_from_start = self.resumable.is_none() && engine.log.follows();
                 if !self.step_down(version) {
                     continue;
                 }
-                (self.version, backoff) = (version, RETRY);
-                self.guard = if is_from_file { Guard::Loaded } else { Guard::Armed };
-                down_since_ms = self.wire.services.clock.now().steady_ms;
+                self.version = version;
+                self.follower = Follower::new(is_from_start);
+                self.down_since_ms = self.now_ms();
             }
             if engine.primary_link.is_halted() {
                 pause = HALT;
                 continue;
             }
-            if !self.guard.may_connect(engine, version) {
-                continue;
-            }
-            let began_ms = self.wire.services.clock.now().steady_ms;
-            let ended = self.attempt(&primary, down_since_ms);
-            let was_linked = engine.primary_link.is_linked();
-            let lasted_ms = self.wire.services.clock.now().steady_ms - began_ms;
-            // Reconnect immediately after a link that worked.
-            pause = if was_linked && lasted_ms >= SETTLED_MS { Duration::ZERO } else { RETRY };
-            if let Err(Broken::Lost(why) | Broken::Refused(why)) = &ended {
-                let what = if was_linked { "Connection with master lost" } else { "MASTER sync" };
-                log::warning(&format!("{what}: {why}"));
-            }
-            if let Err(Broken::Unreadable(why)) = &ended {
-                (pause, backoff) = (backoff, (2 * backoff).min(BACKOFF_MAX));
+            let began_ms = self.now_ms();
+            let Err(broken) = self.attempt(&primary);
+            pause = self.conclude(&broken, began_ms);
+        }
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.wire.services.clock.now().steady_ms
+    }
+
+    /// Acts on the end of an attempt, and returns the pause before the next one.
+    fn conclude(&mut self, broken: &Broken, began_ms: i64) -> Duration {
+        let engine = self.wire.engine;
+        let now_ms = self.now_ms();
+        let was_linked = engine.primary_link.is_linked();
+        let pause = self.follower.pause_after(match broken {
+            _ if was_linked => Ending::Linked(Duration::from_millis(now_ms.abs_diff(began_ms))),
+            Broken::Unreachable(_) => Ending::Unreachable,
+            Broken::Unreadable(_) => Ending::Unreadable,
+            _ => Ending::Failed,
+        });
+        let holds_out = matches!(broken, Broken::Failed(Failure::NoHistory));
+        match broken {
+            Broken::Void => {}
+            _ if holds_out && engine.primary_link.view().holds_out => {}
+            _ if holds_out => log::warning(&format!(
+                "The primary has restarted without data that this replica has. Keeping the data for up to \
+                 {} seconds, so that a failover can save it.",
+                restart::YIELD_MS / 1000
+            )),
+            Broken::Unreadable(why) => {
                 log::warning(&format!(
                     "MASTER sync: {why}. Trying again in {} s.",
                     pause.as_secs()
                 ));
             }
-            if let Err(Broken::Refused(why)) = &ended {
-                self.hand_over_refused(why);
-            }
-            if let Err(Broken::NoHistory(lost)) = ended {
-                self.guard.on_loss(engine, version, lost);
-                pause = Duration::ZERO;
-            }
-            if was_linked {
-                (self.guard, backoff) = (Guard::Armed, RETRY);
-                down_since_ms = self.wire.services.clock.now().steady_ms;
-            }
-            self.show(down_since_ms);
+            _ if was_linked => log::warning(&format!("Connection with master lost: {broken}")),
+            _ => log::warning(&format!("MASTER sync: {broken}")),
         }
-    }
-
-    /// Handles a rejection by the failover target. The target may already be promoted, if the link
-    /// broke before its earlier reply.
-    fn hand_over_refused(&self, why: &str) {
-        let engine = self.wire.engine;
-        if why.contains("can't be sent to a master") {
-            failover::complete(engine, self.version);
-        } else {
-            failover::refused(engine, self.version, why);
+        match broken {
+            // The link broke before the target's earlier reply.
+            Broken::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
+            Broken::Failed(Failure::Refused(why)) => failover::refused(engine, self.version, why),
+            _ => {}
         }
-    }
-
-    /// Publishes the link status as down.
-    fn show(&self, down_since_ms: i64) {
-        self.wire.engine.primary_link.show(self.version, |view| {
+        // Electors pass over a replica whose link has long been down. One that is ahead is not stale.
+        if was_linked || holds_out {
+            self.down_since_ms = now_ms;
+        }
+        engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connect;
             view.incoming = None;
-            view.down_since_ms = down_since_ms;
+            view.down_since_ms = self.down_since_ms;
+            view.holds_out = holds_out;
+            if holds_out {
+                view.freshness = Freshness::At(now_ms);
+            }
         });
+        pause
+    }
+
+    /// Whether a failover could make this replica the primary, if it proves to be ahead.
+    fn would_hold_out(&self, settings: &Settings) -> bool {
+        let engine = self.wire.engine;
+        let is_electable = if settings.cluster.enabled {
+            !settings.cluster.no_failover
+        } else {
+            settings.replica.priority != 0 && engine.is_watched_by_sentinels()
+        };
+        is_electable
+            && settings.restart_protection
+            && self.follower.has_its_data()
+            && self.resumable == Some(true)
+            && engine.primary_link.divergence().is_none()
     }
 
     /// Waits for the writes that have passed the gate, then switches the log to follow the primary. Returns false
@@ -227,18 +248,18 @@ impl Follower {
             self.resumable.get_or_insert(true);
         } else {
             self.resumable = Some(engine.log.is_on());
-            engine.log.follow();
+            history::follow(engine);
         }
         true
     }
 
-    fn attempt(&mut self, primary: &Primary, down_since_ms: i64) -> Result<(), Broken> {
+    fn attempt(&mut self, primary: &Primary) -> Result<Infallible, Broken> {
         let wire = &self.wire;
         let (host, port) = (&primary.host, primary.port);
         log::notice(&format!("Connecting to MASTER {host}:{port}"));
         wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connecting;
-            view.down_since_ms = down_since_ms;
+            view.down_since_ms = self.down_since_ms;
         });
         let source = wire.engine.runtime().0.settings.bind_source.clone();
         let tcp = connect(primary, source.as_deref())?;
@@ -249,10 +270,10 @@ impl Follower {
         let patience = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
         tcp.set_write_timeout(Some(Duration::from_millis(patience)))?;
         let stream = self.over(tcp, settings)?;
-        let history = wire.engine.replicas.history();
+        let lineage = history::lineage(wire.engine);
+        let holds_out = self.would_hold_out(settings);
         let resumable = self.resumable.get_or_insert(false);
-        let resume = resumable.then(|| (history.id, wire.engine.log.end()));
-        let keeps_history = resume.is_some() && self.guard.protects(wire.engine);
+        let resume = resumable.then(|| (lineage.current.id.clone(), wire.engine.log.end()));
         let replica = &settings.replica;
         let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
         let who = Introduction {
@@ -268,7 +289,8 @@ impl Follower {
             version: ochre_config::VALKEY,
             timeout_ms: settings.repl_timeout_ms,
             takes_over: wire.engine.failover.is_in_progress(),
-            keeps_history: keeps_history.then(|| wire.engine.primary_link.view().idle_bytes),
+            lineage: Some(lineage.clone()),
+            holds_out,
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");
@@ -281,6 +303,7 @@ impl Follower {
             wire,
             version: self.version,
             resumable,
+            set_aside: &mut self.set_aside,
             stream,
             link,
             out,
@@ -288,7 +311,7 @@ impl Follower {
             block: vec![0; BLOCK].into_boxed_slice(),
             info: Arc::clone(&info),
         };
-        let ended = talk.synchronise(keeps_history).and_then(|()| talk.follow());
+        let ended = talk.synchronise(&lineage).and_then(|()| talk.follow());
         wire.engine.clients.remove(info.id);
         ended
     }
@@ -329,7 +352,7 @@ fn connect(primary: &Primary, source: Option<&str>) -> Result<Socket, Broken> {
             Ok(stream) => return Ok(stream),
             Err(error) => {
                 let why = reason(&error);
-                failure = Broken::Lost(format!("Error condition on socket for SYNC: {why}"));
+                failure = Broken::Unreachable(format!("Error condition on socket for SYNC: {why}"));
             }
         }
     }
@@ -343,6 +366,7 @@ pub(super) struct Conversation<'w> {
     pub(super) version: u64,
     /// Whether a partial resync is possible.
     pub(super) resumable: &'w mut bool,
+    set_aside: &'w mut SetAside,
     stream: Stream,
     link: Link,
     /// Bytes to send.
@@ -371,20 +395,28 @@ impl Conversation<'_> {
         Ok(())
     }
 
-    /// The offsets up to which all writes are applied, and synced to the AOF.
-    fn applied(&self) -> (u64, Option<u64>) {
+    fn progress(&self) -> Progress {
         let engine = self.wire.engine;
         let end = engine.log.end();
-        let end = engine.primary_link.divergence().map_or(end, |first| first.offset.min(end));
-        (end, self.wire.services.aof.synced().map(|synced| synced.min(end)))
+        let divergence = engine.primary_link.divergence();
+        let applied = divergence.as_ref().map_or(end, |first| first.offset.min(end));
+        let synced = self.wire.services.aof.synced().map(|synced| synced.min(applied));
+        Progress { applied, synced, has_diverged: divergence.is_some() }
+    }
+
+    /// Keeps the link alive until the old data may be dropped.
+    pub(super) fn await_copy(&mut self) -> Result<(), Broken> {
+        while !self.set_aside.await_end(PATIENCE) {
+            self.pulse()?;
+        }
+        Ok(())
     }
 
     /// Runs the link's periodic tasks.
     pub(super) fn pulse(&mut self) -> Result<(), Broken> {
         self.check()?;
-        let (offset, synced) = self.applied();
         let now_ms = self.now_ms();
-        self.link.tick(offset, synced, now_ms, &mut self.out)?;
+        self.link.tick(self.progress(), now_ms, &mut self.out)?;
         self.send()
     }
 
@@ -450,12 +482,13 @@ impl Conversation<'_> {
         self.wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Sync;
             view.last_io_ms = now_ms;
-            (view.incoming, view.idle_bytes) = (Some(incoming), 0);
+            view.incoming = Some(incoming);
+            view.holds_out = false;
         });
     }
 
     /// Runs the handshake and synchronization, up to the start of the command stream.
-    fn synchronise(&mut self, keeps_history: bool) -> Result<(), Broken> {
+    fn synchronise(&mut self, lineage: &Lineage) -> Result<(), Broken> {
         let mut announced = None;
         loop {
             let (event, consumed) = self.next()?;
@@ -463,14 +496,20 @@ impl Conversation<'_> {
                 self.input.drain(..consumed);
             }
             match event {
-                Event::FullSync { id, offset, is_checked } => {
+                Event::FullSync { id, offset, relation } => {
                     let engine = self.wire.engine;
-                    let is_older = id != engine.replicas.history().id && offset < engine.log.end();
-                    if keeps_history && is_older && !is_checked {
-                        return Err(Broken::NoHistory(LostHistory::Maybe));
+                    if is_planted("HoldOutOnGuess")
+                        && relation.is_none()
+                        && offset < engine.log.end()
+                    {
+                        return Err(Failure::NoHistory.into());
                     }
-                    failover::complete(self.wire.engine, self.version);
+                    failover::complete(engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
+                    // Of a primary that has not compared the data, only the place is known.
+                    let theirs = Lineage::at(id.clone(), Point::Logged(offset));
+                    let relation = relation.unwrap_or_else(|| lineage.compare(&theirs));
+                    self.set_aside.begin(engine, lineage, relation);
                     announced = Some((id, offset));
                 }
                 Event::PayloadBegins { total } => {
@@ -481,8 +520,7 @@ impl Conversation<'_> {
                     };
                     transfer::receive(self, (id, offset), total)?;
                     let now_ms = self.now_ms();
-                    let synced = self.wire.services.aof.synced();
-                    self.link.loaded(offset, synced, now_ms, &mut self.out);
+                    self.link.loaded(self.progress(), now_ms, &mut self.out);
                     return self.send();
                 }
                 Event::Continue { id } => {
@@ -509,12 +547,12 @@ impl Conversation<'_> {
         let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
         let _all = engine.shards.lock_all();
         log::notice(&format!("Master replication ID changed to {id}"));
-        engine.replicas.rename_history(id, engine.log.end());
+        history::rename(engine, id);
         Ok(())
     }
 
     /// Follows the stream until the link ends.
-    fn follow(&mut self) -> Result<(), Broken> {
+    fn follow(&mut self) -> Result<Infallible, Broken> {
         let wire = self.wire;
         let (_, db) = wire.engine.log.begin_reader();
         let mut applier = Applier::new(wire.engine, wire.bin.clone(), Arc::clone(&self.info), db);
@@ -523,6 +561,7 @@ impl Conversation<'_> {
         let now_ms = self.now_ms();
         wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connected;
+            view.holds_out = false;
             view.incoming = None;
             view.last_io_ms = now_ms;
             view.received = wire.engine.log.end();
@@ -578,12 +617,7 @@ impl Conversation<'_> {
         let now = self.wire.services.clock.now();
         let is_paused = {
             let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
-            let before = engine.log.end();
             let (done, is_paused) = applier.run(&mut self.input, now);
-            let idle = (!applier.has_written()).then(|| engine.log.end() - before);
-            engine.primary_link.show(self.version, |view| {
-                view.idle_bytes = idle.map_or(0, |bytes| view.idle_bytes + bytes);
-            });
             self.input.drain(..done.consumed);
             if done.broken {
                 return Err(Broken::Lost("protocol error in the replication stream".to_owned()));
@@ -599,8 +633,7 @@ impl Conversation<'_> {
         self.info.last_seen.store(now.steady_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
         if applier.was_asked() {
-            let (offset, synced) = self.applied();
-            self.link.acknowledge(offset, synced, now.steady_ms, &mut self.out);
+            self.link.acknowledge(self.progress(), now.steady_ms, &mut self.out);
             self.send()?;
         }
         Ok(is_paused)

@@ -27,6 +27,7 @@ use ochre_cluster::Replicated;
 use ochre_cluster::setslot::OPEN_SLOTS_FIELD;
 use ochre_config::snapshot::DisklessLoad;
 use ochre_disk::{File, Replacement};
+use ochre_engine::actions::history::{self, Position};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
@@ -73,10 +74,10 @@ pub(super) fn receive(
         }
         let origin = Origin::read(&ready[..]);
         let from = From::Link { ready, at: 0, over };
-        let history = (id, offset, origin.db);
+        let position = origin.position_at(id, offset);
         match mode == DisklessLoad::Swap && !is_empty(engine) {
-            true => swap(talk, from, total, history)?,
-            false => replace(talk, from, total, history)?,
+            true => swap(talk, from, total, position)?,
+            false => replace(talk, from, total, position)?,
         }
         adopt_open_slots(engine, origin);
         let settings = &engine.runtime().0.settings;
@@ -90,7 +91,7 @@ pub(super) fn receive(
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
     let bytes = file.metadata()?.bytes;
-    replace(talk, From::File(file), Some(bytes), (id, offset, origin.db))?;
+    replace(talk, From::File(file), Some(bytes), origin.position_at(id, offset))?;
     adopt_open_slots(engine, origin);
     keep(talk, received);
     Ok(())
@@ -240,12 +241,13 @@ fn swap(
     talk: &mut Conversation<'_>,
     from: From,
     size: Option<u64>,
-    (id, offset, db): (String, u64, u16),
+    position: Position,
 ) -> Result<(), Broken> {
+    talk.await_copy()?;
     let (engine, services, bin) = (talk.wire.engine, talk.wire.services, talk.wire.bin.clone());
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
-    let is_same = *talk.resumable && engine.replicas.history().id == id;
+    let is_same = *talk.resumable && engine.history.id() == position.lineage.current.id;
     let loading = match is_same {
         true => engine.loading.begin_aside(),
         false => engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0)),
@@ -272,7 +274,7 @@ fn swap(
     give_up_data(talk)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *talk.resumable = false;
-    apply::exchange(engine, (&bin, lazy), now, fresh, (id, offset, db));
+    apply::exchange(engine, (&bin, lazy), now, fresh, position);
     load::load_definitions(engine, &definitions);
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
     engine.loading.set_incomplete(loaded.is_err());
@@ -313,8 +315,9 @@ fn replace(
     talk: &mut Conversation<'_>,
     from: From,
     size: Option<u64>,
-    (id, offset, db): (String, u64, u16),
+    position: Position,
 ) -> Result<(), Broken> {
+    talk.await_copy()?;
     let (engine, services, bin) = (talk.wire.engine, talk.wire.services, talk.wire.bin.clone());
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
@@ -339,8 +342,7 @@ fn replace(
     let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
     {
         let _all = engine.shards.lock_all();
-        engine.log.restart_at(offset, Some(db));
-        engine.replicas.join_history(id);
+        history::adopt(engine, position);
         engine.loading.set_incomplete(false);
     }
     drop(loading);

@@ -9,6 +9,7 @@
 //! - [`keep`]: copies of all that a start cuts off or deletes;
 //! - [`backup`]: scheduled backups;
 //! - [`received`]: files that another server sends;
+//! - [`resume`]: the replication history of the loaded data;
 //! - [`restore`]: fetching a backup when the server starts without data.
 
 pub(crate) mod aof;
@@ -19,6 +20,7 @@ pub(crate) mod keep;
 pub(crate) mod load;
 pub(crate) mod received;
 pub(crate) mod restore;
+pub(crate) mod resume;
 pub(crate) mod save;
 mod share;
 pub(crate) mod sync;

@@ -16,6 +16,7 @@ use ochre_base::memory::Uncounted;
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
 use ochre_disk::{File, Replacement, Temporary};
+use ochre_engine::actions::history;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::snapshots::{Claim, Work};
@@ -24,8 +25,10 @@ use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_os::thread;
 use ochre_rdb::{Content, IoSink, RdbWriter};
+use ochre_replication::lineage::{Lineage, Point};
 
 use super::capture::{Encoded, Records};
+use super::load::LINEAGE_FIELD;
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
@@ -166,10 +169,9 @@ pub(super) struct Cut {
     rests: bool,
 }
 
-/// The replication ID and offset of the snapshot cut.
+/// The replication position of the snapshot cut.
 struct Origin {
-    id: String,
-    offset: u64,
+    lineage: Lineage,
     /// The database selected in the replication stream at the cut.
     db: DbIndex,
     /// The slots that move key by key, encoded for the aux field.
@@ -177,14 +179,30 @@ struct Origin {
 }
 
 impl Origin {
-    /// Reads the replication position; all locks must be held. `None` if the log is off.
-    fn at_cut(engine: &Engine) -> Option<Self> {
-        engine.log.is_kept().then(|| {
-            let (offset, db) = engine.log.position();
-            let view = engine.cluster.handle().map(|handle| handle.view());
-            let open_slots = encode_open_slots(view.iter().flat_map(|view| view.open_slots()));
-            Self { id: engine.replicas.history().id, offset, db, open_slots }
-        })
+    /// Reads the replication position. All locks must be held.
+    fn at_cut(engine: &Engine) -> Self {
+        let (offset, db) = engine.log.position();
+        let mut lineage = history::lineage(engine);
+        // A replica logs a SELECT without any lock, so the log may have moved on.
+        lineage.end_at(lineage.current.end.min(Point::Logged(offset)));
+        let view = engine.cluster.handle().map(|handle| handle.view());
+        let open_slots = encode_open_slots(view.iter().flat_map(|view| view.open_slots()));
+        Self { lineage, db, open_slots }
+    }
+
+    /// The aux fields that state it.
+    fn fields(&self) -> Vec<(&'static [u8], String)> {
+        let mut fields = Vec::new();
+        if let Point::Logged(offset) = self.lineage.current.end {
+            fields.push((&b"repl-stream-db"[..], self.db.to_string()));
+            fields.push((b"repl-id", self.lineage.current.id.clone()));
+            fields.push((b"repl-offset", offset.to_string()));
+            if !self.open_slots.is_empty() {
+                fields.push((OPEN_SLOTS_FIELD, self.open_slots.clone()));
+            }
+        }
+        fields.push((LINEAGE_FIELD, self.lineage.to_string()));
+        fields
     }
 }
 
@@ -235,7 +253,7 @@ impl Cut {
             // After a restart, a replica that lacks a write must synchronize in full.
             let is_sound = matches!(reader, Reader::Replica { .. })
                 || engine.primary_link.divergence().is_none();
-            let origin = Origin::at_cut(engine).filter(|_| is_sound);
+            let origin = is_sound.then(|| Origin::at_cut(engine));
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.counters().dirty))
         });
@@ -389,7 +407,8 @@ pub(super) fn without_keys(
     let content = Content { has_functions: !sources.is_empty(), has_field_expiry: false };
     let form = Form::of(settings, engine.saves.predecessor(), reader, content);
     let mut writer = RdbWriter::new(sink, form.dialect, settings.rdb_checksum);
-    header(form, now, (reader == Reader::AofBase, None), &mut writer)?;
+    let origin = (reader == Reader::AofBase).then(|| Origin::at_cut(engine));
+    header(form, now, (reader == Reader::AofBase, origin.as_ref()), &mut writer)?;
     sources.iter().try_for_each(|source| writer.function(source))?;
     writer.finish()?.0.flush()?;
     Ok(temporary)
@@ -422,18 +441,8 @@ fn header(
         (b"ctime", ctime.as_bytes()),
         (b"used-mem", used.as_bytes()),
     ];
-    let (db, offset) = match origin {
-        Some(origin) => (origin.db.to_string(), origin.offset.to_string()),
-        None => Default::default(),
-    };
-    if let Some(origin) = origin {
-        facts.push((b"repl-stream-db", db.as_bytes()));
-        facts.push((b"repl-id", origin.id.as_bytes()));
-        facts.push((b"repl-offset", offset.as_bytes()));
-        if !origin.open_slots.is_empty() {
-            facts.push((OPEN_SLOTS_FIELD, origin.open_slots.as_bytes()));
-        }
-    }
+    let fields = origin.map(Origin::fields).unwrap_or_default();
+    facts.extend(fields.iter().map(|(name, value)| (*name, value.as_bytes())));
     facts.push((b"aof-base", if is_aof_base { b"1" } else { b"0" }));
     writer.header(&facts)
 }
@@ -469,6 +478,10 @@ fn drain(
 /// Counts written keys. Sleeps for `rdb-key-save-delay` per key, so that tests can act meanwhile.
 fn after_keys(engine: &Engine, keys: u64) {
     engine.saves.change(|state| state.progress.0 += keys);
+    // Redis makes no such copy, so its tests do not expect to wait for one.
+    if engine.saves.running() == Some(Work::Copy) {
+        return;
+    }
     for key in 1..=keys {
         let delay = engine.runtime().0.settings.key_save_delay;
         let mut left = match delay {

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use ochre_base::clock::Now;
 use ochre_disk::File;
+use ochre_engine::actions::history;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::{Form, Message, Snapshot};
@@ -251,12 +252,12 @@ impl Start {
     /// Records the position and pins the log. All locks must be held.
     fn note(&mut self, engine: &Engine, requests: &[SyncRequest]) {
         if !engine.log.is_kept() {
-            engine.log.turn_on();
+            history::start_log(engine);
         }
         // The stream starts with a SELECT. A forwarded stream instead continues in the database
         // named in the RDB.
         (self.offset, _) = engine.log.begin_reader();
-        self.history = engine.replicas.history().id;
+        self.history = engine.history.id();
         for request in requests {
             engine.log.pin(request.client, self.offset);
         }

@@ -22,7 +22,7 @@ use ochre_keyspace::lazyfree::{self, LazyFree};
 use crate::cluster::driver::Driver;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
 use crate::persist::aof::recover::{self, Recovery};
-use crate::persist::aof::{self, Aof, holds};
+use crate::persist::aof::{Aof, holds};
 use crate::persist::backup::Backups;
 use crate::persist::{keep, load, received, restore};
 use crate::process::clock::Clock;
@@ -234,9 +234,8 @@ impl Running {
         if let Err(error) = received::remove_left(&settings.dir) {
             log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
-        let has_aof = settings.append_only && aof::exists(settings);
         restore::at_start(engine, began.steady_ms / 1000)?;
-        link::history::take_primary(engine);
+        link::role::take_primary(engine);
         let bytes = match settings.append_only {
             _ if recovery.from.is_some() => 1,
             true => shared.aof.find(engine)?,
@@ -249,12 +248,11 @@ impl Running {
         }
         let now = || shared.clock.now();
         let busy = loading.as_ref().and_then(|_| self.manager.busy("Loading data"));
-        let expired = load::Expired::default();
         let until = recovery.until.as_ref();
         let loaded = match &recovery.from {
             Some(folder) => recover::load_copy(engine, folder, until).map_err(anyhow::Error::msg),
             None if settings.append_only => shared.aof.start(engine, &now, until),
-            None => load::at_start(engine, began, &now, &expired),
+            None => load::at_start(engine, began, &now),
         };
         let loaded = loaded.and_then(|()| keep_foreign_keys(engine));
         drop(busy);
@@ -270,13 +268,6 @@ impl Running {
         let has_loops = loading.is_some();
         if loaded.is_ok() {
             holds::take_up(engine, &shared.aof, settings);
-            if !settings.append_only {
-                link::history::take_up(engine, &settings.dbfilename, expired);
-            }
-            if !has_aof {
-                let snapshot = link::history::of_file(&settings.dbfilename);
-                engine.replicas.doubt_start(snapshot, disk::may_exist(&settings.dbfilename));
-            }
             drop(loading);
         }
         if !has_loops {

@@ -115,7 +115,7 @@ pub fn run(nodes: usize, config: &Config, mutation: Option<Mutation>) -> Result<
                 offset: 1,
                 link_is_up: true,
                 data_age: Some(0),
-                loaded_up_to: None,
+                ..Facts::default()
             }),
         );
     }

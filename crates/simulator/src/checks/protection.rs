@@ -35,10 +35,12 @@ fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Optio
 /// Only a replica that is ahead holds out, and its primary then refuses writes.
 fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut Verdict) {
     let Some(primary) = primary_of(history, replica, time) else { return };
-    let Some((own, theirs)) = replica.state_at(time).zip(primary.state_at(time)) else { return };
+    let Some((own, theirs)) = replica.state_at(time).zip(primary.states.first()) else { return };
     let journals = &history.journals;
     let node = replica.node;
-    if let Some(entry) = history.missing(own, theirs).filter(|_| theirs.role == Role::Primary) {
+    if let Some(entry) =
+        history.missing(own, theirs).filter(|it| journals.entries[*it].sent < primary.span.start)
+    {
         let text = format!("node {node} holds out, but lacks {}", journals.describe(entry));
         verdict.broken("hold", time, text);
     }

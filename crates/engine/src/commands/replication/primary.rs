@@ -10,9 +10,10 @@ use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
+use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use crate::actions::failover::show_primary;
-use crate::actions::replication;
+use crate::actions::{history, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
@@ -43,8 +44,7 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     }
     let from = parse_i64(args[2]).map(|asked| u64::try_from(asked.checked_sub(1)?).ok());
     // A cluster node that is still cut off learns from this, too.
-    let has_lost = (from.flatten().zip(cx.session.replica_says.idle_bytes))
-        .is_some_and(|(from, idle_bytes)| engine.replicas.has_lost(args[1], from, idle_bytes));
+    compare(cx, args[1], from.flatten())?;
     if is_cut_off(cx) {
         return Err(NO_LINK);
     }
@@ -52,25 +52,20 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         return Ok(());
     }
     // Read the epoch before the history, so that a concurrent change leaves this replica outdated.
-    let epoch = engine.replicas.epoch();
-    let history = engine.replicas.history();
+    let epoch = engine.history.epoch();
+    let lineage = history::lineage(engine);
     let Some(from) = from else {
         let who = &cx.session.info.addr;
         let line = format!("Replica {who} asks for synchronization but with a wrong offset");
         engine.host.log(&line);
         return Err(NOT_INTEGER);
     };
-    if has_lost && cx.worker.runtime.settings.restart_protection {
-        return Err(ReplyError::fixed(
-            "NOHISTORY This server has restarted without the replica's data",
-        ));
-    }
-    let from = from.filter(|from| history.continues(args[1], *from) && engine.log.is_kept());
+    let from = from.filter(|from| lineage.passes(args[1], *from));
     if let Some(from) = from.filter(|from| engine.log.pin_if_held(cx.session.id(), *from)) {
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
         become_replica(cx, Some(from), true, epoch)?;
         let line = match cx.session.replica_says.psync2 {
-            true => format!("CONTINUE {}", history.id),
+            true => format!("CONTINUE {}", lineage.current.id),
             false => "CONTINUE".to_owned(),
         };
         cx.reply().status(line);
@@ -82,6 +77,38 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     begin(cx, true)
 }
 
+/// Compares the replica's data with this server's. Fails if the replica is to wait for a failover.
+fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
+    if !cx.worker.runtime.settings.restart_protection {
+        return Ok(());
+    }
+    let engine = cx.engine;
+    let now_ms = cx.worker.now.steady_ms;
+    let says = &mut cx.session.replica_says;
+    let Some(lineage) = &says.lineage else {
+        // A replica of Redis or Valkey holds an election if its restarted primary asks for one.
+        if let Some(offset) = offset.filter(|offset| *offset > 0 && is_recovering(engine)) {
+            let lineage = Lineage::at(String::from_utf8_lossy(id).into(), Point::Logged(offset));
+            restart::judge(engine, &lineage, true, now_ms);
+        }
+        return Ok(());
+    };
+    // No cluster elects a successor for a primary without slots.
+    let holds_out = says.holds_out && (!engine.cluster.is_on() || engine.cluster.owns_slots());
+    says.relation = Some(restart::judge(engine, lineage, holds_out, now_ms));
+    if holds_out && says.relation == Some(Relation::Ahead) && restart::is_yielding(engine, now_ms) {
+        return Err(ReplyError::fixed(
+            "NOHISTORY This server has restarted without the replica's data",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether this is a restarted cluster node that has yet to hear from its replicas.
+fn is_recovering(engine: &Engine) -> bool {
+    engine.cluster.handle().is_some_and(|handle| handle.view().is_recovering)
+}
+
 /// Handles PSYNC FAILOVER: the primary asks this replica to take over.
 fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     let engine = cx.engine;
@@ -89,7 +116,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     if !engine.primary_link.is_on() {
         return Err(ReplyError::fixed("ERR PSYNC FAILOVER can't be sent to a master."));
     }
-    if engine.replicas.history().id.as_bytes() != id {
+    if engine.history.id().as_bytes() != id {
         return Err(ReplyError::fixed("ERR PSYNC FAILOVER replid must match my replid."));
     }
     show_primary(engine, None);
@@ -100,12 +127,12 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     Ok(())
 }
 
-/// Whether this server is a replica whose link to the primary is down, or a cluster node that has
-/// yet to hear whether its replicas have more data.
+/// Whether this server's data may be about to be replaced, so that no replica should take it.
 fn is_cut_off(cx: &Context<'_>) -> bool {
-    let Engine { primary_link, cluster, .. } = cx.engine;
-    primary_link.is_on() && !primary_link.is_linked()
-        || cluster.handle().is_some_and(|handle| handle.view().is_recovering)
+    let link = &cx.engine.primary_link;
+    link.is_on() && !link.is_linked()
+        || is_recovering(cx.engine)
+        || restart::is_yielding(cx.engine, cx.worker.now.steady_ms)
 }
 
 /// Starts a full synchronization. With `announces`, the replication ID and offset are sent first.
@@ -117,7 +144,7 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
         return Err(NO_LINK);
     }
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
-    let epoch = cx.engine.replicas.epoch();
+    let epoch = cx.engine.history.epoch();
     become_replica(cx, None, announces, epoch)?;
     let request = SyncRequest {
         event_loop: cx.worker.index,
@@ -161,6 +188,8 @@ fn become_replica(
         acknowledged_ms: cx.worker.now.steady_ms.into(),
         acknowledges,
         has_loaded: from.is_some().into(),
+        has_diverged: false.into(),
+        obeys_failover: says.wants.reads_valkey,
     });
     let rdb_only = says.rdb_only;
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
@@ -189,8 +218,12 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         } else if is(word, "capa") {
             says.psync2 |= is(value, "psync2");
             says.eof |= is(value, "eof");
-            if let Some(bytes) = value.strip_prefix(b"keep-history=").and_then(parse_i64) {
-                says.idle_bytes = u64::try_from(bytes).ok();
+            says.holds_out |= is(value, "holds-out");
+            if let Some(text) = value.strip_prefix(b"lineage=") {
+                says.lineage = str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
+            }
+            if let Some(state) = cx.session.replica.as_ref().filter(|_| is(value, "diverged")) {
+                state.replica.has_diverged.store(true, Ordering::Relaxed);
             }
         } else if is(word, "ack") {
             // Not a request: it gets no reply.

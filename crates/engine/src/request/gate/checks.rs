@@ -7,6 +7,7 @@ use ochre_command::ReplyError;
 use ochre_command::outcome::{unknown_subcommand, wrong_arity};
 use ochre_command::spec::{Flags, Group};
 use ochre_config::{Compat, Settings};
+use ochre_os::simulation::is_planted;
 use ochre_script::wording;
 
 use super::{Request, Stop, Verdict, holds};
@@ -235,6 +236,14 @@ pub(super) fn subscribed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict 
          are allowed in this context",
         row.full_name
     ))
+}
+
+pub(super) fn yielding(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    // On READONLY, clients ask their sentinels for the primary again.
+    refuse_if(
+        starts_writing(cx, request) && !is_planted("WriteWhileYielding"),
+        "READONLY This primary has restarted with less data than a replica, and waits for a failover.",
+    )
 }
 
 pub(super) fn too_few_replicas(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {

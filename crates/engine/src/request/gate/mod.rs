@@ -19,6 +19,7 @@ use ochre_command::ReplyError;
 use ochre_keyspace::admission::Refusal;
 
 use crate::actions::acl;
+use crate::actions::restart::is_yielding;
 use crate::context::Context;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
@@ -64,6 +65,7 @@ const RULES: &[Rule] = &[
     rule(checks::busy_script,       CLIENT,                 |cx| cx.engine.scripts.is_busy()),
     rule(checks::out_of_memory,     CLIENT,                 |cx| cx.worker.runtime.maxmemory > 0),
     rule(checks::subscribed,        CLIENT,                 |cx| cx.session.only_listens()),
+    rule(checks::yielding,          CLIENT | SCRIPT,        |cx| is_yielding(cx.engine, cx.worker.now.steady_ms)),
     rule(checks::too_few_replicas,  CLIENT | SCRIPT,        |cx| cx.runtime().settings.min_replicas > 0),
     rule(checks::disk_failure,      CLIENT | SCRIPT,        |cx| cx.engine.saves.has_trouble()),
     rule(checks::sent_by_replica,   CLIENT,                 |cx| cx.session.replica.is_some()),

@@ -12,7 +12,6 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::{Manifest, Part};
-use ochre_aof::notes::Position;
 use ochre_aof::verify::{Tail, Verdict, verify};
 use ochre_base::clock::Now;
 use ochre_config::Settings;
@@ -23,7 +22,7 @@ use super::directory::sizes;
 use super::recover::Place;
 use super::replay::{Commands, End, replay, workers};
 use crate::persist::keep;
-use crate::persist::load::{How, Origin, load_from, seconds_since};
+use crate::persist::load::{How, load_from, seconds_since};
 use crate::process::{log, reason};
 
 /// The way out for a file of which no part can be used.
@@ -80,21 +79,7 @@ pub(crate) fn read_all(
     }
     let seconds = seconds_since(began, now());
     log::notice(&format!("DB loaded from append only file: {seconds} seconds"));
-    match position(&verdicts).filter(|_| until.is_none()) {
-        Some(Position { id, offset }) => {
-            log::notice(&format!("The AOF ends at replication ID {id}, offset {offset}"));
-        }
-        None => log::notice("The AOF has no replication position"),
-    }
     Ok(verdicts)
-}
-
-/// The replication position of the loaded data. After an edit, the data is that of no position.
-fn position(verdicts: &[Verdict]) -> Option<&Position> {
-    if verdicts.iter().any(|verdict| verdict.edited.is_some()) {
-        return None;
-    }
-    verdicts.iter().rfind(|verdict| verdict.good > 0)?.position.as_ref()
 }
 
 /// Whether a file begins with a snapshot. Leaves the file at its start.
@@ -128,7 +113,7 @@ fn read(
         at = file.stream_position().map_err(failed)? - rest.len() as u64;
     }
     let mut reader = UntilShutdown { engine, file: &mut file };
-    let mut verdict = verify(&mut reader, at..source.bytes).map_err(failed)?;
+    let verdict = verify(&mut reader, at..source.bytes).map_err(failed)?;
     if verdict.good == 0 && source.name.ends_with(".base.rdb") {
         // An emptied base would pass for an AOF without commands.
         return Err(format!("at offset 0: it is no snapshot. {NO_REPAIR}"));
@@ -138,11 +123,6 @@ fn read(
         check_tail(source, &verdict, settings)?;
     }
     warn_of_unchecked(source, &verdict);
-    if at > 0 && verdict.good == at {
-        file.rewind().map_err(failed)?;
-        let origin = Origin::read(&mut file);
-        verdict.position = origin.id.zip(origin.offset).map(|(id, offset)| Position { id, offset });
-    }
     file.seek(SeekFrom::Start(at)).map_err(failed)?;
     let commands = Commands {
         read: file,

@@ -46,7 +46,7 @@ use std::time::Duration;
 
 use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
-use ochre_disk::{self as disk, File};
+use ochre_disk::File;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::AofFacts;
@@ -200,12 +200,6 @@ impl State {
         }
         Ok(())
     }
-}
-
-/// Whether there is an AOF, in either layout.
-pub(crate) fn exists(settings: &Settings) -> bool {
-    disk::may_exist(&Directory::of(settings).manifest_path())
-        || disk::may_exist(&single::path(settings))
 }
 
 impl Aof {

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use ochre_base::clock::Now;
 use ochre_config::Settings;
 use ochre_disk::{self as disk, Replacement};
+use ochre_engine::actions::history;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::{Claim, Work};
@@ -123,7 +124,7 @@ impl Aof {
                 state.phase = Phase::First;
             }
             state.directory = directory.clone();
-            engine.log.turn_on();
+            history::start_log(engine);
             state.switch_to(engine, next);
             self.on.store(true, Ordering::Release);
             Ok(())

@@ -15,6 +15,7 @@ use ochre_base::clock::Now;
 use ochre_base::compat::Predecessor;
 use ochre_config::Settings;
 use ochre_disk::{self as disk, File};
+use ochre_engine::actions::{history, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Work;
 
@@ -24,8 +25,8 @@ use super::recover::Until;
 use super::rewrite::temporary;
 use super::writer::{Failure, Writer};
 use super::{Aof, Phase, single};
-use crate::persist::load::{Expired, at_start, size_at_start, succeed};
-use crate::persist::{keep, save};
+use crate::persist::load::{at_start, size_at_start, succeed};
+use crate::persist::{keep, resume, save};
 use crate::process::{log, reason};
 
 fn cannot_open(error: io::Error) -> anyhow::Error {
@@ -78,9 +79,12 @@ impl Aof {
         } else if is_empty(&directory) {
             let base = save::empty(engine, &temporary(settings), now()).map_err(cannot_open)?;
             directory.replace_all(base).map_err(cannot_open)?;
+            restart::note_start(engine);
         } else {
             verdicts = read_all(engine, &directory.path, &directory.manifest, settings, now, None)
                 .map_err(anyhow::Error::msg)?;
+            resume::after_aof(engine, &directory.path, &directory.manifest, &verdicts)
+                .map_err(cannot_open)?;
         }
         let opened = open(&mut directory, verdicts, settings);
         let bytes = directory.bytes().map_err(cannot_open)?;
@@ -89,7 +93,7 @@ impl Aof {
         state.directory = directory;
         state.other_bytes = bytes;
         state.phase = Phase::Complete;
-        engine.log.turn_on();
+        history::start_log(engine);
         match opened {
             Ok(mut writer) => {
                 writer.begin(engine);
@@ -122,13 +126,13 @@ impl Aof {
         if was_on {
             let _all = engine.shards.lock_all();
             self.on.store(false, Ordering::Release);
-            engine.stop_log();
+            history::stop_log(engine);
         }
         let _loading = engine.loading.begin(now().steady_ms / 1000, bytes);
         let result = read_all(engine, &directory.path, &directory.manifest, settings, now, None);
         if was_on {
             let _all = engine.shards.lock_all();
-            engine.log.turn_on();
+            history::start_log(engine);
             if let Some(writer) = &mut self.state().writer {
                 writer.begin(engine);
             }
@@ -196,6 +200,7 @@ fn recover(
     log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
     read_all(engine, &directory.path, &directory.manifest, settings, now, Some(&place))
         .map_err(anyhow::Error::msg)?;
+    resume::after_recovery(engine);
     replace_by_memory(engine, directory, "before-recovery", now)
         .map_err(|error| anyhow!("Cannot save the recovered data: {}", reason(&error)))?;
     log::warning("Recovered. The AOF now ends at the recovery point");
@@ -218,7 +223,7 @@ fn begin_with_snapshot(
     };
     let file = settings.shown(&settings.dbfilename);
     log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
-    at_start(engine, now(), now, &Expired::default())?;
+    at_start(engine, now(), now)?;
     replace_by_memory(engine, directory, "outdated", now)
         .map_err(|error| anyhow!("Can't write the append-only file: {}", reason(&error)))
 }

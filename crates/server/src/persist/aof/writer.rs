@@ -15,6 +15,7 @@ use ochre_aof::verify::Verdict;
 use ochre_base::memory::Uncounted;
 use ochre_config::Settings;
 use ochre_disk::File;
+use ochre_engine::actions::history;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::log::{Mark, recycle};
 use ochre_os::thread;
@@ -23,7 +24,7 @@ use ochre_resp::push_command;
 /// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
 pub(super) const PIN: u64 = 0;
 /// Room for the announcement, the position and the seal of a part, in bytes.
-const NOTES_MAX: usize = 160;
+const NOTES_MAX: usize = 1100;
 
 /// A disk error of the AOF, by its consequence.
 #[derive(Debug)]
@@ -159,15 +160,19 @@ impl Writer {
 
     /// Notes the position after the part, unless it follows from the size of the part's commands.
     fn note_position(&mut self, engine: &Engine, offset: u64, command_bytes: u64) {
-        let epoch = Some(engine.replicas.epoch());
-        if engine.primary_link.divergence().is_some() {
-            // The data lacks a write of this history.
+        let epoch = Some(engine.history.epoch());
+        if engine.primary_link.divergence().is_some()
+            || engine.saves.aof_gaps.load(Ordering::Relaxed) > 0
+        {
+            // The files lack a write of this history.
             self.noted_epoch = None;
             notes::push_position(&mut self.part, None);
         } else if self.noted_epoch != epoch || self.written.offset + command_bytes != offset {
             self.noted_epoch = epoch;
-            let id = engine.replicas.history().id;
-            notes::push_position(&mut self.part, Some(Position { id, offset }));
+            let lineage = history::lineage(engine);
+            let position =
+                Position { lineage: lineage.to_string(), id: lineage.current.id, offset };
+            notes::push_position(&mut self.part, Some(position));
         }
     }
 

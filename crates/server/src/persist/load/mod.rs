@@ -28,6 +28,7 @@ use ochre_base::clock::{Now, has_expired};
 use ochre_base::compat::Predecessor;
 use ochre_command::module::AUX_PREFIX;
 use ochre_disk::{self as disk, File};
+use ochre_engine::actions::restart;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
@@ -48,7 +49,7 @@ use crate::process::{log, reason};
 
 pub(crate) use self::aside::Aside;
 pub(crate) use self::expired::Expired;
-pub(crate) use self::origin::Origin;
+pub(crate) use self::origin::{LINEAGE_FIELD, Origin};
 pub(crate) use self::pace::Pace;
 
 /// Batch size in bytes that triggers a hand-over to a worker.
@@ -110,25 +111,27 @@ pub(crate) fn size_at_start(engine: &Engine) -> u64 {
     if disk::may_exist(path) { disk::metadata(path).map_or(1, |meta| meta.bytes.max(1)) } else { 0 }
 }
 
-/// Loads the configured file if there is one.
+/// Loads the configured file if there is one, and takes up its replication history.
 pub(crate) fn at_start(
     engine: &'static Engine,
     now: Now,
     took: &dyn Fn() -> Now,
-    expired: &Expired,
 ) -> anyhow::Result<()> {
     let path = engine.runtime().0.settings.dbfilename.clone();
     if !disk::may_exist(&path) {
+        restart::note_start(engine);
         return Ok(());
     }
-    let counts = load_noting(engine, &path, now, Twice::Refused, Some(expired)).map_err(|why| {
-        anyhow::anyhow!("Fatal error loading the DB, check server logs. Exiting: {why}")
-    })?;
+    let expired = Expired::default();
+    let counts =
+        load_noting(engine, &path, now, Twice::Refused, Some(&expired)).map_err(|why| {
+            anyhow::anyhow!("Fatal error loading the DB, check server logs. Exiting: {why}")
+        })?;
     log::notice(&format!("DB loaded from disk: {} seconds", seconds_since(now, took())));
     engine.saves.change(|state| {
         (state.loaded_keys, state.expired_keys) = (counts.keys, counts.expired);
     });
-    Ok(())
+    Ok(super::resume::after_snapshot(engine, &path, expired)?)
 }
 
 /// Formats an elapsed time as seconds with three decimals.

@@ -3,9 +3,14 @@
 use std::io::Read;
 
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, SetSlot, decode_open_slots};
+use ochre_engine::actions::history::Position;
 use ochre_rdb::{Item, RdbReader, ReadOptions};
+use ochre_replication::lineage::{Lineage, Point, is_id};
 
 use crate::process::log;
+
+/// The name of the aux field with the lineage.
+pub(crate) const LINEAGE_FIELD: &[u8] = b"ochre-lineage";
 
 /// Replication metadata of an RDB file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,6 +19,8 @@ pub(crate) struct Origin {
     pub(crate) id: Option<String>,
     /// The replication offset at the snapshot cut.
     pub(crate) offset: Option<u64>,
+    /// The lineage, if Ochre has written the file.
+    pub(crate) lineage: Option<Lineage>,
     /// The database selected at that offset.
     pub(crate) db: u16,
     /// The slots that the writer was moving key by key.
@@ -21,6 +28,24 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    /// The position of the data, if the file states one.
+    pub(crate) fn position(&self) -> Option<Position> {
+        if let Some((id, offset)) = self.id.clone().zip(self.offset) {
+            return (offset < i64::MAX as u64).then(|| self.position_at(id, offset));
+        }
+        let lineage = self.lineage.clone()?;
+        matches!(lineage.current.end, Point::Unlogged(_)).then_some(Position { lineage, db: 0 })
+    }
+
+    /// The position of the data, which is known to be at `offset` of the history `id`.
+    pub(crate) fn position_at(&self, id: String, offset: u64) -> Position {
+        let end = Point::Logged(offset);
+        let stated = self.lineage.clone().filter(|it| it.current.id == id);
+        let mut lineage = stated.unwrap_or_else(|| Lineage::at(id, end));
+        lineage.end_at(end);
+        Position { lineage, db: self.db }
+    }
+
     /// Reads the metadata from the file header. Unreadable fields stay unset.
     pub(crate) fn read(file: impl Read) -> Self {
         let mut origin = Self::default();
@@ -28,9 +53,10 @@ impl Origin {
         while let Ok(Item::Aux { name, value }) = reader.next_item() {
             let text = String::from_utf8_lossy(&value);
             match &name[..] {
-                b"repl-id" if text.len() == 40 => origin.id = Some(text.into_owned()),
+                b"repl-id" if is_id(&text) => origin.id = Some(text.into_owned()),
                 b"repl-offset" => origin.offset = text.parse().ok(),
                 b"repl-stream-db" => origin.db = text.parse().unwrap_or(0),
+                LINEAGE_FIELD => origin.lineage = Lineage::parse(&text),
                 OPEN_SLOTS_FIELD => match decode_open_slots(&text) {
                     Some(open) => origin.open_slots = open,
                     None => log::warning("Ignoring the malformed RDB field cluster-slot-states"),

@@ -31,6 +31,8 @@ pub(super) struct Data {
     is_linked: bool,
     /// The server has restarted without its data.
     has_lost_data: bool,
+    /// The end of its wait for a failover, once a replica with data has reached it.
+    yields_until: Option<Time>,
     /// Time until which writes wait for a manual failover.
     pub(super) held_until: Time,
 }
@@ -72,7 +74,8 @@ impl Data {
             offset: self.offset + 1,
             link_is_up: self.is_linked && self.synced_at.is_some(),
             data_age: self.synced_at.map(|at| now - at),
-            loaded_up_to: self.has_lost_data.then_some(0),
+            cleared_offset: self.has_lost_data.then_some(0),
+            awaits_failover: self.has_lost_data && self.yields_until > Some(now),
         }
     }
 }
@@ -181,8 +184,15 @@ impl World {
             let is_reached = self.is_awake(node)
                 && self.is_awake(primary)
                 && self.net.reaches(node, primary)
-                && self.nodes[primary].data.follows.is_none()
-                && self.nodes[primary].machine.as_ref().is_some_and(|it| !it.view().is_recovering);
+                && self.nodes[primary].data.follows.is_none();
+            let now = self.now();
+            let is_ahead = is_reached && self.nodes[node].data.synced_at.is_some();
+            let theirs = &mut self.nodes[primary];
+            let is_recovering = theirs.machine.as_ref().is_none_or(|it| it.view().is_recovering);
+            if is_ahead && is_recovering && theirs.data.has_lost_data {
+                theirs.data.yields_until.get_or_insert(now + 30_000);
+            }
+            let is_reached = is_reached && !is_recovering;
             self.nodes[node].data.is_linked = is_reached;
             if is_reached && self.rng.below(4) > 0 {
                 self.copy(node, primary);

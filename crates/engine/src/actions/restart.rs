@@ -1,0 +1,90 @@
+//! Restart protection: a primary that has started with less data than a replica gives way to it.
+//!
+//! A replica presents its lineage with PSYNC. It is **ahead** if it has all that the primary has
+//! loaded, and more. The primary may have taken writes since, which a failover would lose. So then
+//! the start must be recent, and those writes fewer than the ones that the failover saves.
+//!
+//! If a replica is ahead and could be elected, the primary **yields**: it refuses writes and replicas
+//! until it is made a replica, at most for [`YIELD_MS`]. It does that once in its life.
+
+use std::sync::atomic::Ordering;
+
+use ochre_observe::events::{Kind, Who};
+use ochre_observe::phrase;
+use ochre_os::simulation::is_planted;
+use ochre_replication::lineage::{Lineage, Point, Relation};
+
+use super::history;
+use crate::engine::Engine;
+use crate::state::history::{Descent, SetAside, Start};
+
+/// The longest wait for a failover, in milliseconds.
+pub const YIELD_MS: i64 = 30_000;
+/// The time after a start in which the primary's own writes may be given up, in milliseconds.
+const RECENT_MS: i64 = 60_000;
+
+/// Records the data that this process has loaded. No client has written yet.
+pub fn note_start(engine: &Engine) {
+    if engine.primary_link.is_on() {
+        return;
+    }
+    let at_ms = engine.host.now().steady_ms;
+    let mut descent = history::descent(engine);
+    let loaded = descent.lineage.clone();
+    descent.start = Some(Start { loaded, at_ms, cleared_offset: engine.log.end() });
+}
+
+/// Compares a replica's data with this server's, and yields if that is due. `holds_out` says that
+/// the replica would wait for a failover.
+pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms: i64) -> Relation {
+    let mut descent = history::descent(engine);
+    let Descent { lineage, start, .. } = &mut *descent;
+    let relation = replica.compare(lineage);
+    let Some(start) = start else { return relation };
+    let is_worth_it = now_ms - start.at_ms < RECENT_MS && replica.volume() > lineage.volume();
+    let mut is_ahead = match relation {
+        Relation::Behind => false,
+        Relation::Ahead => true,
+        Relation::Unknown => is_worth_it && replica.compare(&start.loaded) == Relation::Ahead,
+    };
+    if is_planted("OnlyLastId") {
+        let known = [Some(&lineage.current), lineage.ancestors.first()];
+        is_ahead |= known.into_iter().flatten().all(|it| it.id != replica.current.id);
+    }
+    let until_ms = &engine.history.yields_until_ms;
+    if is_ahead && holds_out && until_ms.load(Ordering::Acquire) == 0 {
+        until_ms.store(now_ms + YIELD_MS, Ordering::Release);
+        drop(descent);
+        // Batches that are running read the gate again.
+        engine.shards.raise_version();
+        engine.host.log(&format!(
+"This primary has restarted without writes that a replica has. It refuses writes until a \
+             replica takes over, at most for {} seconds. 'CONFIG SET restart-protection no' ends that.",
+YIELD_MS / 1000
+));
+    } else if let Point::Logged(offset) = replica.current.end {
+        start.cleared_offset = start.cleared_offset.max(offset);
+    }
+    if is_ahead { Relation::Ahead } else { relation }
+}
+
+/// Whether this primary waits for a replica to take over.
+#[inline]
+pub(crate) fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
+    now_ms < engine.history.yields_until_ms.load(Ordering::Acquire)
+        && engine.runtime().0.settings.restart_protection
+}
+
+/// An offset that gives no reason to take a replica for ahead; `None` if no replica can be ahead.
+pub(crate) fn cleared_offset(engine: &Engine) -> Option<u64> {
+    let offset = engine.history.descent.lock().start.as_ref()?.cleared_offset;
+    engine.runtime().0.settings.restart_protection.then_some(offset)
+}
+
+/// Names a copy of replaced data in the event list, in INFO and to the doctor.
+pub fn note_copy(engine: &Engine, file: String) {
+    let unix_s = engine.host.now().unix_ms / 1000;
+    let text = phrase!("The data before a full synchronization is kept in {0}", file);
+    engine.past.events.lock().add(unix_s, Kind::Replication, text, Who::default());
+    *engine.history.set_aside.lock() = Some(SetAside { file, unix_s });
+}

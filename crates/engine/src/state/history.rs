@@ -1,0 +1,76 @@
+//! The owner of the data set's replication history: its lineage, and what this process has loaded.
+//!
+//! Only [`crate::actions::history`] changes it. Each change of the ID starts a new *epoch*. Replicas
+//! of an older epoch are disconnected, and learn the new ID when they return.
+//!
+//! Lock: after the shards and the AOF, before the log.
+
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use ochre_os::sync::Mutex;
+use ochre_replication::lineage::{Lineage, Point};
+
+/// The replication history of the data set.
+#[derive(Debug)]
+pub struct History {
+    pub(crate) descent: Mutex<Descent>,
+    pub(crate) epoch: AtomicU64,
+    /// The steady millisecond until which this primary waits for a replica to take over. It is 0 if
+    /// it has never waited.
+    pub(crate) yields_until_ms: AtomicI64,
+    /// The newest copy of data that a full synchronization has replaced.
+    pub(crate) set_aside: Mutex<Option<SetAside>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Descent {
+    /// The lineage as it was last brought up to date.
+    pub(crate) lineage: Lineage,
+    /// The server's count of changes at that time. It matters only while the log is off.
+    pub(crate) changes: u64,
+    /// Set while the server has been a primary since its start.
+    pub(crate) start: Option<Start>,
+}
+
+/// The start of a primary, which may have lost writes.
+#[derive(Debug)]
+pub(crate) struct Start {
+    /// The lineage of the data that it has loaded.
+    pub(crate) loaded: Lineage,
+    /// The end of the load, in steady milliseconds.
+    pub(crate) at_ms: i64,
+    /// The highest offset of that data, or of a replica that was found not to be ahead.
+    pub(crate) cleared_offset: u64,
+}
+
+/// A file with data that was replaced.
+#[derive(Debug, Clone)]
+pub(crate) struct SetAside {
+    pub(crate) file: String,
+    /// The time of the copy, in Unix seconds.
+    pub(crate) unix_s: i64,
+}
+
+impl History {
+    /// The history of an empty data set.
+    pub(crate) fn new(id: String) -> Self {
+        let descent = Descent { lineage: Lineage::at(id, Point::EMPTY), changes: 0, start: None };
+        Self {
+            descent: Mutex::new(descent),
+            epoch: AtomicU64::new(0),
+            yields_until_ms: AtomicI64::new(0),
+            set_aside: Mutex::default(),
+        }
+    }
+
+    /// The replication ID.
+    pub fn id(&self) -> String {
+        self.descent.lock().lineage.current.id.clone()
+    }
+
+    /// The current epoch. Replicas of an older one must be disconnected.
+    #[inline]
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
+    }
+}

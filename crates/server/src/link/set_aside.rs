@@ -1,0 +1,117 @@
+//! **No full synchronization replaces data without a proof or a copy.**
+//!
+//! The proof is that the primary has all writes of this server, whichever role that had before.
+//! Without it, the data is saved beside the RDB file. The copy is made while the primary's snapshot
+//! arrives, and the old data stays until the copy is durable.
+//!
+//! Limit: two files. The larger copy keeps the first name for a day, so a primary that restarts again
+//! and again neither costs the first copy nor fills the disk.
+//!
+//! Failure: if the copy cannot be made, that is logged, and the synchronization goes on. Otherwise a
+//! full disk would leave the primary without this replica.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ochre_config::Settings;
+use ochre_disk as disk;
+use ochre_engine::actions::restart;
+use ochre_engine::engine::Engine;
+use ochre_engine::state::primary_link::Freshness;
+use ochre_engine::state::snapshots::Work;
+use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
+use ochre_os::simulation::is_planted;
+use ochre_replication::lineage::{Lineage, Point, Relation};
+
+use super::transfer::is_empty;
+use crate::persist::save;
+use crate::process::{instance, log, reason, unfinished_snapshot};
+
+/// Age after which a kept file is replaced even by a smaller one, in seconds.
+const KEPT_FOR_S: i64 = 24 * 3600;
+
+/// The newest copy. It serves all attempts to replace the same data.
+#[derive(Debug, Default)]
+pub(super) struct SetAside {
+    /// The lineage of the data in it.
+    copied: Option<Lineage>,
+    /// While it is being made: tells whether it was.
+    outcome: Option<Receiver<bool>>,
+}
+
+impl SetAside {
+    /// Begins a copy, if data with this lineage and this relation to the primary's needs one.
+    pub(super) fn begin(&mut self, engine: &'static Engine, lineage: &Lineage, relation: Relation) {
+        let settings = &engine.runtime().0.settings;
+        let freshness = engine.primary_link.view().freshness;
+        if is_planted("NoCopyAfterRestart")
+            && settings.append_only
+            && freshness == Freshness::Unknown
+        {
+            return;
+        }
+        // Keys in a data set that has had no write, as after DEBUG POPULATE, are in no history.
+        let is_proved = relation == Relation::Behind && lineage.last_write != Point::EMPTY;
+        // A replica that leaves its shard leaves the data with that shard.
+        let is_needed = !is_proved
+            && settings.restart_protection
+            && freshness != Freshness::Unrelated
+            && !is_empty(engine);
+        // This forgets a copy that has failed.
+        self.await_end(Duration::ZERO);
+        if !is_needed || self.copied.as_ref() == Some(lineage) {
+            return;
+        }
+        log::warning(match relation {
+            Relation::Ahead => {
+                "The primary lacks writes that this server has. Its data replaces them."
+            }
+            _ => "The primary may lack writes that this server has. Its data replaces them.",
+        });
+        if settings.rdb_del_sync_files && settings.save_points.is_empty() && !settings.append_only {
+            return log::warning("rdb-del-sync-files forbids a copy of the old data on disk.");
+        }
+        let (sender, outcome) = channel();
+        // The link may have lost interest in the outcome.
+        let work = move || _ = sender.send(copy(engine).inspect_err(warn).is_ok());
+        instance::spawn("set-aside", work).unwrap_or_else(|error| warn(&error));
+        *self = Self { copied: Some(lineage.clone()), outcome: Some(outcome) };
+    }
+
+    /// Waits for the copy, at most for `patience`. Returns whether the data may be dropped now.
+    pub(super) fn await_end(&mut self, patience: Duration) -> bool {
+        let Some(outcome) = &self.outcome else { return true };
+        match outcome.recv_timeout(patience) {
+            Err(RecvTimeoutError::Timeout) => return false,
+            Ok(true) => self.outcome = None,
+            Ok(false) | Err(RecvTimeoutError::Disconnected) => *self = Self::default(),
+        }
+        true
+    }
+}
+
+fn warn(error: &io::Error) {
+    log::warning(&format!("Saving the old data failed: {}", reason(error)));
+}
+
+fn copy(engine: &'static Engine) -> io::Result<()> {
+    let settings = &engine.runtime().0.settings;
+    let now = engine.host.now();
+    let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
+    let file = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?;
+    let path = choose_name(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000);
+    file.commit(&path)?;
+    log::warning(&format!("The old data is in {}.", settings.shown(&path)));
+    restart::note_copy(engine, settings.shown(&path).to_string());
+    Ok(())
+}
+
+fn choose_name(settings: &Settings, bytes: u64, unix_s: i64) -> PathBuf {
+    let first = settings.dbfilename.with_added_extension("before-resync");
+    let is_precious = match disk::metadata(&first) {
+        Ok(old) => old.bytes > bytes && unix_s - old.modified_s() < KEPT_FOR_S,
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    };
+    if is_precious { first.with_added_extension("2") } else { first }
+}

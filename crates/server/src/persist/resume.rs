@@ -1,0 +1,112 @@
+//! Takes up the replication history of the data that a start has loaded.
+//!
+//! A replica goes on from the file's offset. A primary begins a new history there, and its replicas
+//! go on if they are within its backlog. An AOF restores that backlog. After a snapshot it holds only
+//! the deletions of the keys that the load has found expired.
+//!
+//! Data of an unknown position begins a history without ancestors, which no comparison trusts.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use ochre_aof::manifest::Manifest;
+use ochre_aof::verify::Verdict;
+use ochre_disk::{self as disk, File};
+use ochre_engine::actions::history::{self, Position};
+use ochre_engine::actions::restart;
+use ochre_engine::engine::Engine;
+use ochre_replication::lineage::{Lineage, Point, is_id};
+
+use super::load::{Expired, Origin};
+use crate::process::log;
+
+/// After the snapshot in `path` was loaded.
+pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> io::Result<()> {
+    let position = position_of_snapshot(engine, path)?;
+    let _all = engine.shards.lock_all();
+    history::adopt(engine, position);
+    restart::note_start(engine);
+    let offset = engine.log.end();
+    if engine.log.follows() {
+        log::notice(&format!(
+            "Loaded replication state from the RDB: a partial resync can start at offset {offset}"
+        ));
+    } else if engine.log.is_on() {
+        match expired.deletions(&engine.log) {
+            Some(deletions) => _ = engine.log.append(&deletions),
+            // They do not fit the backlog. After this gap, no replica can go on without them.
+            None => engine.log.restart_at(offset + 1, None),
+        }
+    }
+    Ok(())
+}
+
+/// A snapshot without a position is the root of a history. Its ID follows from the file's start,
+/// with the date of the save, so that the next start on the same file finds the same root.
+fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
+    /// The bytes that tell one snapshot from another.
+    const SAMPLE: u64 = 4096;
+    let keys = engine.saves.state().loaded_keys;
+    let stated = Origin::read(File::open(path)?).position();
+    if let Some(position) = stated.filter(|it| keys == 0 || it.lineage.last_write != Point::EMPTY) {
+        return Ok(position);
+    }
+    let mut sample = disk::metadata(path)?.bytes.to_le_bytes().to_vec();
+    File::open(path)?.take(SAMPLE).read_to_end(&mut sample)?;
+    let lineage = Lineage::at(history::id_of(&sample), Point::Unlogged(keys.max(1)));
+    Ok(Position { lineage, db: 0 })
+}
+
+/// After the AOF in `folder` was loaded to its end. `verdicts` has one entry for each file.
+pub(super) fn after_aof(
+    engine: &Engine,
+    folder: &Path,
+    manifest: &Manifest,
+    verdicts: &[Verdict],
+) -> io::Result<()> {
+    let last = manifest.files().zip(verdicts).filter(|(_, verdict)| verdict.good > 0).last();
+    // After an edit or a skipped write, the data is that of no position.
+    let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
+        && engine.primary_link.divergence().is_none();
+    let mut found = None;
+    let mut backlog = Vec::new();
+    if let Some((entry, verdict)) = last.filter(|_| is_sound) {
+        let mut file = File::open(&folder.join(&entry.name))?;
+        found = position_of_aof(&mut file, verdict);
+        backlog = verdict.backlog(&mut file, engine.log.limit() as u64)?;
+    }
+    let Some(position) = found else {
+        log::notice("The AOF has no replication position");
+        after_recovery(engine);
+        return Ok(());
+    };
+    let current = &position.lineage.current;
+    if let Point::Logged(offset) = current.end {
+        log::notice(&format!("The AOF ends at replication ID {}, offset {offset}", current.id));
+    }
+    let _all = engine.shards.lock_all();
+    history::adopt(engine, position);
+    engine.log.restore_backlog(&backlog);
+    restart::note_start(engine);
+    Ok(())
+}
+
+fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
+    if verdict.good == verdict.start {
+        return Origin::read(file).position();
+    }
+    let noted = verdict.position.as_ref().filter(|noted| is_id(&noted.id))?;
+    let mut lineage = Lineage::parse(&noted.lineage);
+    if let Some((lineage, offset)) = lineage.as_mut().zip(verdict.stream.last_write) {
+        lineage.last_write = Point::Logged(offset);
+    }
+    let id = Some(noted.id.clone());
+    let db = verdict.stream.db;
+    Origin { id, offset: Some(noted.offset), lineage, db, open_slots: Vec::new() }.position()
+}
+
+/// After a load whose data has no known position.
+pub(super) fn after_recovery(engine: &Engine) {
+    let _all = engine.shards.lock_all();
+    history::forget(engine);
+}
