@@ -1,7 +1,6 @@
 //! Deliberate bugs that the simulator must detect, to validate its checks.
 //!
-//! They need the feature `planted-bugs`, which only the simulator switches on. Without it, no bug
-//! can be planted, and the compiler removes their code.
+//! In a build without debug assertions no bug can be planted, and the compiler removes their code.
 
 /// A deliberate bug that tests can inject into the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,4 +29,35 @@ pub enum Mutation {
     YieldImportedSlots,
     /// A primary that has restarted empty serves without hearing from its replicas.
     TrustEmptyStart,
+    /// A replica keeps the shard ID that its primary seemed to have when it joined.
+    KeepFirstShard,
+    /// A lost election blocks the next one, even while the primary waits for it.
+    WaitOutLostElection,
+    /// A replica migrates away although the ones that stay lack data.
+    LeaveDivergedBehind,
+}
+
+impl Mutation {
+    /// The bug with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        use Mutation::*;
+        let all = [
+            UnsyncedVote,
+            VoteTwice,
+            CountReplicas,
+            ReportsNeverAge,
+            KeepEpoch,
+            WinByPlurality,
+            ServeInMinority,
+            TrustOldClaims,
+            SkipLeasePings,
+            ForgetOpenSlots,
+            YieldImportedSlots,
+            TrustEmptyStart,
+            KeepFirstShard,
+            WaitOutLostElection,
+            LeaveDivergedBehind,
+        ];
+        all.into_iter().find(|bug| format!("{bug:?}") == name)
+    }
 }

@@ -102,7 +102,7 @@ pub(crate) struct Core {
 
 impl Core {
     pub(crate) fn has(&self, mutation: Mutation) -> bool {
-        cfg!(feature = "planted-bugs") && self.mutation == Some(mutation)
+        cfg!(debug_assertions) && self.mutation == Some(mutation)
     }
 
     /// Emits an event. Warnings also run the notification script, if any.
@@ -456,7 +456,6 @@ impl Sentinel {
     }
 
     /// Injects a bug, to test the simulator.
-    #[cfg(feature = "planted-bugs")]
     pub fn plant(&mut self, mutation: Option<Mutation>) {
         self.core.mutation = mutation;
     }

@@ -1,7 +1,6 @@
 //! Deliberate bugs that the simulator must detect, to validate its checks.
 //!
-//! They need the feature `planted-bugs`, which only the simulator switches on. Without it, no bug
-//! can be planted, and the compiler removes their code.
+//! In a build without debug assertions no bug can be planted, and the compiler removes their code.
 
 /// A deliberate bug that tests can inject into the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,4 +29,26 @@ pub enum Mutation {
     IgnorePromoted,
     /// Keeps a primary that has restarted without its data.
     TrustEmptyStart,
+}
+
+impl Mutation {
+    /// The bug with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        use Mutation::*;
+        let all = [
+            VoteTwice,
+            ForgetVotes,
+            LeadByPlurality,
+            FollowOldConfig,
+            SkipElection,
+            NeverDemote,
+            HastyDown,
+            WrongReplica,
+            UnsyncedVote,
+            StaleOffsets,
+            IgnorePromoted,
+            TrustEmptyStart,
+        ];
+        all.into_iter().find(|bug| format!("{bug:?}") == name)
+    }
 }

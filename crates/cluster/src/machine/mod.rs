@@ -222,7 +222,6 @@ impl Machine {
     }
 
     /// Injects a bug, to test the simulator.
-    #[cfg(feature = "planted-bugs")]
     pub fn plant(&mut self, mutation: Option<Mutation>) {
         self.mutation = mutation;
     }
@@ -281,7 +280,7 @@ impl Machine {
     }
 
     fn has(&self, mutation: Mutation) -> bool {
-        cfg!(feature = "planted-bugs") && self.mutation == Some(mutation)
+        cfg!(debug_assertions) && self.mutation == Some(mutation)
     }
 
     fn my(&self) -> &Node {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_cluster::handle::{Answerer, Request};
-use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Output, Server, View};
+use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Mutation, Output, Server, View};
 use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
@@ -92,10 +92,11 @@ impl Driver {
         )?;
         let (file, text) = NodesFile::open(&settings.cluster.config_file)?;
         let config = settings::config(&settings, bus_port);
-        let machine = Machine::new(config, text.as_deref(), parts.seed, parts.clock.now())
+        let mut machine = Machine::new(config, text.as_deref(), parts.seed, parts.clock.now())
             .map_err(|error| {
                 format!("Unrecoverable error: corrupted cluster config file: {error}")
             })?;
+        machine.plant(ochre_os::simulation::planted().and_then(Mutation::named));
         let id = machine.view().me().id;
         log::notice(&match text {
             Some(_) => format!("Node configuration loaded, I'm {id}"),

@@ -9,9 +9,9 @@ use ochre_base::hash;
 use ochre_config::parse::{self, Loaded};
 use ochre_config::{Config, Settings, Surroundings, Value, table};
 use ochre_engine::version::{OCHRE, REPORTED};
-use ochre_sentinel::Sentinel;
 use ochre_sentinel::addr::Host;
 use ochre_sentinel::config::{Globals, myid_of};
+use ochre_sentinel::{Mutation, Sentinel};
 
 use super::driver::Driver;
 use crate::process::background::{self, PidFile};
@@ -158,6 +158,7 @@ fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
     globals.log_level = settings.log_level as usize;
     let clock = Clock::new();
     let mut machine = Sentinel::new(globals, Box::new(Machine), seed, clock.now());
+    machine.plant(ochre_os::simulation::planted().and_then(Mutation::named));
     machine.load(&lines).map_err(|(at, wrong)| {
         let (number, words) = loaded.sentinel.get(at).cloned().unwrap_or_default();
         let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
