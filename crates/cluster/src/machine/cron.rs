@@ -22,6 +22,7 @@ impl Machine {
         self.forgotten.retain(|_, until| *until > now);
         self.tick_manual();
         self.tick_recovery();
+        self.adopt_shard();
         self.expire_acquired();
         self.cut_strangers();
         for key in self.nodes.keys() {

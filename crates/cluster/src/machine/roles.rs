@@ -1,6 +1,7 @@
 //! Roles: which nodes are primaries, and which primary each replica follows, as the nodes' own headers say.
 
 use super::{Key, Machine};
+use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::view::Health;
 use crate::wire::Header;
@@ -118,6 +119,22 @@ impl Machine {
         if self.nodes.replicas(&self.nodes[primary].facts.id).is_empty() {
             self.nodes[primary].wants_replicas = false;
         }
+    }
+
+    /// Keeps this replica in the shard of its primary. Gossip names a node without its shard, so a
+    /// replica may join before it knows the true one.
+    pub(super) fn adopt_shard(&mut self) {
+        let Some(primary) = self.my_primary() else { return };
+        let theirs = &self.nodes[primary].facts;
+        if theirs.is_replica
+            || theirs.shard == self.my().facts.shard
+            || self.has(Mutation::KeepFirstShard)
+        {
+            return;
+        }
+        self.nodes[self.me].facts.shard = theirs.shard;
+        self.changed();
+        self.announce();
     }
 
     /// Makes this node a replica.
