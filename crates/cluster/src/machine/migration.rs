@@ -3,6 +3,7 @@
 use ochre_base::clock::Millis;
 
 use super::{Key, Machine};
+use crate::mutation::Mutation;
 use crate::output::Level;
 
 /// Delay before a replica migrates to an orphaned primary, in milliseconds. The primary's own
@@ -39,10 +40,24 @@ impl Machine {
         if most < 2 || replicas(mine) < most || most <= self.config.migration_barrier as usize {
             return;
         }
+        // A replica that lacks data announces the offset 0. It cannot stand in for one that leaves.
+        let has_data = |key: Key| {
+            let offset =
+                if key == self.me { self.facts.offset } else { self.nodes[key].facts.offset };
+            self.nodes[key].is_up() && (offset > 0 || self.has(Mutation::LeaveDivergedBehind))
+        };
+        let can_be_spared = |key: Key, primary: Key| {
+            let siblings = self.nodes.replicas(&self.nodes[primary].facts.id);
+            let sound = siblings.into_iter().filter(|it| has_data(*it)).count();
+            !has_data(key) || sound > self.config.migration_barrier as usize
+        };
         // All replicas compute the same candidate: the one with the smallest id.
         let is_candidate = |key: &Key| {
             let primary = self.primary_of(*key);
-            self.nodes[*key].is_up() && primary.is_some_and(|primary| replicas(primary) == most)
+            self.nodes[*key].is_up()
+                && primary.is_some_and(|primary| {
+                    replicas(primary) == most && can_be_spared(*key, primary)
+                })
         };
         if keys.into_iter().find(is_candidate) == Some(self.me) {
             let text = format!("Migrating to orphaned primary {}", self.nodes[orphan].shown());

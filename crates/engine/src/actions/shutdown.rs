@@ -19,6 +19,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
+use ochre_os::simulation::is_planted;
 
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
@@ -127,7 +128,9 @@ fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
         return is_late;
     }
     let end = engine.log.end();
-    is_late || engine.replicas.all().iter().all(|replica| is_level(replica, end))
+    let is_hopeless =
+        |it: &Replica| it.has_diverged.load(Ordering::Relaxed) && !is_planted("AwaitDiverged");
+    is_late || engine.replicas.all().iter().all(|it| is_level(it, end) || is_hopeless(it))
 }
 
 /// Completes the shutdown if all replicas have caught up or the timeout has passed.

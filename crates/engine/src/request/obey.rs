@@ -47,7 +47,7 @@ fn warn_of_disk(cx: &Context<'_>) {
 }
 
 /// Whether an error aborts the replay of a file. No server writes a command that the gate refuses.
-/// After a failed SELECT, later commands would change the wrong database.
+/// After a failed SELECT, the next writes have no database.
 fn stops(row: Option<&Row>, refused: bool) -> bool {
     refused || selects(row)
 }
@@ -63,7 +63,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     cx.worker.obeyed.error = Some(text.clone());
     let is_replica = engine.primary_link.is_on();
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
-    let is_skipped = is_replica && engine.loading.is_on() && !selects(row);
+    let is_skipped = is_replica && engine.loading.is_on();
     if cx.worker.source == Source::File && stops(row, refused) && !is_skipped {
         cx.worker.obeyed.refusal.get_or_insert(text);
         return;

@@ -380,6 +380,13 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     })
 }
 
+/// The stream has selected a database that this server does not have.
+pub(super) fn no_database(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let uses_data = request.row.spec.flags.intersects(Flags::WRITE | Flags::RUNS_SCRIPT)
+        || matches!(request.row.run, Run::Data);
+    refuse_if(uses_data, "ERR DB index is out of range")
+}
+
 pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if holds::touches(cx, request.row, request.args) { Err(Stop::Pause) } else { Ok(()) }
 }
