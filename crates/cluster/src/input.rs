@@ -83,6 +83,8 @@ pub enum Replicated {
     Step(SetSlot),
     /// All open slots, from a full synchronization.
     Snapshot(Vec<SetSlot>),
+    /// The primary shuts down, and names this node as its successor.
+    TakeOver,
 }
 
 /// A CLUSTER subcommand that modifies the cluster state.

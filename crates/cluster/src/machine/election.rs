@@ -26,6 +26,9 @@ const DELAY_MAX: Millis = 500;
 /// Time after which a manual failover repeats its vote request, in milliseconds.
 const REPEAT_AFTER: Millis = 1000;
 
+/// Time after which an election counts as lost while the primary waits for it, in milliseconds.
+const URGENT_RETRY: Millis = 2000;
+
 /// An election that this node plans or holds.
 #[derive(Debug, Default)]
 pub(super) struct Election {
@@ -79,7 +82,10 @@ impl Machine {
             return;
         }
         let timeout = (2 * self.config.node_timeout).max(2000);
-        let is_over = |at: Millis| self.now - at > 2 * timeout;
+        // A primary that waits for its successor does so for a bounded time, and refuses writes.
+        let is_urgent = self.facts.awaits_failover && !self.has(Mutation::WaitOutLostElection);
+        let is_over =
+            |at: Millis| self.now - at > if is_urgent { URGENT_RETRY } else { 2 * timeout };
         if self.election.at.is_none_or(is_over) {
             self.plan_election(primary, is_manual);
         }

@@ -13,6 +13,7 @@
 use ochre_base::clock::Millis;
 
 use super::{Key, Machine};
+use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::wire::{Body, Header, message_flags};
 
@@ -115,6 +116,9 @@ impl Machine {
     pub(super) fn tick_manual(&mut self) {
         if self.manual.as_ref().is_some_and(|manual| manual.until < self.now) {
             self.log(Level::Warning, "Manual failover timed out.".into());
+            if !self.has(Mutation::WaitOutLostElection) {
+                self.election.give_up();
+            }
             self.end_manual_failover();
         }
         self.tell_offset();

@@ -31,10 +31,15 @@ impl Machine {
 
     /// Applies what the primary has replicated.
     pub(super) fn obey_primary(&mut self, replicated: Replicated) {
-        if !self.my().facts.is_replica || self.has(Mutation::ForgetOpenSlots) {
+        if !self.my().facts.is_replica {
             return;
         }
         match replicated {
+            Replicated::TakeOver => {
+                self.log(Level::Notice, "Forced failover primary request accepted.".into());
+                self.start_manual_failover(true);
+            }
+            _ if self.has(Mutation::ForgetOpenSlots) => {}
             Replicated::Step(step) => self.mark(step),
             Replicated::Snapshot(open) => {
                 self.close_all_slots();

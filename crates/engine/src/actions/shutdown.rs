@@ -18,9 +18,12 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_os::simulation::is_planted;
+use ochre_resp::push_command;
 
+use crate::actions::replication;
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
@@ -200,6 +203,7 @@ fn go_on(engine: &Engine, stage: &mut Option<Stage>) {
 }
 
 /// SHUTDOWN FAILOVER: asks a replica that has the log up to `end` to start an election at once.
+/// Waits for its end, because it may need this node's vote.
 fn promote_replica(engine: &'static Engine, end: u64) {
     let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
     let linked = engine.replicas.all();
@@ -213,13 +217,8 @@ fn promote_replica(engine: &'static Engine, end: u64) {
                 && replica.acknowledged.load(Ordering::Relaxed) >= end
         });
         if is_level {
-            let command = ["CLUSTER", "FAILOVER", "FORCE", "REPLICAID", node.id.as_str()];
-            let ask = |words| engine.host.ask_node(engine, &node.id, &command[..words]);
-            // Redis does not know the option, and Valkey takes it only from its replication stream.
-            match ask(command.len())
-                .or_else(|why| if why.contains("ERR") { ask(3) } else { Err(why) })
-            {
-                Ok(_) => return,
+            match ask_to_take_over(engine, &node.id) {
+                Ok(()) => return await_successor(engine),
                 Err(why) => {
                     engine.host.log(&format!("Replica {} cannot take over: {why}", node.id));
                 }
@@ -227,4 +226,34 @@ fn promote_replica(engine: &'static Engine, end: u64) {
         }
     }
     engine.host.log("Unable to find a replica to perform the auto failover on shutdown.");
+}
+
+/// Sends the order in the replication stream if all replicas understand it there, as Valkey does.
+/// A connection of its own needs a user who may run CLUSTER FAILOVER.
+fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), String> {
+    let command = ["CLUSTER", "FAILOVER", "FORCE", "REPLICAID", node.as_str()];
+    if engine.replicas.all().iter().all(|it| it.obeys_failover) && !is_planted("HandOverAsClient") {
+        let mut bytes = Vec::new();
+        push_command(&mut bytes, &command);
+        engine.log.append_for_replicas(&bytes, false);
+        replication::wake_loops(engine, None);
+        return Ok(());
+    }
+    // Only Ochre takes REPLICAID from a client.
+    engine.host.ask_node(engine, node, &command[..3]).map(drop)
+}
+
+fn await_successor(engine: &Engine) {
+    /// Seconds between two looks at the slots.
+    const STEP_S: f64 = 0.01;
+    let timeout_ms = engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
+    let deadline_ms = engine.host.now().steady_ms.saturating_add(timeout_ms);
+    while engine.cluster.owns_slots() && !is_planted("ExitBeforeElection") {
+        if engine.host.now().steady_ms > deadline_ms {
+            return engine
+                .host
+                .log("No replica has won the election in time. Shutting down anyway.");
+        }
+        engine.host.sleep(STEP_S);
+    }
 }

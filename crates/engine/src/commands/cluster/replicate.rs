@@ -212,8 +212,7 @@ impl NextStep for MigrationStep {
 
 /// Handles a CLUSTER subcommand from the primary or from the AOF that changes no keys.
 ///
-/// Valkey also replicates SYNCSLOTS and FAILOVER. Neither needs an action: imported keys arrive as
-/// ordinary writes, and the failover is addressed to a Valkey replica.
+/// Valkey also replicates SYNCSLOTS. That needs no action: imported keys arrive as ordinary writes.
 pub(super) fn obey(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Handle) -> Result {
     if cx.worker.source != Source::Primary {
         return Ok(());
@@ -221,6 +220,11 @@ pub(super) fn obey(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Han
     if row.spec.name == "setslot" {
         let (step, _) = SetSlot::parse(&args[2..]).map_err(with_code)?;
         handle.replicated(Replicated::Step(step));
+    }
+    if row.spec.name == "failover"
+        && args.last() == Some(&handle.view().me().id.as_str().as_bytes())
+    {
+        handle.replicated(Replicated::TakeOver);
     }
     if cx.held.is_none() {
         cx.engine.log.append_for_replicas(&cx.worker.work.raw, true);
