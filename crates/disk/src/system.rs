@@ -120,6 +120,10 @@ impl Handle for SystemFile {
     }
 
     fn try_lock(&self) -> io::Result<bool> {
+        if ochre_os::simulation::is_on() {
+            // The files of a killed simulated process stay open, and would stay locked.
+            return Ok(true);
+        }
         match self.file.try_lock() {
             Ok(()) => {
                 self.is_locked.store(true, Ordering::Relaxed);

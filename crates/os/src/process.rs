@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 pub use signal_hook::consts::{SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGKILL, SIGTERM};
 
-use crate::simulation::{Exit, Queue, Simulation};
+use crate::simulation::{Exit, FIRST_PID, Queue, Simulation};
 
 /// The process ID.
 pub fn id() -> u32 {
     match Simulation::current() {
-        Some(simulation) => simulation.kernel().process_id() as u32,
+        Some(simulation) => FIRST_PID + simulation.kernel().process_id() as u32,
         None => std::process::id(),
     }
 }
@@ -47,6 +47,11 @@ pub fn directory() -> io::Result<PathBuf> {
         Some(_) => Ok(SIMULATED_DIRECTORY.get().lock().clone().unwrap_or_else(|| "/".into())),
         None => std::env::current_dir(),
     }
+}
+
+/// The path under which the disk finds a file. It knows no working directory of a simulated process.
+pub fn locate(path: &Path) -> PathBuf {
+    SIMULATED_DIRECTORY.get().lock().as_deref().unwrap_or(Path::new("")).join(path)
 }
 
 /// Changes the working directory.

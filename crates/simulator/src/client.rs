@@ -13,21 +13,21 @@ use crate::world::{NodeId, address};
 
 /// One connection. After an error of the socket it must be dropped.
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     connection: ochre_net::client::Client,
     timeout: Duration,
 }
 
 impl Client {
     /// Connects. `timeout` limits that, and each later wait.
-    pub fn connect(node: NodeId, timeout: Duration) -> io::Result<Self> {
+    pub(crate) fn connect(node: NodeId, timeout: Duration) -> io::Result<Self> {
         let socket = Socket::connect(address(node), None, timeout)?;
         socket.set_write_timeout(Some(timeout))?;
         Ok(Self { connection: ochre_net::client::Client::new(Stream::Tcp(socket)), timeout })
     }
 
     /// Sends commands, one a line, with blanks between the words. `""` is an empty word.
-    pub fn send(&mut self, lines: &str) -> io::Result<()> {
+    pub(crate) fn send(&mut self, lines: &str) -> io::Result<()> {
         let mut bytes = Vec::new();
         for line in lines.lines() {
             let words = line.split(' ').map(|word| if word == "\"\"" { "" } else { word });
@@ -36,24 +36,19 @@ impl Client {
         self.connection.send(&bytes)
     }
 
-    /// The next reply, if it comes within `timeout`.
-    pub fn reply_within(&mut self, timeout: Duration) -> io::Result<Option<Value>> {
-        self.connection.reply(timeout)
-    }
-
     /// The next reply.
-    pub fn reply(&mut self) -> io::Result<Value> {
-        Ok(self.reply_within(self.timeout)?.ok_or(io::ErrorKind::TimedOut)?)
+    pub(crate) fn reply(&mut self) -> io::Result<Value> {
+        Ok(self.connection.reply(self.timeout)?.ok_or(io::ErrorKind::TimedOut)?)
     }
 
     /// Sends commands, and returns their replies.
-    pub fn pipeline(&mut self, lines: &str) -> io::Result<Vec<Value>> {
+    pub(crate) fn pipeline(&mut self, lines: &str) -> io::Result<Vec<Value>> {
         self.send(lines)?;
         lines.lines().map(|_| self.reply()).collect()
     }
 
     /// Sends commands, and returns the last reply as [`text`]. Fails if any reply is an error.
-    pub fn call(&mut self, lines: &str) -> Result<String> {
+    pub(crate) fn call(&mut self, lines: &str) -> Result<String> {
         let replies = self.pipeline(lines)?;
         if let Some(error) = replies.iter().find(|reply| reply.error().is_some()) {
             bail!("{}", text(error));
@@ -63,7 +58,7 @@ impl Client {
 }
 
 /// A reply as text. The items of an array are joined by blanks.
-pub fn text(reply: &Value) -> String {
+pub(crate) fn text(reply: &Value) -> String {
     if let Some(bytes) = reply.error().or(reply.bytes()) {
         return String::from_utf8_lossy(bytes).into_owned();
     }
@@ -78,6 +73,6 @@ pub fn text(reply: &Value) -> String {
 }
 
 /// The value of a field in the text of INFO.
-pub fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

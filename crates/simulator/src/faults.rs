@@ -10,15 +10,15 @@ use ochre_os::process::{SIGKILL, SIGTERM};
 use ochre_os::thread;
 
 use crate::dice::Dice;
-use crate::history::{Cause, Role};
+use crate::history::{Block, Cause, Role, Trouble};
 use crate::run::{Run, join, spawn};
 use crate::world::{NodeId, host};
 use crate::{millis, seconds};
 
 /// The time between two looks at all nodes.
-pub(crate) const LOOK: Duration = millis(25);
+const LOOK: Duration = millis(25);
 /// The time after SIGTERM at which the service manager sends SIGKILL.
-pub(crate) const GRACE: Duration = seconds(30);
+const GRACE: Duration = seconds(30);
 /// The most faults in one run.
 const FAULTS_MAX: usize = 30;
 
@@ -102,11 +102,7 @@ pub(crate) fn supervise(run: &Run) {
                 Files::Old(image) => world.replace_data(node, Some(&image)),
             }
             let span = ended..world.now() + seconds(1);
-            world.history().troubles.push(crate::history::Trouble {
-                node,
-                cause: Cause::Down,
-                span,
-            });
+            world.history().troubles.push(Trouble { node, cause: Cause::Down, span });
             world.note(format!("node {node} starts"));
             world.start(node);
         }
@@ -254,6 +250,8 @@ impl Blow {
         world.note(format!("the routes {routes:?} are blocked"));
         for &(from, to) in &routes {
             world.simulation.block(host(from), host(to));
+            let span = world.now()..world.now() + self.length;
+            world.history().blocks.push(Block { from, to, span });
             // The held packets arrive only with the next retransmission.
             world.note_trouble(from, Cause::CutOff, self.length + seconds(1));
             world.note_trouble(to, Cause::CutOff, self.length + seconds(1));

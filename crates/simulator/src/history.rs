@@ -1,5 +1,6 @@
 //! The record of a run: each process with its log and its data, each fault, and each client's call.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -101,6 +102,14 @@ pub(crate) struct Trouble {
     pub(crate) span: Range<Duration>,
 }
 
+/// Packets of one node have not reached another.
+#[derive(Debug)]
+pub(crate) struct Block {
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
+    pub(crate) span: Range<Duration>,
+}
+
 /// A read of a journal's last entry.
 #[derive(Debug)]
 pub(crate) struct Read {
@@ -125,6 +134,9 @@ pub(crate) struct History {
     pub(crate) troubles: Vec<Trouble>,
     /// The faults and the operator's commands, in words.
     pub(crate) actions: Vec<Line>,
+    pub(crate) blocks: Vec<Block>,
+    /// The file with the votes of each node, at the time of each decision.
+    pub(crate) configurations: BTreeMap<Duration, Vec<String>>,
     pub(crate) journals: Journals,
     pub(crate) reads: Vec<Read>,
     /// The rules that were seen to break during the run. The checks find the others afterwards.
@@ -153,10 +165,33 @@ impl History {
         self.troubles_in(span).any(|it| it.node == node && causes.contains(&it.cause))
     }
 
-    /// An entry of `part` that `whole` lacks, if there is one.
+    /// The time within `span` in which two nodes may not have answered each other, at most.
+    pub(crate) fn silence(&self, pair: [NodeId; 2], span: Range<Duration>) -> Duration {
+        const CAUSES: [Cause; 3] = [Cause::Down, Cause::Stopped, Cause::SlowDisk];
+        let troubles =
+            self.troubles.iter().filter(|it| pair.contains(&it.node) && CAUSES.contains(&it.cause));
+        let blocks =
+            self.blocks.iter().filter(|it| pair.contains(&it.from) && pair.contains(&it.to));
+        // Held packets arrive only with the next retransmission.
+        let blocks = blocks.map(|it| it.span.start..it.span.end + crate::seconds(1));
+        let spans = troubles.map(|it| it.span.clone()).chain(blocks);
+        spans.map(|it| it.end.min(span.end).saturating_sub(it.start.max(span.start))).sum()
+    }
+
+    /// Whether the operator has moved the slot of a journal by `time`, or tried to.
+    pub(crate) fn has_moved(&self, journal: usize, time: Duration) -> bool {
+        let slot = format!(" {} ", crate::journals::slot(journal));
+        self.actions.iter().any(|action| action.time <= time && action.text.contains(&slot))
+    }
+
+    /// An entry of `part` that `whole` lacks, if there is one. Journals that have moved do not count.
     pub(crate) fn missing(&self, whole: &State, part: &State) -> Option<EntryId> {
-        let mut pairs = whole.last.into_iter().zip(part.last);
-        pairs.find(|(last, entry)| !self.journals.holds(*last, *entry)).map(|(_, entry)| entry)
+        let time = whole.time.max(part.time);
+        let is_missing = |journal: &usize| {
+            !self.journals.holds(whole.last[*journal], part.last[*journal])
+                && !self.has_moved(*journal, time)
+        };
+        (0..JOURNALS).find(is_missing).map(|journal| part.last[journal])
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs whole servers and sentinels on the simulated operating system of `ochre-os`.
 //!
-//! - [`world`]: the machines, and what can be done to them; [`client`]: a connection to one;
+//! - `world`: the machines, and what can be done to them; `client`: a connection to one;
 //! - [`run`]: one seed. Its [`plan`] gives the topology, the settings and the kinds of faults. Then an
 //!   `operator` puts the servers together, a `workload` uses them, and `faults` strike;
 //! - `history`, `journals`: all that has happened; `checks`: the rules that it must obey;
@@ -9,7 +9,7 @@
 //! `docs/internals/simulation.md` explains the design.
 
 mod checks;
-pub mod client;
+mod client;
 mod dice;
 mod faults;
 mod history;
@@ -19,7 +19,7 @@ pub mod plan;
 pub mod report;
 pub mod run;
 mod workload;
-pub mod world;
+mod world;
 
 use std::time::Duration;
 

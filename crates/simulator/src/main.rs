@@ -17,7 +17,7 @@ use ochre_simulator::{run, seconds};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// The real time after which a seed counts as hung.
-const HUNG_AFTER: Duration = seconds(120);
+const HUNG_AFTER: Duration = seconds(600);
 
 #[derive(Debug, Clone, Default)]
 struct Options {
@@ -68,7 +68,6 @@ fn main() -> Result<ExitCode> {
     let options = parse()?;
     let has_passed = match options.seed {
         Some(seed) => {
-            pin(rustix::thread::sched_getcpu())?;
             let detail = if options.is_full { Detail::Full } else { Detail::Short };
             let report = run::run(seed, options.planted, detail);
             print!("{report}");
@@ -79,7 +78,7 @@ fn main() -> Result<ExitCode> {
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Keeps this thread and its children on one processor, where a turn passes several times faster.
+/// Keeps this thread and its children on one processor.
 fn pin(processor: usize) -> Result<()> {
     let mut set = CpuSet::new();
     set.set(processor);

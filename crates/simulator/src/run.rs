@@ -82,6 +82,7 @@ impl Run {
         thread::sleep(millis(500));
         join([self.spawn(dice, faults::strike), self.spawn(dice, operator::give_orders)]);
 
+        operator::correct_configuration(self);
         self.world.note("the faults have ended".to_owned());
         let recover = || {
             operator::repair(self)?;

@@ -24,9 +24,9 @@ use crate::history::{Cause, History, Life, LifeId, Line, NEVER, Role, State, Tro
 use crate::journals::{self, EMPTY, JOURNALS};
 
 /// The port of every server and sentinel.
-pub const PORT: u16 = 6379;
+pub(crate) const PORT: u16 = 6379;
 /// The directory of a node's files.
-pub const DIRECTORY: &str = "/data";
+pub(crate) const DIRECTORY: &str = "/data";
 const CONFIGURATION: &str = "/data/ochre.conf";
 /// The beginning of each configuration file.
 const COMMON: &str = "\
@@ -34,7 +34,6 @@ port 6379
 bind *
 protected-mode no
 dir /data
-cluster-config-file /data/nodes.conf
 enable-debug-command yes
 jemalloc-bg-thread no
 ";
@@ -42,15 +41,15 @@ jemalloc-bg-thread no
 const SYNC_TIME: Duration = Duration::from_micros(700);
 
 /// The number of a machine, from 0 on.
-pub type NodeId = usize;
+pub(crate) type NodeId = usize;
 
 /// The address of a node. Its last part is the node's number.
-pub fn host(node: NodeId) -> IpAddr {
+pub(crate) fn host(node: NodeId) -> IpAddr {
     Ipv4Addr::new(10, 0, 1, node as u8).into()
 }
 
 /// The node with an address such as `10.0.1.2` or `10.0.1.2:6379`.
-pub fn node_at(address: &str) -> Option<NodeId> {
+pub(crate) fn node_at(address: &str) -> Option<NodeId> {
     address.strip_prefix("10.0.1.")?.split(':').next()?.parse().ok()
 }
 
@@ -60,11 +59,11 @@ pub(crate) fn address(node: NodeId) -> SocketAddr {
 
 /// The condition of a disk.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct DiskHealth {
+pub(crate) struct DiskHealth {
     /// Each sync takes this much longer.
-    pub delay: Duration,
+    pub(crate) delay: Duration,
     /// These calls fail.
-    pub failing: &'static [Operation],
+    pub(crate) failing: &'static [Operation],
 }
 
 struct Node {
@@ -84,9 +83,9 @@ fn process_of(life: LifeId) -> ProcessId {
 }
 
 /// All machines of a simulation.
-pub struct World {
+pub(crate) struct World {
     /// The operating system.
-    pub simulation: Simulation,
+    pub(crate) simulation: Simulation,
     nodes: Mutex<Vec<Node>>,
     history: Mutex<History>,
     /// Notified at each line of a log.
@@ -95,7 +94,7 @@ pub struct World {
 
 impl World {
     /// Begins the one simulation of this process.
-    pub fn begin(settings: Settings) -> &'static Self {
+    pub(crate) fn begin(settings: Settings) -> &'static Self {
         let simulation = Simulation::begin(settings);
         let world: &'static Self = Box::leak(Box::new(Self {
             simulation,
@@ -111,7 +110,7 @@ impl World {
     }
 
     /// The simulated time.
-    pub fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.simulation.now()
     }
 
@@ -121,7 +120,7 @@ impl World {
 
     /// Adds a machine with this configuration file, and starts it. A line `sentinel monitor` makes
     /// it a sentinel.
-    pub fn add(&'static self, configuration: &str) -> NodeId {
+    pub(crate) fn add(&'static self, configuration: &str) -> NodeId {
         let text = format!("{COMMON}{configuration}\n");
         let mut image = Image::new(Path::new(DIRECTORY));
         image.put(Path::new(CONFIGURATION), text.as_bytes());
@@ -139,7 +138,7 @@ impl World {
     }
 
     /// Starts a node whose process has ended.
-    pub fn start(&'static self, id: NodeId) {
+    pub(crate) fn start(&'static self, id: NodeId) {
         let node = &mut self.nodes.lock()[id];
         let lives = &mut self.history().lives;
         node.life = lives.len();
@@ -178,18 +177,18 @@ impl World {
     }
 
     /// Changes the condition of a node's disk.
-    pub fn change_disk(&self, node: NodeId, change: impl FnOnce(&mut DiskHealth)) {
+    pub(crate) fn change_disk(&self, node: NodeId, change: impl FnOnce(&mut DiskHealth)) {
         change(&mut self.nodes.lock()[node].health);
     }
 
     /// The files of a node.
-    pub fn image(&self, node: NodeId) -> Image {
+    pub(crate) fn image(&self, node: NodeId) -> Image {
         self.nodes.lock()[node].disk.image()
     }
 
     /// Replaces the data files of a node that is down by those of `old`, or by none. Its
     /// configuration files stay.
-    pub fn replace_data(&self, node: NodeId, old: Option<&Image>) {
+    pub(crate) fn replace_data(&self, node: NodeId, old: Option<&Image>) {
         let is_configuration = |path: &Path| path.extension().is_some_and(|it| it == "conf");
         let mut image = Image::new(Path::new(DIRECTORY));
         for (path, bytes) in self.image(node).files().filter(|(path, _)| is_configuration(path)) {
@@ -210,24 +209,24 @@ impl World {
     }
 
     /// The newest process of a node.
-    pub fn process(&self, node: NodeId) -> ProcessId {
+    pub(crate) fn process(&self, node: NodeId) -> ProcessId {
         process_of(self.life(node))
     }
 
     /// The way in which a node's newest process has ended, if it has.
-    pub fn exit(&self, node: NodeId) -> Option<Exit> {
+    pub(crate) fn exit(&self, node: NodeId) -> Option<Exit> {
         self.simulation.exit_of(self.process(node))
     }
 
     /// Sends a signal to a node's process.
-    pub fn signal(&self, node: NodeId, signal: i32) {
+    pub(crate) fn signal(&self, node: NodeId, signal: i32) {
         self.simulation.signal(self.process(node), signal);
         self.observe(node);
     }
 
     /// Cuts a node's power. `choice` selects one of the states that its disk may be left in. With 0
     /// it loses all that is unsynced.
-    pub fn cut_power(&self, node: NodeId, choice: usize) {
+    pub(crate) fn cut_power(&self, node: NodeId, choice: usize) {
         self.simulation.cut_power(self.process(node));
         self.observe(node);
         let mut outcomes = self.image(node).power_cuts();
@@ -261,12 +260,6 @@ impl World {
         latest.map_or(0, |life| life.node)
     }
 
-    /// The number of lines with `text` in the log of a node's newest process.
-    pub fn count_lines(&self, node: NodeId, text: &str) -> usize {
-        let life = self.life(node);
-        self.history().lives[life].lines(text).count()
-    }
-
     /// The role that a server was last seen in, if it runs.
     pub(crate) fn role(&self, node: NodeId) -> Option<Role> {
         let life = self.life(node);
@@ -274,9 +267,31 @@ impl World {
         life.states.last().filter(|_| life.exit.is_none()).map(|state| state.role)
     }
 
+    /// Records the file in which each node keeps its votes.
+    fn record_configurations(&self) {
+        let mut texts = Vec::new();
+        for node in self.nodes.lock().iter() {
+            let name = if node.is_sentinel { CONFIGURATION } else { "/data/nodes.conf" };
+            texts.push(read(&node.disk.image(), name));
+        }
+        self.history().configurations.insert(self.now(), texts);
+    }
+
+    /// Adds lines to the configuration file of a node that is down.
+    pub(crate) fn reconfigure(&self, node: NodeId, lines: &str) {
+        let mut image = self.image(node);
+        let text = format!("{}{lines}\n", read(&image, CONFIGURATION));
+        image.put(Path::new(CONFIGURATION), text.as_bytes());
+        self.nodes.lock()[node].disk = TestDisk::new(image);
+    }
+
     fn take_line(&self, life: LifeId, line: &str) {
         // Six words give the process, the date and the level.
-        let text = line.trim_end().splitn(7, ' ').last().unwrap_or_default().to_owned();
+        let prefix = if line.starts_with("panicked") { 0 } else { 6 };
+        let text = line.trim_end().splitn(prefix + 1, ' ').last().unwrap_or_default().to_owned();
+        if crate::checks::DECISIONS.iter().any(|words| text.contains(words)) {
+            self.record_configurations();
+        }
         let node = self.history().lives[life].node;
         self.nodes.lock()[node].is_ready |= text.starts_with("Ready to accept");
         self.history().lives[life].log.push(Line { time: self.now(), text });
@@ -307,6 +322,11 @@ impl World {
             life.span.end = self.now();
         }
     }
+}
+
+fn read(image: &Image, name: &str) -> String {
+    let file = image.files().find(|(path, _)| *path == Path::new(name));
+    file.map(|(_, bytes)| String::from_utf8_lossy(bytes).into_owned()).unwrap_or_default()
 }
 
 /// The state of a server; `None` if a command is using one of the journals.

@@ -33,7 +33,7 @@ use self::agenda::Agenda;
 pub(crate) use self::network::Endpoint;
 use self::network::Network;
 use self::processes::Processes;
-pub use self::processes::{Exit, PROCESSES_MAX, ProcessId};
+pub use self::processes::{Exit, FIRST_PID, PROCESSES_MAX, ProcessId};
 use self::scheduler::Threads;
 pub(crate) use self::scheduler::{Queue, ThreadId};
 
@@ -54,6 +54,21 @@ pub struct Settings {
     pub socket_buffer: usize,
     /// The fault that [`is_planted`] switches on.
     pub planted: Option<&'static str>,
+}
+
+/// Quick and quiet machines.
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            seed: 0,
+            preempts_every: 1000,
+            longest_stall: Duration::from_micros(200),
+            timer_slack: Duration::from_millis(1),
+            latency: Duration::from_micros(50),
+            socket_buffer: 256 << 10,
+            planted: None,
+        }
+    }
 }
 
 static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
@@ -89,7 +104,8 @@ pub(crate) enum Resource<S> {
 }
 
 impl Simulation {
-    /// Begins the simulation. The calling thread becomes its process 0, on the host 10.0.0.0.
+    /// Begins the simulation. The calling thread becomes its process 0, on the host 127.0.0.1.
+    /// A panic in another process is written to its output, and ends it.
     ///
     /// # Panics
     /// The build has no debug assertions, or this process has begun a simulation before.
@@ -105,6 +121,18 @@ impl Simulation {
         };
         assert!(KERNEL.set(Mutex::new(kernel)).is_ok(), "a simulation has begun already");
         CURRENT.set(Some(simulation));
+        let usual = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            usual(info);
+            if charged_process().is_some() {
+                simulation.print(&format!("{info}\n"));
+                crate::process::abort();
+            }
+        }));
+        // On one processor a turn passes several times faster. New threads inherit it.
+        let mut processor = rustix::thread::CpuSet::new();
+        processor.set(rustix::thread::sched_getcpu());
+        let _is_only_slower = rustix::thread::sched_setaffinity(None, &processor);
         simulation
     }
 

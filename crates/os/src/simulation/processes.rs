@@ -10,8 +10,11 @@ use super::scheduler::suspend;
 use super::{Kernel, Queue, Simulation, ThreadId};
 use crate::process::SIGKILL;
 
-/// The number of a simulated process, which is also its process ID.
+/// The number of a simulated process.
 pub type ProcessId = usize;
+
+/// The process ID that process 0 sees. Linux has none so high, so a real `kill` hits nobody.
+pub const FIRST_PID: u32 = 5_000_000;
 
 /// The number of processes that one simulation can start.
 pub const PROCESSES_MAX: usize = 1024;
@@ -70,7 +73,7 @@ pub(super) struct Processes {
 
 impl Processes {
     pub(super) fn of_caller() -> Self {
-        let all = vec![Process::new(Ipv4Addr::new(10, 0, 0, 0).into())];
+        let all = vec![Process::new(Ipv4Addr::LOCALHOST.into())];
         Self { all, clock_errors: BTreeMap::new(), reader: &|_, text| print!("{text}") }
     }
 

@@ -26,6 +26,8 @@ static TURN: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     /// Preemption points that the thread passes before it loses its processor.
     static POINTS_LEFT: Cell<u64> = const { Cell::new(0) };
+/// Its drop ends the thread. It is set first, and so dropped after all other variables.
+static LIFE: Cell<Option<Life>> = const { Cell::new(None) };
 }
 
 /// Something that threads wait for.
@@ -169,11 +171,25 @@ impl FirstTurn {
     pub(crate) fn run(self, work: impl FnOnce()) {
         await_turn(self.id);
         CURRENT.set(Some(self.simulation));
-        if catch_unwind(AssertUnwindSafe(|| self.simulation.charged(work))).is_err() {
+        let process = self.simulation.kernel().process_id();
+        LIFE.set(Some(Life { simulation: self.simulation, id: self.id }));
+        CHARGED.set((process != 0).then_some(process));
+        if catch_unwind(AssertUnwindSafe(work)).is_err() {
             crate::process::abort();
         }
+    }
+}
+
+/// A thread that has had its first turn.
+struct Life {
+    simulation: Simulation,
+    id: ThreadId,
+}
+
+impl Drop for Life {
+    fn drop(&mut self) {
         CURRENT.set(None);
-        debug_assert!(CHARGED.get().is_none());
+        CHARGED.set(None);
         let mut kernel = self.simulation.kernel();
         kernel.threads.all[self.id].has_ended = true;
         kernel.wake(Queue::End(self.id));

@@ -22,6 +22,7 @@ pub(super) struct NodesFile {
 impl NodesFile {
     /// Locks the file and returns its contents, or `None` if it does not exist yet.
     pub(super) fn open(path: &Path) -> Result<(Self, Option<String>), String> {
+        let path = &ochre_os::process::locate(path);
         let shown = path.display();
         let failed = |error: io::Error| format!("Can't open {shown}: {}", reason(&error));
         // This also makes the name of nodes.conf durable, if a killed process has just replaced it.

@@ -17,6 +17,10 @@ pub(crate) fn configure(reports: bool) {
 
 /// Installs a panic hook that aborts the process.
 pub(crate) fn install() {
+    if ochre_os::simulation::is_on() {
+        // All simulated processes share the hook of the simulation.
+        return;
+    }
     std::panic::set_hook(Box::new(|info| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("?");

@@ -17,9 +17,7 @@ fn followed(run: &Run) -> Result<Vec<Option<NodeId>>> {
     for node in run.plan.server_nodes() {
         let info = run.ask(node, "INFO replication")?;
         let primary = field(&info, "master_host").and_then(node_at);
-        // A server with too few databases cannot load the snapshot.
-        let is_linked = field(&info, "master_link_status") != Some("down")
-            || run.plan.servers[node].is_misconfigured;
+        let is_linked = field(&info, "master_link_status") != Some("down");
         ensure!(is_linked, "node {node} has no link to its primary {primary:?}");
         followed.push(primary);
     }
@@ -84,7 +82,6 @@ fn of_shards(run: &Run, followed: &[Option<NodeId>]) -> Result<()> {
 pub(crate) fn of_data(run: &Run) -> Result<()> {
     for (node, primary) in followed(run)?.into_iter().enumerate() {
         match primary {
-            Some(_) if run.plan.servers[node].is_misconfigured => {}
             Some(primary) => compare(run, node, primary)?,
             None if run.plan.topology == Topology::Cluster => has_only_own_keys(run, node)?,
             None => {}

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Verdict;
-use crate::history::{Cause, History, Life, before};
+use crate::history::{Cause, History, Life};
 use crate::plan::{Plan, Topology};
-use crate::seconds;
-use crate::world::{NodeId, node_at};
+use crate::world::NodeId;
 
 /// The candidate that has got each vote, by epoch and voter.
 type Votes<'a> = BTreeMap<(&'a str, NodeId), &'a str>;
@@ -25,7 +24,7 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for life in &history.lives {
         match plan.topology {
             Topology::Sentinel => check_sentinel(plan, history, life, &votes, verdict),
-            Topology::Cluster => check_member(plan, life, &votes, verdict),
+            Topology::Cluster => check_member(plan, history, life, &votes, verdict),
             Topology::Single | Topology::Replicas => {}
         }
     }
@@ -55,17 +54,33 @@ fn collect_votes<'a>(history: &'a History, verdict: &mut Verdict) -> Votes<'a> {
     votes
 }
 
-/// The number of votes in an epoch for the node that names its ID in a line with `introduction`.
-fn count(votes: &Votes<'_>, epoch: &str, life: &Life, introduction: &str) -> usize {
-    let id = life.lines(introduction).next().map_or("", |line| last_word(&line.text));
-    votes.iter().filter(|((other, _), candidate)| *other == epoch && **candidate == id).count()
+/// The number after `name` in a configuration file.
+fn stored(text: &str, name: &str) -> Option<u64> {
+    text.split_once(name)?.1.split_whitespace().next()?.parse().ok()
 }
 
-fn check_member(plan: &Plan, life: &Life, votes: &Votes<'_>, verdict: &mut Verdict) {
+/// The votes for a node in an epoch that are in the voters' `files`.
+fn count(votes: &Votes<'_>, epoch: &str, candidate: &Life, files: &[String]) -> usize {
+    let mut introductions = candidate.lines(", I'm ").chain(candidate.lines("Sentinel ID is"));
+    let id = introductions.next().map(|line| last_word(&line.text));
+    let has_voted = |(voter, file): &(NodeId, &String)| {
+        let last = stored(file, "lastVoteEpoch").or_else(|| stored(file, "leader-epoch main"));
+        votes.get(&(epoch, *voter)).copied() == id && last >= epoch.parse().ok()
+    };
+    files.iter().enumerate().filter(has_voted).count()
+}
+
+fn check_member(
+    plan: &Plan,
+    history: &History,
+    life: &Life,
+    votes: &Votes<'_>,
+    verdict: &mut Verdict,
+) {
     for line in life.lines("after successful failover") {
-        let count = count(votes, word(&line.text, 3), life, ", I'm ");
+        let count = count(votes, word(&line.text, 3), life, &history.configurations[&line.time]);
         if count <= plan.shards / 2 {
-            let text = format!("node {} takes over with {count} votes", life.node);
+            let text = format!("node {} takes over with {count} stored votes", life.node);
             verdict.broken("majority", line.time, text);
         }
     }
@@ -86,17 +101,19 @@ fn check_sentinel(
             "+new-epoch" => epoch = last_word(&line.text),
             "+try-failover" => attempt = epoch,
             "+elected-leader" => {
-                let count = count(votes, attempt, life, "Sentinel ID is");
+                let count = count(votes, attempt, life, &history.configurations[&line.time]);
                 if count <= plan.sentinels.len() / 2 {
-                    let text = format!("node {node} leads epoch {attempt} with {count} votes");
+                    let text =
+                        format!("node {node} leads epoch {attempt} with {count} stored votes");
                     verdict.broken("majority", line.time, text);
                 }
             }
-            "+sdown" => {
-                let suspect = node_at(word(&line.text, 3));
-                if history.troubles_in(before(line.time, seconds(60))).next().is_none() {
-                    let text = format!("node {node} finds {suspect:?} down without any fault");
-                    verdict.broken("suspicion", line.time, text);
+            "+switch-master" => {
+                let earlier = history.configurations.range(..=line.time);
+                let epochs = earlier.map(|(_, files)| stored(&files[node], "config-epoch main"));
+                if !epochs.is_sorted() {
+                    let text = format!("node {node} has gone back to an older configuration");
+                    verdict.broken("epoch", line.time, text);
                 }
             }
             _ => {}

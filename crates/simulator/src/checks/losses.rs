@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::Verdict;
 use crate::history::{Cause, History, Life, LifeId, Role, State, before};
 use crate::journals::{EMPTY, EntryId, JOURNALS};
-use crate::plan::Plan;
 use crate::seconds;
 
 /// The time after a fault in which it may still cause a failover.
@@ -24,7 +23,7 @@ struct Excuse {
     row: &'static str,
 }
 
-pub(super) fn check(_: &Plan, history: &History, verdict: &mut Verdict) {
+pub(super) fn check(history: &History, verdict: &mut Verdict) {
     let mut excuses = Vec::new();
     for life in 0..history.lives.len() {
         collect_excuses(history, life, &mut excuses);

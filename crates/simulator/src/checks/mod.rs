@@ -3,6 +3,7 @@
 pub(crate) mod agreement;
 mod durability;
 mod elections;
+mod failovers;
 mod losses;
 mod processes;
 mod protection;
@@ -13,6 +14,10 @@ use std::time::Duration;
 
 use crate::history::{History, Violation};
 use crate::plan::Plan;
+
+/// At a line with one of these texts, the checks want to know what all nodes have stored.
+pub(crate) const DECISIONS: [&str; 3] =
+    ["+elected-leader", "+switch-master", "after successful failover"];
 
 /// The result of all checks.
 #[derive(Debug, Default)]
@@ -37,8 +42,9 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Verdict {
     processes::check(plan, history, &mut verdict);
     replies::check(history, &mut verdict);
     durability::check(plan, history, &mut verdict);
-    losses::check(plan, history, &mut verdict);
+    losses::check(history, &mut verdict);
     protection::check(plan, history, &mut verdict);
     elections::check(plan, history, &mut verdict);
+    failovers::check(plan, history, &mut verdict);
     verdict
 }

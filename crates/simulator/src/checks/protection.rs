@@ -9,7 +9,7 @@ use crate::plan::{Plan, Topology};
 use crate::seconds;
 
 /// A replica logs this when it waits for a failover.
-pub(crate) const HOLDS_OUT: &str = "Keeping the data for";
+const HOLDS_OUT: &str = "Keeping the data for";
 
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for life in history.lives.iter().filter(|life| !life.states.is_empty()) {
@@ -73,11 +73,11 @@ fn check_replacement(
     let Some(began) = life.lines("Full resync").rfind(|line| line.time <= time) else { return };
     let Some((old, new)) = life.state_at(began.time).zip(life.state_at(time)) else { return };
     let Some(primary) = primary_of(history, life, time) else { return };
-    // In a cluster, a journal also leaves with its slot, and a replica with its shard.
+    // In a cluster, a replica that leaves its shard leaves its journals there.
     let mut old = old.clone();
     let Some(theirs) = primary.state_at(time).filter(|_| new.role != Role::Loading) else { return };
     for (journal, last) in old.last.iter_mut().enumerate() {
-        if !theirs.claims[journal] || has_moved(history, journal, time) {
+        if !theirs.claims[journal] {
             *last = crate::journals::EMPTY;
         }
     }
@@ -93,11 +93,6 @@ fn check_replacement(
         let text = format!("node {} has restarted, and wipes {lost} on node {node}", primary.node);
         verdict.broken("protection", time, text);
     }
-}
-
-fn has_moved(history: &History, journal: usize, time: Duration) -> bool {
-    let slot = format!(" {} ", crate::journals::slot(journal));
-    history.actions.iter().any(|action| action.time <= time && action.text.contains(&slot))
 }
 
 /// Whether a primary has led since its restart, and restarts of primaries were the only trouble.

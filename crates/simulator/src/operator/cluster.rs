@@ -124,8 +124,7 @@ impl Move {
         tell(run, target.node, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id))?;
         pause();
         tell(run, source.node, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.id))?;
-        let databases = if run.plan.servers[source.node].is_misconfigured { 1 } else { 3 };
-        for db in 0..databases {
+        for db in [0, 2] {
             loop {
                 let list = format!("SELECT {db}\nCLUSTER GETKEYSINSLOT {slot} 6");
                 let keys = run.ask(source.node, &list)?;
@@ -133,14 +132,10 @@ impl Move {
                     break;
                 }
                 pause();
-                let command = if db > 0 && run.plan.servers[target.node].is_misconfigured {
-                    format!("DEL {keys}")
-                } else {
-                    let to = host(target.node);
-                    format!(
-                        "MIGRATE {to} {PORT} \"\" {db} 2000 REPLACE AUTH {PASSWORD} KEYS {keys}"
-                    )
-                };
+                let to = host(target.node);
+                let command = format!(
+                    "MIGRATE {to} {PORT} \"\" {db} 2000 REPLACE AUTH {PASSWORD} KEYS {keys}"
+                );
                 tell(run, source.node, &format!("SELECT {db}\n{command}"))?;
             }
         }

@@ -153,6 +153,15 @@ fn lead(run: &Run, primary: NodeId) -> Result<String> {
     result
 }
 
+/// Restarts a server that has too few databases with enough of them.
+pub(crate) fn correct_configuration(run: &Run) {
+    for node in run.plan.server_nodes().filter(|node| run.plan.servers[*node].is_misconfigured) {
+        run.world.note(format!("the operator gives node {node} its databases"));
+        run.world.signal(node, ochre_os::process::SIGKILL);
+        run.world.reconfigure(node, "databases 4\ncluster-databases 4");
+    }
+}
+
 /// Undoes the limits, and finishes the orders that have failed halfway.
 pub(crate) fn repair(run: &Run) -> Result<()> {
     if run.plan.orders.contains(&Order::LimitMemory) {

@@ -1,0 +1,159 @@
+//! A node is found down only for a reason, the right replica takes over, and the old primary stops.
+
+use std::time::Duration;
+
+use super::Verdict;
+use crate::history::{Cause, History, Life, Line, Role, before};
+use crate::journals::Outcome;
+use crate::plan::{Plan, Topology};
+use crate::seconds;
+use crate::world::{NodeId, node_at};
+
+pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
+    let mut check = Check { plan, history, verdict };
+    for life in &history.lives {
+        life.lines("+sdown").for_each(|line| check.suspicion(life, line));
+        life.lines("+selected-slave").for_each(|line| check.choice(life, line));
+        life.lines("as failing (quorum").for_each(|line| check.quorum(life, line));
+        life.lines("Migrating to orphaned").for_each(|line| check.migration(life, line));
+    }
+    if plan.topology == Topology::Cluster && plan.shards > 1 {
+        check.leases();
+    }
+}
+
+/// The first node whose address is in a line.
+fn subject(line: &Line) -> Option<NodeId> {
+    line.text.split([' ', '(']).find_map(node_at)
+}
+
+struct Check<'a> {
+    plan: &'a Plan,
+    history: &'a History,
+    verdict: &'a mut Verdict,
+}
+
+impl Check<'_> {
+    /// A sentinel finds a node down only after a long silence, or if a primary has given up its role.
+    fn suspicion(&mut self, life: &Life, line: &Line) {
+        let Some(suspect) = subject(line) else { return };
+        let span = before(line.time, seconds(40));
+        let has_changed = self.history.life_at(suspect, line.time).is_some_and(|it| {
+            it.logs("Connecting to MASTER", span.clone()) || it.logs("refuses writes", span.clone())
+        });
+        // A server whose disk has failed answers PING with an error.
+        if has_changed || self.history.suffers(suspect, &[Cause::FailingDisk], span.clone()) {
+            return;
+        }
+        if self.history.silence([life.node, suspect], span) < self.plan.node_timeout / 4 {
+            let text = format!("node {} finds node {suspect} down too early", life.node);
+            self.verdict.broken("suspicion", line.time, text);
+        }
+    }
+
+    /// A sentinel chooses no replica that lacks what a sound one had when the primary was found down.
+    fn choice(&mut self, life: &Life, line: &Line) {
+        let history = self.history;
+        let last = |text| life.lines(text).rfind(|it| it.time <= line.time);
+        let Some(down) = last("sdown master").filter(|it| it.text.starts_with('+')) else { return };
+        let Some(chosen) = subject(line).and_then(|it| history.life_at(it, line.time)) else {
+            return;
+        };
+        let Some(has) = chosen.state_at(line.time) else { return };
+        let span = before(line.time, seconds(15));
+        let is_automatic = life.logs("+elected-leader", before(line.time, seconds(2)));
+        if !is_automatic
+            || !history.silence([life.node, chosen.node], before(line.time, seconds(1))).is_zero()
+        {
+            return;
+        }
+        for node in self.plan.server_nodes().filter(|node| Some(*node) != subject(down)) {
+            let Some(other) = history.life_at(node, line.time) else { continue };
+            let is_sound = history.silence([life.node, node], span.clone()).is_zero()
+                && !history.suffers(node, &[Cause::FailingDisk], span.clone())
+                && !other.logs("Full resync", down.time..line.time)
+                && !self.plan.servers[node].is_misconfigured;
+            if let Some(had) = other.state_at(down.time).filter(|_| is_sound)
+                && let Some(entry) = history.missing(has, had)
+                && other.state_at(line.time).is_some_and(|now| history.missing(now, has).is_none())
+            {
+                let lost = history.journals.describe(entry);
+                let text = format!("node {} is chosen, but node {node} has {lost}", chosen.node);
+                self.verdict.broken("choice", line.time, text);
+            }
+        }
+    }
+
+    /// A cluster finds a node failed only if most primaries have lately been unable to reach it.
+    fn quorum(&mut self, life: &Life, line: &Line) {
+        let history = self.history;
+        let Some(suspect) = subject(line) else { return };
+        // A node that has once been found failed is reported by all, also after their restarts.
+        let about = format!("({}:", crate::world::host(suspect));
+        let is_known = history.lives.iter().flat_map(|it| &it.log).any(|it| {
+            it.time < line.time
+                && it.text.contains(&about)
+                && it.text.to_lowercase().contains("fail")
+        });
+        let span = before(line.time, 4 * self.plan.node_timeout);
+        let is_witness = |node: &NodeId| {
+            let lives = history.lives.iter().filter(|it| it.node == *node);
+            let mut states = lives.flat_map(|it| &it.states).filter(|it| it.time <= line.time);
+            // A report may have been on its way for long.
+            let delay = history.silence([*node, life.node], Duration::ZERO..line.time);
+            (*node < self.plan.shards || states.any(|it| it.claims.contains(&true)))
+                && !history
+                    .silence([*node, suspect], span.start.saturating_sub(delay)..span.end)
+                    .is_zero()
+        };
+        let witnesses = self.plan.server_nodes().filter(is_witness).count();
+        if !is_known && witnesses <= self.plan.shards / 2 {
+            let text = format!("node {suspect} is marked as failed, by {witnesses} primaries");
+            self.verdict.broken("suspicion", line.time, text);
+        }
+    }
+
+    /// A replica that migrates does not leave its primary with only a diverged one.
+    fn migration(&mut self, life: &Life, line: &Line) {
+        let history = self.history;
+        let others = self.plan.server_nodes().filter(|node| *node != life.node);
+        let others = others.filter_map(|node| history.life_at(node, line.time));
+        let siblings = Vec::from_iter(others.filter(|it| {
+            it.primary_at(line.time) == life.primary_at(line.time)
+                && it.state_at(line.time).is_some_and(|state| state.role != Role::Primary)
+        }));
+        let span = before(line.time, self.plan.node_timeout);
+        if let [sibling] = siblings[..]
+            && let Some(diverged) = sibling.lines("lacks a write").next()
+            && diverged.time < span.start
+            && !sibling.logs("Full resync", diverged.time..line.time)
+            && !life.logs("Connecting to MASTER", diverged.time..line.time)
+            && history.silence([life.node, sibling.node], span).is_zero()
+        {
+            let text = format!("node {} leaves only the diverged node {}", life.node, sibling.node);
+            self.verdict.broken("migration", line.time, text);
+        }
+    }
+
+    /// A primary that has heard from no other node for the node timeout confirms no write.
+    fn leases(&mut self) {
+        let history = self.history;
+        for entry in &history.journals.entries {
+            let Outcome::Confirmed { time, .. } = entry.outcome else { continue };
+            let node = history.lives[entry.life].node;
+            let span = before(entry.sent, self.plan.node_timeout + seconds(1));
+            let is_cut_off = |other| {
+                let mut blocks =
+                    history.blocks.iter().filter(|it| it.from == other && it.to == node);
+                other == node || blocks.any(|it| it.span.start < span.start && time < it.span.end)
+            };
+            // A stopped process finds old packets when it goes on.
+            let was_slow = history.suffers(node, &[Cause::Stopped, Cause::SlowDisk], span.clone());
+            if !was_slow && self.plan.server_nodes().all(is_cut_off) {
+                let text =
+                    format!("node {node} confirms a write although it has long been cut off");
+                self.verdict.broken("lease", time, text);
+            }
+        }
+    }
+}
