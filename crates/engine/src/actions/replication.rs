@@ -131,7 +131,12 @@ impl AckWait {
     pub fn is_met(&self, engine: &Engine) -> bool {
         let required = match self.replicas {
             Required::Confirmed(count) | Required::Count(count) => count,
-            Required::AllUp => engine.cluster.replicas_up(),
+            Required::AllUp => {
+                // A diverged replica will never acknowledge, and ranks last in a failover.
+                let all = engine.replicas.all();
+                let diverged = all.iter().filter(|it| it.has_diverged.load(Ordering::Relaxed));
+                engine.cluster.replicas_up().saturating_sub(diverged.count() as u64)
+            }
         };
         let (local, replicas) = self.counts(engine);
         local >= self.local.unwrap_or(0) && replicas >= required
