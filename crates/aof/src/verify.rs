@@ -50,7 +50,7 @@ pub struct Verdict {
     pub synced: u64,
     /// The first part whose length differs from its seal.
     pub edited: Option<Range<u64>>,
-    /// The replication position at `good`, if the notes prove it.
+    /// The replication position at `sealed`, if the notes prove it.
     pub position: Option<Position>,
     /// The replication stream that leads to `position`.
     pub stream: Stream,
@@ -90,7 +90,7 @@ impl Verdict {
         let marks = &self.stream.marks;
         let mark = marks.iter().rfind(|(_, offset)| *offset <= from).or(marks.first());
         let Some(&(start, mut offset)) = mark else { return Ok(Vec::new()) };
-        let mut walk = Walk::new(section(file, start..self.good)?, Vec::new(), start);
+        let mut walk = Walk::new(section(file, start..self.sealed)?, Vec::new(), start);
         let mut backlog = Vec::new();
         while offset < position.offset {
             match walk.step(usize::MAX)? {
@@ -123,7 +123,7 @@ pub fn verify(file: &mut (impl Read + Seek), span: Range<u64>) -> io::Result<Ver
         unsealed.consume(count);
     }
     let Check { sealed, synced, edited, position, stream, .. } = check;
-    let position = position.filter(|_| edited.is_none() && good == sealed);
+    let position = position.filter(|_| edited.is_none());
     Ok(Verdict { start: span.start, good, tail, sealed, synced, edited, position, stream, sealer })
 }
 

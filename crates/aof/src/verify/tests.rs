@@ -64,7 +64,11 @@ fn loaded(file: &[u8], verdict: &Verdict) -> Vec<u8> {
             other => panic!("{other:?}"),
         }
     }
-    assert!(verdict.position.is_none() || verdict.position == position(commands.len()));
+    assert!(
+        verdict.position.is_none()
+            || verdict.sealed != verdict.good
+            || verdict.position == position(commands.len())
+    );
     commands
 }
 

@@ -130,3 +130,14 @@ pub fn adopt(engine: &Engine, position: Position) {
         }
     });
 }
+
+/// Leaves a gap in the log of a primary that has just adopted its history. The gap stands for
+/// `bytes` of writes that no replica can get, so none goes on from before it.
+pub fn skip(engine: &Engine, bytes: u64) {
+    debug_assert!(!engine.log.follows() && bytes > 0);
+    let mut descent = descent(engine);
+    let end = engine.log.end() + bytes;
+    engine.log.restart_at(end, None);
+    engine.log.turn_on();
+    descent.lineage.last_write = Point::Logged(end);
+}

@@ -4,7 +4,8 @@
 //! go on if they are within its backlog. An AOF restores that backlog. After a snapshot it holds only
 //! the deletions of the keys that the load has found expired.
 //!
-//! Data of an unknown position begins a history without ancestors, which no comparison trusts.
+//! A torn AOF may end in commands without a seal. A primary counts them as its own first writes.
+//! Other data of an unknown position begins a history without ancestors, which no comparison trusts.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -34,8 +35,8 @@ pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> 
     } else if engine.log.is_on() {
         match expired.deletions(&engine.log) {
             Some(deletions) => _ = engine.log.append(&deletions),
-            // They do not fit the backlog. After this gap, no replica can go on without them.
-            None => engine.log.restart_at(offset + 1, None),
+            // They do not fit the backlog.
+            None => history::skip(engine, 1),
         }
     }
     Ok(())
@@ -64,10 +65,16 @@ pub(super) fn after_aof(
     manifest: &Manifest,
     verdicts: &[Verdict],
 ) -> io::Result<()> {
-    let last = manifest.files().zip(verdicts).filter(|(_, verdict)| verdict.good > 0).last();
+    let last = manifest.files().zip(verdicts).filter(|(_, verdict)| verdict.sealed > 0).last();
+    let mut unsealed = 0;
+    for verdict in verdicts {
+        let earlier = if verdict.sealed > 0 { 0 } else { unsealed };
+        unsealed = earlier + verdict.good.saturating_sub(verdict.sealed);
+    }
     // After an edit or a skipped write, the data is that of no position.
     let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
-        && engine.primary_link.divergence().is_none();
+        && engine.primary_link.divergence().is_none()
+        && (unsealed == 0 || !engine.primary_link.is_on());
     let mut found = None;
     let mut backlog = Vec::new();
     if let Some((entry, verdict)) = last.filter(|_| is_sound) {
@@ -81,18 +88,23 @@ pub(super) fn after_aof(
         return Ok(());
     };
     let current = &position.lineage.current;
-    if let Point::Logged(offset) = current.end {
+    if unsealed > 0 {
+        log::notice("The AOF has no replication position after its last checksum");
+    } else if let Point::Logged(offset) = current.end {
         log::notice(&format!("The AOF ends at replication ID {}, offset {offset}", current.id));
     }
     let _all = engine.shards.lock_all();
     history::adopt(engine, position);
     engine.log.restore_backlog(&backlog);
     restart::note_start(engine);
+    if unsealed > 0 {
+        history::skip(engine, unsealed);
+    }
     Ok(())
 }
 
 fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
-    if verdict.good == verdict.start {
+    if verdict.sealed == verdict.start {
         return Origin::read(file).position();
     }
     let noted = verdict.position.as_ref().filter(|noted| is_id(&noted.id))?;

@@ -36,6 +36,10 @@ fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Optio
 fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut Verdict) {
     let Some(primary) = primary_of(history, replica, time) else { return };
     let Some((own, theirs)) = replica.state_at(time).zip(primary.states.first()) else { return };
+    // The commands after the last checksum count as writes since the start.
+    if primary.lines("after its last checksum").next().is_some() {
+        return;
+    }
     let journals = &history.journals;
     let node = replica.node;
     if let Some(entry) =
