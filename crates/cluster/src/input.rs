@@ -84,7 +84,10 @@ pub enum Replicated {
     /// All open slots, from a full synchronization.
     Snapshot(Vec<SetSlot>),
     /// The primary shuts down, and names this node as its successor.
-    TakeOver,
+    TakeOver {
+        /// The replication offset before the order.
+        offset: u64,
+    },
 }
 
 /// A CLUSTER subcommand that modifies the cluster state.

@@ -35,9 +35,13 @@ impl Machine {
             return;
         }
         match replicated {
-            Replicated::TakeOver => {
+            Replicated::TakeOver { offset } => {
                 self.log(Level::Notice, "Forced failover primary request accepted.".into());
-                self.start_manual_failover(true);
+                // An old order may come again from a backlog. A primary that has gone on since is
+                // asked to pause first, so that nothing is lost.
+                let is_current =
+                    self.my_primary().is_some_and(|it| self.nodes[it].facts.offset <= offset);
+                self.start_manual_failover(is_current);
             }
             _ if self.has(Mutation::ForgetOpenSlots) => {}
             Replicated::Step(step) => self.mark(step),

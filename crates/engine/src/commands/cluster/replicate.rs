@@ -224,7 +224,7 @@ pub(super) fn obey(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Han
     if row.spec.name == "failover"
         && args.last() == Some(&handle.view().me().id.as_str().as_bytes())
     {
-        handle.replicated(Replicated::TakeOver);
+        handle.replicated(Replicated::TakeOver { offset: cx.engine.log.end() });
     }
     if cx.held.is_none() {
         cx.engine.log.append_for_replicas(&cx.worker.work.raw, true);
