@@ -57,7 +57,8 @@ impl Machine {
             self.log(Level::Debug, text);
             return false;
         }
-        if self.nodes[successor].facts.is_replica && successor != self.me {
+        // Slots without an owner would lower the number of voters, and so the majority.
+        if !self.nodes[successor].votes() && successor != self.me {
             self.make_primary(successor);
             self.nodes[successor].facts.config_epoch = claimed_epoch;
             for slot in self.nodes[sender].slots.clone().iter() {
