@@ -122,8 +122,10 @@ pub(crate) fn leader(core: &mut Core, primary: &mut Primary, epoch: u64) -> Opti
     }
     let ahead = votes.iter().max_by_key(|(_, count)| **count).map(|(run_id, _)| run_id.clone());
     let mine = ahead.unwrap_or_else(|| core.globals.myid.clone());
+    // A vote that is not on the disk could be cast again after a restart.
+    let is_stored = primary.leader_epoch == epoch && !core.is_unsaved;
     let (leader, leader_epoch) = vote(core, primary, epoch, &mine);
-    if !leader.is_empty() && leader_epoch == epoch {
+    if (is_stored || voters == 1) && !leader.is_empty() && leader_epoch == epoch {
         *votes.entry(leader).or_default() += 1;
     }
     let (winner, count) = votes.into_iter().max_by_key(|(_, count)| *count)?;

@@ -98,6 +98,8 @@ pub(crate) struct Core {
     /// The state must be persisted at the next tick.
     has_news: bool,
     pub(crate) mutation: Option<Mutation>,
+    /// The last attempt to store the state has failed.
+    pub(crate) is_unsaved: bool,
 }
 
 impl Core {
@@ -451,6 +453,7 @@ impl Sentinel {
             out: Vec::new(),
             has_news: false,
             mutation: None,
+            is_unsaved: false,
         };
         Self { core, primaries: BTreeMap::new() }
     }
@@ -458,6 +461,11 @@ impl Sentinel {
     /// Injects a bug, to test the simulator.
     pub fn plant(&mut self, mutation: Option<Mutation>) {
         self.core.mutation = mutation;
+    }
+
+    /// Reports whether the state could be stored. Its own votes count only then.
+    pub fn stored(&mut self, is_stored: bool) {
+        self.core.is_unsaved = !is_stored;
     }
 
     /// Takes the pending outputs, in order.

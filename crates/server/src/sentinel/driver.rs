@@ -435,7 +435,9 @@ impl Driver {
             self.level_changed = true;
         }
         let level = self.level_changed.then(|| LOG_LEVELS.get(level).copied()).flatten();
-        match file::save(&self.path, &self.machine, lines.as_deref(), level) {
+        let result = file::save(&self.path, &self.machine, lines.as_deref(), level);
+        self.machine.stored(result.is_ok());
+        match result {
             Ok(()) => {
                 self.unsaved = false;
                 self.users_changed = false;
