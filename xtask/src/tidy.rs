@@ -36,11 +36,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("sentinel", &["base", "resp"]),
     ("cluster", &["os", "base", "resp"]),
     ("sim", &["base", "cluster", "resp", "sentinel"]),
-    (
-        "simulator",
-        &["base", "cluster", "disk", "engine", "keyspace", "net", "os", "resp", "server", "types"],
-    ),
-    ("acl", &["base", "command"]),
+    ("simulator", &["base", "disk", "engine", "keyspace", "net", "os", "resp", "server"]),
     (
         "engine",
         &[
@@ -92,7 +88,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("kit", &["server"]),
     ("cli", &["base", "net", "resp"]),
     ("benchmark", &["base", "cli", "net", "resp"]),
-    ("testkit", &["base", "net", "resp"]),
+    ("testkit", &["os", "base", "net", "resp"]),
     ("conformance", &["base", "resp", "testkit"]),
     ("features", &[]),
 ];

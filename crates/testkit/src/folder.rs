@@ -5,11 +5,11 @@
 
 use crate::raw::PATIENCE;
 use crate::server::{Program, Server};
+use crate::time::{Instant, sleep};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A temporary directory, removed on drop.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ impl Folder {
     pub fn new(name: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("ochre-{name}-{}-{count}", std::process::id());
+        let name = format!("ochre-{name}-{:07}-{count}", std::process::id());
         let path = std::env::temp_dir().join(name);
         // Remove any directory left by a killed run with the same process ID.
         drop(fs::remove_dir_all(&path));
@@ -57,7 +57,7 @@ impl Folder {
         let deadline = Instant::now() + PATIENCE;
         while client.shown("PING") != "PONG" {
             assert!(Instant::now() < deadline, "it does not finish loading");
-            thread::sleep(Duration::from_millis(2));
+            sleep(Duration::from_millis(2));
         }
         server
     }

@@ -9,6 +9,7 @@
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
 //! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
+//! * [`simulation`], [`child`], [`time`]: the same test on real or on simulated processes;
 //! * [`skip`]: the one way to leave a check out, so that it is counted.
 //!
 //! Any error fails the test: the functions panic with the request, the reply and, through
@@ -16,12 +17,9 @@
 //!
 //! This crate reads the clock and starts threads and processes; the server does not depend on it.
 #![forbid(unsafe_code)]
-#![expect(
-    clippy::disallowed_methods,
-    reason = "deadlines of tests are wall-clock times; no product code links this crate"
-)]
 
 mod access;
+pub mod child;
 pub mod folder;
 pub mod line;
 pub mod oracle;
@@ -29,7 +27,9 @@ pub mod port;
 pub mod raw;
 pub mod scenario;
 pub mod server;
+pub mod simulation;
 pub mod skip;
+pub mod time;
 
 pub use access::{NO_PASSWORD, login, login_options, set_login};
 pub use folder::Folder;

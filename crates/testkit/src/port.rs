@@ -19,6 +19,9 @@ const COUNT: u32 = 10_000;
 /// This process gets the same port again only after 10,000 others. Panics if all are in use.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
+    if ochre_os::simulation::is_on() {
+        return (FIRST + NEXT.fetch_add(1, Ordering::Relaxed)) as u16;
+    }
     // A listener as a probe could live on in a child that another thread has just forked.
     let is_free = |port: u32| TcpStream::connect(("127.0.0.1", port as u16)).is_err();
     // Test programs that run at the same time start at different places.

@@ -5,14 +5,16 @@
 //!
 //! The functions named `try_*` return errors; the others panic with the command that failed.
 
+use crate::time::{Instant, sleep};
 use crate::{Value, access, line};
 use ochre_net::client::Stream;
+use ochre_os::net::Socket;
 use ochre_resp::push_command;
 use std::io::{self, ErrorKind};
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The default reply timeout. Long, because a loaded two-core machine stalls a process for seconds;
 /// a passing test never waits for it.
@@ -30,14 +32,15 @@ pub struct Client {
 impl Client {
     /// Connects to a port of 127.0.0.1, and logs in at a server that this crate has started with a password.
     pub fn try_connect(port: u16) -> io::Result<Client> {
+        crate::simulation::check_thread();
         let access = access::find(port);
         let mut client = match access.socket {
             Some(path) => Client::over(Stream::Unix(UnixStream::connect(path)?.into())),
             None => {
-                let stream = TcpStream::connect(("127.0.0.1", port))?;
+                let stream = Socket::connect(([127, 0, 0, 1], port).into(), None, PATIENCE)?;
                 stream.set_nodelay(true)?;
                 stream.set_write_timeout(Some(PATIENCE))?;
-                Client::over(Stream::Tcp(stream.into()))
+                Client::over(Stream::Tcp(stream))
             }
         };
         if let Some((user, password)) = access.login {
@@ -264,7 +267,7 @@ impl Client {
     }
 
     fn fill(&mut self, deadline: Instant) -> io::Result<Filled> {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let left = deadline - Instant::now();
         if left.is_zero() {
             return Ok(Filled::TimedOut);
         }
@@ -295,6 +298,6 @@ pub fn wait_until<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
             return value;
         }
         assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(2));
+        sleep(Duration::from_millis(2));
     }
 }

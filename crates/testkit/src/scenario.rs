@@ -22,6 +22,7 @@ use std::time::Duration;
 use crate::line::{show, words};
 use crate::oracle::client_prefix;
 use crate::raw::wait_until;
+use crate::time::sleep;
 use crate::{Client, Server, Value};
 
 /// A server that runs scenarios. A client connects when its name is first used.
@@ -122,7 +123,7 @@ impl Target for Process {
     }
 
     fn advance(&mut self, time: Duration) {
-        std::thread::sleep(time);
+        sleep(time);
     }
 
     fn await_blocked(&mut self, count: u64) {

@@ -18,16 +18,18 @@
 //! then repeated on another one, at most `ATTEMPTS_MAX` times.
 
 use crate::access::{self, Access};
+use crate::child::Child;
 use crate::port::free_port;
 use crate::raw::{Client, PATIENCE};
+use crate::time::{Instant, sleep};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum attempts to start a server.
 const ATTEMPTS_MAX: usize = 5;
@@ -202,7 +204,6 @@ impl Server {
         let text = |what: &str, error: io::Error| format!("{what}: {error}");
         let dir = own_folder().map_err(|e| text("cannot make a folder", e))?;
         let log = File::create(dir.join("log")).map_err(|e| text("cannot make the log", e))?;
-        let errors = log.try_clone().map_err(|e| text("cannot make the log", e))?;
         let given = options.windows(2).rfind(|pair| pair[0] == "--port");
         let port = match given.and_then(|pair| pair[1].parse().ok()) {
             None | Some(0) => free_port(),
@@ -239,13 +240,8 @@ impl Server {
             command.args(guard);
         }
         access::note(port, Access { owner: Some(dir.clone()), ..access });
-        let child = command
-            .current_dir(&dir)
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .spawn()
-            .map_err(|e| text("cannot run it", e))?;
+        let child =
+            Child::spawn(command.current_dir(&dir), log).map_err(|e| text("cannot run it", e))?;
         let mut server = Server { name: program.name(), child, port, dir };
         server.await_answer()?;
         Ok(server)
@@ -268,7 +264,7 @@ impl Server {
             if Instant::now() > deadline {
                 return Err(format!("it did not answer in time\n{}", self.log_tail()));
             }
-            thread::sleep(Duration::from_millis(5));
+            sleep(Duration::from_millis(5));
         }
     }
 
@@ -293,9 +289,12 @@ impl Server {
 
     /// Kills the process. Unlike after a power loss, unsynced writes survive in the kernel.
     pub fn kill(&mut self) {
-        // The process may have exited already.
-        drop(self.child.kill());
-        drop(self.child.wait());
+        self.child.kill();
+    }
+
+    /// Sends a signal, such as `-TERM`.
+    pub fn signal(&self, name: &str) {
+        self.child.signal(name);
     }
 
     /// The TCP port on 127.0.0.1.
@@ -329,7 +328,7 @@ impl Server {
         loop {
             match self.child.try_wait() {
                 Ok(Some(status)) => return status.code(),
-                Ok(None) if Instant::now() < deadline => thread::sleep(Duration::from_millis(5)),
+                Ok(None) if Instant::now() < deadline => sleep(Duration::from_millis(5)),
                 other => panic!("{} did not end: {other:?}", self.name),
             }
         }
@@ -370,7 +369,7 @@ fn own_folder() -> io::Result<PathBuf> {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |d| d.subsec_nanos());
-    let name = format!("ochre-test-{}-{count}-{stamp}", std::process::id());
+    let name = format!("ochre-test-{:07}-{count}-{stamp:09}", std::process::id());
     let dir = std::env::temp_dir().join(name);
     fs::create_dir(&dir)?;
     Ok(dir)

@@ -45,6 +45,7 @@ pub fn skip(reason: &str) {
 /// Panics in the second tier if the tool is not installed.
 #[must_use]
 pub fn may_use(tool: &str, is_installed: bool) -> bool {
+    assert!(!ochre_os::simulation::is_on(), "a simulated test cannot use a peer or a tool");
     if is_tier("first") {
         skip(&format!("{tool} belongs to the second tier"));
         return false;

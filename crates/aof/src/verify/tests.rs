@@ -143,7 +143,7 @@ fn a_peer_may_append_and_its_bytes_can_be_sealed() {
     let mut found = verdict(&file);
     assert_eq!(found.tail, Tail::Whole);
     assert_eq!(found.sealed, synced_file().len() as u64);
-    assert_eq!(found.position, None);
+    assert_eq!(found.position, position(writes().concat().len()));
     let mut part = Vec::new();
     push_position(&mut part, None);
     found.sealer.seal(&mut part, Some(0));

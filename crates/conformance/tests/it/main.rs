@@ -30,6 +30,15 @@
 )]
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
+/// Runs the rest of the test on simulated time: see `ochre_testkit::simulation`.
+macro_rules! simulate {
+    () => {
+        if !ochre_testkit::simulation::enter(ochre_server::run_program_with) {
+            return;
+        }
+    };
+}
+
 mod clients;
 mod cluster;
 mod concurrency;
@@ -47,6 +56,10 @@ mod types;
 
 use ochre_testkit::oracle::{Pair, Resp};
 use ochre_testkit::{Client, Program};
+
+/// Simulated servers count their memory through it.
+#[global_allocator]
+static ALLOCATOR: ochre_server::Allocator = ochre_server::Allocator;
 
 /// The release that scripts are compared with by default.
 const REDIS7_VERSION: &str = "7.0.15";

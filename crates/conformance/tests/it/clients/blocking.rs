@@ -1,9 +1,10 @@
 //! Blocking commands: R1.3 and invariant I3 (arrival order, exactly once).
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Server, Value};
 
 use crate::support::{await_blocked, strings_of};
@@ -340,6 +341,7 @@ fn each_element_once() {
 
 #[test]
 fn time_outs_come_neither_early_nor_very_late() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for wait in [10u64, 100, 250] {

@@ -1,9 +1,10 @@
 //! The CLIENT command.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::oracle::Resp;
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{NO_PASSWORD, Program, Server, Value};
 
 use crate::{check, check_newer, redis7_pair};

@@ -240,6 +240,7 @@ fn many_connections_at_once() {
 
 #[test]
 fn idle_clients_are_closed_after_the_timeout() {
+    simulate!();
     let server = Server::ochre(&["--timeout", "1"]);
     let mut idle = server.client();
     idle.cmd(&["PING"]);

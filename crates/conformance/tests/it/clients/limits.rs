@@ -1,10 +1,11 @@
 //! Client limits on output, input, memory and time, and the cost of ten thousand idle clients:
 //! R2.1, R2.3.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::skip;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Server, Value, push_command};
 
 use crate::redis7_pair;
@@ -43,6 +44,7 @@ fn field(admin: &mut Client, id: i64, name: &str) -> usize {
 
 #[test]
 fn a_client_that_never_reads_is_closed_at_the_hard_limit() {
+    simulate!();
     for loops in ["1", "2"] {
         let server = Server::ochre(&[
             "--io-threads",
@@ -79,6 +81,7 @@ fn a_client_that_never_reads_is_closed_at_the_hard_limit() {
 /// With no traffic, only the server's periodic check can enforce the soft limit.
 #[test]
 fn a_silent_client_is_closed_after_the_seconds_of_the_soft_limit() {
+    simulate!();
     let server = Server::ochre(&["--client-output-buffer-limit", "normal 0 4mb 1"]);
     let mut admin = server.client();
     admin.cmd(&["SET", "large", &"v".repeat(MB)]);
@@ -101,6 +104,7 @@ fn a_silent_client_is_closed_after_the_seconds_of_the_soft_limit() {
 
 #[test]
 fn a_monitor_that_does_not_read_is_closed() {
+    simulate!();
     let server = Server::ochre(&["--client-output-buffer-limit", "normal 1mb 0 0"]);
     let mut monitor = server.client();
     let id = id_of(&mut monitor);
@@ -197,6 +201,7 @@ fn unread_bytes_are_limited() {
 /// A partial command uses memory for the bytes received, not for its declared length.
 #[test]
 fn half_a_command_costs_little() {
+    simulate!();
     let server = Server::ochre(&["--timeout", "1"]);
     let mut admin = server.client();
     admin.line("CONFIG SET timeout 0");
@@ -268,6 +273,7 @@ fn holding(server: &Server, bytes: usize) -> (Client, i64) {
 
 #[test]
 fn the_largest_clients_go_when_all_take_too_much() {
+    simulate!();
     for loops in ["1", "3"] {
         let server = Server::ochre(&["--io-threads", loops]);
         let mut admin = server.client();
@@ -381,11 +387,13 @@ fn open_files_max() -> usize {
 /// A round of active expiry takes several steps, and must come to its end all the same.
 #[test]
 fn an_idle_server_sleeps() {
+    simulate!();
     check_sleep(&["--hz", "1"]);
 }
 
 #[test]
 fn an_idle_replica_sleeps_above_maxmemory() {
+    simulate!();
     check_sleep(&["--hz", "1", "--maxmemory", "1", "--replicaof", "127.0.0.1", "1"]);
 }
 
@@ -394,7 +402,7 @@ fn check_sleep(options: &[&str]) {
     let mut client = server.client();
     let mut count = |name| client.info("stats", name).parse::<f64>().unwrap();
     let (began, before) = (Instant::now(), count("eventloop_cycles"));
-    std::thread::sleep(Duration::from_secs(3));
+    sleep(Duration::from_secs(3));
     let cycles = count("eventloop_cycles") - before;
     assert!(cycles < 200.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");
     assert_eq!(count("expired_time_cap_reached_count"), 0.0);
@@ -402,6 +410,7 @@ fn check_sleep(options: &[&str]) {
 
 #[test]
 fn ten_thousand_idle_connections_cost_little() {
+    simulate!();
     let count = (open_files_max() - 400).min(10_000);
     if count < 10_000 {
         // The test goes on with fewer connections.

@@ -1,8 +1,9 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH: R1.10.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::oracle::Resp;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Server, Value};
 
 use crate::support::{debug_server, text_of};

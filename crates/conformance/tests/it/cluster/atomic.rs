@@ -106,6 +106,7 @@ fn slots_move_from_and_to_valkey() {
 /// The exact refusal texts, and cancellation by an administrator.
 #[test]
 fn refusals_and_cancellation() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
     let (mut client, me, other) = (cluster.0[0].client(), cluster.0[0].id(), cluster.0[1].id());
     for (words, error) in [
@@ -153,6 +154,7 @@ fn refusals_and_cancellation() {
 
 #[test]
 fn a_cancelled_export_can_start_again_at_once() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre; 3], 3);
     let source = &cluster.0[0];
     source.ok("SET {hello}a 1");

@@ -12,10 +12,11 @@ use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{scope, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_base::rng::Rng;
 use ochre_testkit::skip::may_use;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Program, Server};
 
 use super::atomic::migrate;
@@ -133,7 +134,7 @@ fn live_through(program: &Program, is_bad: bool, seconds: u64) -> Day {
         let load = threads.spawn(|| {
             for request in 0..requests {
                 let due = began + Duration::from_micros(request * 1_000_000 / REQUESTS_PER_SECOND);
-                sleep(due.saturating_duration_since(Instant::now()));
+                sleep(due - Instant::now());
                 hits += u32::from(visit(&mut router, &mut rng));
             }
         });

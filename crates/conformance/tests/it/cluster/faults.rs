@@ -45,6 +45,7 @@ fn a_stopped_or_isolated_primary_loses_no_confirmed_write() {
 
 #[test]
 fn shutdown_hands_the_slots_to_a_replica() {
+    simulate!();
     // The time-out is too long for an ordinary failover within the test.
     let options = "cluster-node-timeout 600000\ncluster-ping-interval 100\n";
     let cluster = Cluster::start_with(&[&Program::Ochre; 4], 3, options);
@@ -58,6 +59,7 @@ fn shutdown_hands_the_slots_to_a_replica() {
 
 #[test]
 fn a_restarted_replica_needs_no_full_synchronization() {
+    simulate!();
     let mut cluster = Cluster::start(&[&Program::Ochre; 2], 1);
     let mut client = cluster.0[0].client();
     client.line("SET hello 1");

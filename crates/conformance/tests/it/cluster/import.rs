@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Program};
 
 use super::atomic::{begin, field, finish, migrate, newest};
@@ -70,11 +71,12 @@ fn a_large_key_is_sent_once_however_often_it_changes() {
 
 #[test]
 fn a_throttled_migration_outlasts_the_time_out() {
+    simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     repeat(&mut client, 1000, "'SET', '{hello}' .. i, i");
     cluster.0[0].ok("CONFIG SET cluster-slot-migration-rate-limit 1000 repl-timeout 4");
     begin(&cluster, SLOT, 0, 1);
-    std::thread::sleep(Duration::from_millis(5500));
+    sleep(Duration::from_millis(5500));
     assert_eq!(newest(&cluster, 0).0, "snapshotting");
     assert!((1..50_000).contains(&bytes_sent(&cluster)));
     assert_eq!(client.shown("CLUSTER SETSLOT 866 STABLE"), "(err) ERR Slot export in progress.");
@@ -85,6 +87,7 @@ fn a_throttled_migration_outlasts_the_time_out() {
 
 #[test]
 fn a_slot_returns_before_its_old_keys_are_deleted() {
+    simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     repeat(&mut client, 1000, "'SET', '{hello}' .. i, i");
     client.line("DEBUG PAUSE-CRON 1");
@@ -98,6 +101,7 @@ fn a_slot_returns_before_its_old_keys_are_deleted() {
 
 #[test]
 fn a_flush_of_either_end_fails_the_migration() {
+    simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     client.line("SET {hello}a 1");
     for (node, flush) in [(1, "FLUSHALL"), (1, "CLUSTER FLUSHSLOT 866"), (0, "FLUSHALL")] {
@@ -115,6 +119,7 @@ fn a_flush_of_either_end_fails_the_migration() {
 
 #[test]
 fn imported_keys_neither_expire_nor_are_evicted() {
+    simulate!();
     let (cluster, _) = start(&Program::Ochre);
     let (mut source, mut client) = (cluster.0[1].client(), cluster.0[1].client());
     let id = cluster.0[0].id();
@@ -138,6 +143,7 @@ fn imported_keys_neither_expire_nor_are_evicted() {
 
 #[test]
 fn reads_wait_once_the_slots_are_granted() {
+    simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     cluster.0[1].ok("DEBUG SLOTMIGRATION PREVENT-FAILOVER 1");
     begin(&cluster, SLOT, 0, 1);
@@ -150,6 +156,7 @@ fn reads_wait_once_the_slots_are_granted() {
 
 #[test]
 fn no_key_is_created_in_a_slot_that_leaves_key_by_key() {
+    simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     client.line("SET {hello}a 1");
     cluster.0[0].ok(&format!("CLUSTER SETSLOT 866 MIGRATING {}", cluster.0[1].id()));
@@ -166,6 +173,7 @@ fn no_key_is_created_in_a_slot_that_leaves_key_by_key() {
 
 #[test]
 fn changes_to_consumer_groups_move_with_the_slot() {
+    simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     for key in ["{hello}a", "{hello}b", "{hello}c"] {
         repeat(&mut client, 3, &format!("'XADD', '{key}', i, 'f', 'v'"));

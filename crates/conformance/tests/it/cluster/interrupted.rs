@@ -35,6 +35,7 @@ fn begin_and_stall(cluster: &Cluster) {
 
 #[test]
 fn keys_do_not_come_back_from_a_target_that_failed_over() {
+    simulate!();
     let mut cluster = cluster(2, "");
     let ids = cluster.ids();
     fill(&cluster, 200);
@@ -52,6 +53,7 @@ fn keys_do_not_come_back_from_a_target_that_failed_over() {
 
 #[test]
 fn a_stopped_node_blocks_no_later_move() {
+    simulate!();
     for stopped in [0, 1] {
         let cluster = cluster(2, "repl-timeout 600");
         let (ids, other, heir) = (cluster.ids(), 1 - stopped, 3 + stopped);
@@ -73,6 +75,7 @@ fn a_stopped_node_blocks_no_later_move() {
 
 #[test]
 fn a_cancelled_move_to_a_stopped_target_frees_its_slots() {
+    simulate!();
     let cluster = cluster(0, "repl-timeout 600\ncluster-node-timeout 600000");
     let third = cluster.0[2].id();
     let target = cluster.0[1].id();
@@ -89,6 +92,7 @@ fn a_cancelled_move_to_a_stopped_target_frees_its_slots() {
 
 #[test]
 fn limits_and_rights_of_clients_do_not_stop_a_move_and_it_fires_no_del() {
+    simulate!();
     let cluster = cluster(
         0,
         "maxmemory-clients 4mb\nclient-query-buffer-limit 2mb\nnotify-keyspace-events Eg\n\
@@ -110,6 +114,7 @@ fn limits_and_rights_of_clients_do_not_stop_a_move_and_it_fires_no_del() {
 
 #[test]
 fn both_ends_know_why_a_move_has_failed() {
+    simulate!();
     let cluster = cluster(0, "");
     fill(&cluster, 10);
     cluster.0[1].ok("CONFIG SET maxmemory 1");
@@ -128,6 +133,7 @@ fn both_ends_know_why_a_move_has_failed() {
 
 #[test]
 fn a_primary_that_comes_back_joins_its_successor_whatever_slots_have_moved() {
+    simulate!();
     let mut cluster = cluster(1, "");
     let ids = cluster.ids();
     cluster.0[0].kill();
@@ -146,6 +152,7 @@ fn a_primary_that_comes_back_joins_its_successor_whatever_slots_have_moved() {
 
 #[test]
 fn a_new_role_is_announced_at_once() {
+    simulate!();
     let cluster = cluster(1, "");
     let ids = cluster.ids();
     for node in &cluster.0 {
@@ -158,6 +165,7 @@ fn a_new_role_is_announced_at_once() {
 
 #[test]
 fn a_forgotten_node_stays_away() {
+    simulate!();
     let cluster = cluster(1, "");
     let id = cluster.0[3].id();
     cluster.0[..3].iter().for_each(|node| node.ok(&format!("CLUSTER FORGET {id}")));
@@ -170,6 +178,7 @@ fn a_forgotten_node_stays_away() {
 
 #[test]
 fn sigterm_can_hand_over() {
+    simulate!();
     let cluster = cluster(
         1,
         "shutdown-on-sigterm failover\nshutdown-on-sigint safe\ncluster-node-timeout 600000\n\
@@ -185,6 +194,7 @@ fn sigterm_can_hand_over() {
 
 #[test]
 fn a_weight_of_zero_drains_a_node() {
+    simulate!();
     let cluster = cluster(0, "cluster-allow-replica-migration no");
     let ids = cluster.ids();
     fill(&cluster, 10);

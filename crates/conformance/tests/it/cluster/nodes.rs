@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
+use ochre_testkit::child::Child;
 use ochre_testkit::{Client, Folder, Program, Value, free_port, set_login};
 
 use crate::sentinel::watch::eventually;
@@ -70,10 +71,9 @@ impl Node {
     /// Starts the process and waits until it answers; false if a port is taken.
     fn resume(&mut self) -> bool {
         let log = File::options().create(true).append(true).open(self.folder.join("log")).unwrap();
-        let errors = log.try_clone().unwrap();
         let mut command = Command::new(self.program.find().unwrap());
         command.arg(self.folder.join("node.conf")).current_dir(self.folder.path());
-        let mut child = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn().unwrap();
+        let mut child = Child::spawn(&mut command, log).unwrap();
         let mut has_ended = false;
         eventually("a node answers", || {
             has_ended = child.try_wait().unwrap().is_some();
@@ -88,9 +88,7 @@ impl Node {
     /// Ends the process, as a crash would.
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // The process may have exited already.
-            drop(child.kill());
-            drop(child.wait());
+            child.kill();
         }
     }
 
@@ -102,17 +100,7 @@ impl Node {
 
     /// Sends a signal to the process, such as `-STOP`.
     pub(crate) fn signal(&self, signal: &str) {
-        let pid = self.child.as_ref().unwrap().id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
-        if signal == "-STOP" {
-            // The other threads run on until the kernel has scheduled the one that got the signal.
-            eventually("all threads have stopped", || {
-                std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().all(|task| {
-                    std::fs::read_to_string(task.path().join("stat"))
-                        .is_ok_and(|stat| stat.contains(") T "))
-                })
-            });
-        }
+        self.child.as_ref().unwrap().signal(signal);
     }
 
     /// Runs a command that must reply OK.

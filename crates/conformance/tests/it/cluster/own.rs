@@ -8,6 +8,7 @@ use crate::sentinel::watch::eventually;
 /// `{hello}` and `{bar}` are slots of node 0, `{foo}` is one of node 1.
 #[test]
 fn commands_may_have_keys_of_several_slots_of_a_node() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
     let [mut first, mut second] = [0, 1].map(|node| cluster.0[node].client());
     let cross_slot = "(err) CROSSSLOT Keys in request don't hash to the same slot";
@@ -39,6 +40,7 @@ fn commands_may_have_keys_of_several_slots_of_a_node() {
 /// Imported keys stay hidden until this node owns their slot.
 #[test]
 fn keys_that_arrive_are_not_shown() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
     let (mut source, mut client) = (cluster.0[0].client(), cluster.0[1].client());
     client.line("SET {foo}mine 1");
@@ -79,6 +81,7 @@ fn stats(client: &mut ochre_testkit::Client, line: &str) -> Vec<(String, i64)> {
 
 #[test]
 fn slots_tell_what_they_take() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
     let mut client = cluster.0[0].client();
     client.line("SET {hello}x 1");
@@ -103,6 +106,7 @@ fn slots_tell_what_they_take() {
 /// A new primary gets its share, first in a dry run.
 #[test]
 fn slots_are_shared_out_anew() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre; 3], 2);
     let mut client = cluster.0[2].client();
     for number in 0..300 {

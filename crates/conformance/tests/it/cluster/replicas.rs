@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use ochre_testkit::Program::{self, Ochre, Valkey9};
+use ochre_testkit::time::sleep;
 
 use super::atomic::{begin, finish, migrate, newest};
 use super::nodes::{Cluster, Node};
@@ -68,6 +69,7 @@ fn a_move_survives_failovers_at_both_ends() {
 
 #[test]
 fn no_slot_moves_past_a_silent_replica() {
+    simulate!();
     let cluster = Cluster::start(&[&Ochre; 3], 2);
     cluster.up().for_each(|node| node.ok("CONFIG SET cluster-node-timeout 60000"));
     let (primary, replica) = (&cluster.0[0], &cluster.0[2]);
@@ -80,7 +82,7 @@ fn no_slot_moves_past_a_silent_replica() {
     await_open(primary, "");
     begin(&cluster, "12182 12182", 1, 0);
     eventually("the keys are sent", || newest(&cluster, 1).0 == "replicating");
-    std::thread::sleep(Duration::from_millis(1500));
+    sleep(Duration::from_millis(1500));
     assert_eq!(cluster.0[1].client().shown("GET foo"), "\"1\"");
 
     replica.signal("-CONT");
@@ -125,6 +127,7 @@ fn the_aof_omits_the_steps_of_a_migration() {
 /// Such a replica would replace the shard's data with its own, on all nodes of the shard.
 #[test]
 fn a_replica_without_the_data_does_not_take_over() {
+    simulate!();
     let mut cluster = Cluster::start(&[&Ochre; 5], 3);
     let ids = cluster.ids();
     write_confirmed(&cluster.0[0], "{hello}a");
@@ -141,6 +144,7 @@ fn a_replica_without_the_data_does_not_take_over() {
 
 #[test]
 fn a_demoted_primary_redirects_blocked_writers_and_keeps_readers() {
+    simulate!();
     let cluster = Cluster::start(&[&Ochre; 2], 1);
     let (mut writer, mut reader) = (cluster.0[0].client(), cluster.0[0].client());
     assert_eq!([writer.shown("READONLY"), reader.shown("READONLY")], ["OK"; 2]);
@@ -157,6 +161,7 @@ fn a_demoted_primary_redirects_blocked_writers_and_keeps_readers() {
 /// Both offsets are 0 until the first synchronization begins.
 #[test]
 fn a_manual_failover_waits_for_the_first_synchronization() {
+    simulate!();
     let cluster = Cluster::start(&[&Ochre], 1);
     let (primary, replica) = (&cluster.0[0], Node::start(&Ochre));
     primary.ok("SET key 1");
@@ -166,7 +171,7 @@ fn a_manual_failover_waits_for_the_first_synchronization() {
     eventually("the primary is known", || replica.client().shown(&replicate) == "OK");
     eventually("the replica takes over", || {
         replica.client().line("CLUSTER FAILOVER");
-        std::thread::sleep(Duration::from_millis(300));
+        sleep(Duration::from_millis(300));
         replica.client().info("replication", "role") == "master"
     });
     assert_eq!(replica.client().shown("DBSIZE"), "(int) 1");
@@ -174,6 +179,7 @@ fn a_manual_failover_waits_for_the_first_synchronization() {
 
 #[test]
 fn a_restart_deletes_the_keys_of_an_interrupted_import() {
+    simulate!();
     let mut cluster = Cluster::start_with(&[&Ochre; 2], 2, "appendonly yes\n");
     cluster.0[0].ok("SET {hello}a 1");
     cluster.0[0].ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
@@ -186,6 +192,7 @@ fn a_restart_deletes_the_keys_of_an_interrupted_import() {
 
 #[test]
 fn a_promoted_replica_deletes_the_keys_of_an_interrupted_import() {
+    simulate!();
     let mut cluster = Cluster::start(&[&Ochre; 3], 2);
     cluster.0[1].ok("SET foo 1");
     cluster.0[1].ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
@@ -201,6 +208,7 @@ fn a_promoted_replica_deletes_the_keys_of_an_interrupted_import() {
 
 #[test]
 fn setslot_waits_for_a_slow_reader_on_the_replica() {
+    simulate!();
     let cluster = Cluster::start(&[&Ochre; 2], 1);
     let (primary, replica) = (&cluster.0[0], &cluster.0[1]);
     write_confirmed(primary, "key");
@@ -208,7 +216,7 @@ fn setslot_waits_for_a_slow_reader_on_the_replica() {
     assert_eq!(reader.shown("READONLY"), "OK");
     let script = "for i = 1, 500000 do redis.call('GET', KEYS[1]) end";
     reader.send(&["EVAL_RO", script, "1", "key"]);
-    std::thread::sleep(Duration::from_millis(50));
+    sleep(Duration::from_millis(50));
     primary.ok("CLUSTER SETSLOT 866 STABLE TIMEOUT 30000");
     assert_eq!(reader.reply().error(), None);
     write_confirmed(primary, "key");
@@ -218,6 +226,7 @@ fn setslot_waits_for_a_slow_reader_on_the_replica() {
 
 #[test]
 fn failure_reports_can_be_counted_in_a_transaction() {
+    simulate!();
     let cluster = Cluster::start(&[&Ochre], 1);
     let mut client = cluster.0[0].client();
     for line in

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_base::slot::slot_of;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Value};
 
 /// Total timeout of one command, including failovers.
@@ -64,7 +65,7 @@ impl Router {
                     // Another node knows whether the slot has a new owner.
                     let next = self.ports.iter().position(|known| *known == port).unwrap_or(0) + 1;
                     (port, is_asking) = (self.ports[next % self.ports.len()], false);
-                    std::thread::sleep(Duration::from_millis(10));
+                    sleep(Duration::from_millis(10));
                 }
             }
         }

@@ -310,6 +310,7 @@ const DOWN: &str = "
 
 #[test]
 fn routing_and_permissions_look_at_the_right_database() {
+    simulate!();
     let cluster = Cluster::start_with(&[&Program::Ochre; 2], 2, "cluster-databases 2\n");
     let source = &cluster.0[0];
     source.ok("SET {hello}a 1");

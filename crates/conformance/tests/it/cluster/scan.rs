@@ -53,6 +53,7 @@ fn a_scan_shows_all_keys_of_all_nodes() {
 
 #[test]
 fn a_scan_passes_from_a_replica_to_the_next_shard() {
+    simulate!();
     let cluster = Cluster::start(&[&Program::Ochre; 3], 2);
     let mut replica = cluster.0[2].client();
     assert!(replica.shown("CLUSTERSCAN 0-{06S}-0").starts_with("(err) MOVED 0"));

@@ -1,6 +1,7 @@
 //! The rolling upgrade of `docs/cluster.md` while clients write, and the way back: R7.6.
 
 use ochre_testkit::Program;
+use ochre_testkit::time::sleep;
 
 use super::load::{Sure, under_load};
 use super::manager::{agreed, manage};
@@ -26,7 +27,7 @@ fn replace_all(cluster: &mut Cluster, program: &Program, wait: &dyn Fn()) {
         eventually("the new node has taken over", || {
             new.client().line("CLUSTER FAILOVER");
             (0..100).any(|_| {
-                std::thread::sleep(std::time::Duration::from_millis(50));
+                sleep(std::time::Duration::from_millis(50));
                 new.nodes()[old].slots.is_empty()
             })
         });

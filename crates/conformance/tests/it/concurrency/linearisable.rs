@@ -7,9 +7,9 @@ use crate::{PrintSeed, at_once, seed};
 use ochre_base::rng::Rng;
 use ochre_conformance::linear::{Event, Verdict, check};
 use ochre_conformance::model::{Op, Outcome, State};
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Server, Value};
 use std::sync::Barrier;
-use std::time::Instant;
 
 /// Number of clients per history.
 const CLIENTS: usize = 8;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Server};
 
 use crate::replication::replica::ochre;
@@ -23,7 +24,7 @@ fn begin(server: &Server, command: &[&str]) -> Client {
     let mut client = server.client();
     client.line("PING");
     client.send(command);
-    std::thread::sleep(Duration::from_millis(20));
+    sleep(Duration::from_millis(20));
     client
 }
 
@@ -66,9 +67,9 @@ fn a_script_can_be_killed_while_many_waits_time_out() {
     let server = ochre(&["--busy-reply-threshold", "1000"]);
     let mut waiters: Vec<Client> = (0..40).map(|_| server.client()).collect();
     waiters.iter_mut().for_each(|waiter| waiter.send(&["BLPOP", "a", "0.3"]));
-    std::thread::sleep(Duration::from_millis(100));
+    sleep(Duration::from_millis(100));
     let mut slow = begin(&server, &["EVAL", "redis.call('EXISTS', 'a') while true do end", "0"]);
-    std::thread::sleep(Duration::from_millis(1200));
+    sleep(Duration::from_millis(1200));
     let mut client = server.client();
     wait_until("the script ends", || (client.shown("SCRIPT KILL") == "OK").then_some(()));
     assert!(slow.reply().error().is_some());

@@ -2,8 +2,9 @@
 //!
 //! A script that counts for a while is the slow command: it runs as long on any value. `SLOW` writes its key first.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::sentinel::watch::eventually;

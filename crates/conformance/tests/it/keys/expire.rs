@@ -1,8 +1,9 @@
 //! Times to live: R1.8, R3.1, R3.2.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Server, Value};
 
 use crate::support::{debug_server, text_of};
@@ -152,6 +153,7 @@ fn what_keeps_and_what_drops_a_deadline() {
 
 #[test]
 fn expired_keys_go_without_being_read() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for i in 0..2000 {
@@ -167,6 +169,7 @@ fn expired_keys_go_without_being_read() {
 
 #[test]
 fn a_deadline_holds_to_the_millisecond() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for _ in 0..20 {
@@ -208,6 +211,7 @@ fn a_key_past_its_time_is_never_returned_while_expiry_is_off() {
 /// During CLIENT PAUSE keys that are expired are hidden, and stay.
 #[test]
 fn nothing_expires_during_a_pause() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     client.line("CLIENT PAUSE 100000 WRITE");
@@ -215,7 +219,7 @@ fn nothing_expires_during_a_pause() {
     client.line("SET k v PX 1500");
     client.line("CLIENT PAUSE 100000 WRITE");
     wait_until("it is past its time", || (client.shown("GET k") == "(nil)").then_some(()));
-    std::thread::sleep(Duration::from_millis(300));
+    sleep(Duration::from_millis(300));
     assert_eq!(client.integer("DBSIZE"), 1);
     assert_eq!(client.info("stats", "expired_keys"), "0");
     client.line("CLIENT UNPAUSE");
@@ -226,6 +230,7 @@ fn nothing_expires_during_a_pause() {
 /// SCAN and RANDOMKEY delete expired keys instead of returning them.
 #[test]
 fn walks_leave_expired_keys_out() {
+    simulate!();
     let server = Server::ochre(&["--enable-debug-command", "yes"]);
     let mut client = server.client();
     client.line("DEBUG SET-ACTIVE-EXPIRE 0");
@@ -247,11 +252,11 @@ fn walks_leave_expired_keys_out() {
     assert_eq!(client.info("stats", "expired_keys"), "501");
     client.line("DEL new");
     client.line("SET old v PX 1");
-    std::thread::sleep(Duration::from_millis(5));
+    sleep(Duration::from_millis(5));
     assert_eq!(client.shown("RANDOMKEY"), "(nil)");
     // Inside a transaction, with all locks held.
     client.line("SET old v PX 1");
-    std::thread::sleep(Duration::from_millis(5));
+    sleep(Duration::from_millis(5));
     client.line("MULTI");
     client.line("SCAN 0 COUNT 100000");
     client.line("DBSIZE");
@@ -261,6 +266,7 @@ fn walks_leave_expired_keys_out() {
 /// Time passes while a transaction sleeps, and stalls in a script.
 #[test]
 fn time_in_transactions_and_scripts() {
+    simulate!();
     let server = debug_server(&[]);
     let mut client = server.client();
     for line in ["MULTI", "SET k v PX 20", "DEBUG SLEEP 0.1", "EXISTS k"] {

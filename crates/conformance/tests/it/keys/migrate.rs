@@ -119,6 +119,7 @@ fn to_valkey_9_and_back() {
 
 #[test]
 fn between_two_of_ours() {
+    simulate!();
     there_and_back(&Program::Ochre);
 }
 
@@ -294,6 +295,7 @@ fn no_write_is_lost() {
 /// A migrated key is logged as a deletion.
 #[test]
 fn a_move_is_a_deletion_in_the_log() {
+    simulate!();
     let (here, there) = (Server::ochre(&[]), Server::ochre(&[]));
     let replica = Server::ochre(&["--replicaof", &format!("127.0.0.1 {}", here.port())]);
     let (mut ours, mut behind) = (here.client(), replica.client());
@@ -321,6 +323,7 @@ fn writers_do_not_wait_for_ever_for_a_silent_target() {
 
 #[test]
 fn a_group_that_is_created_during_a_slow_move_arrives() {
+    simulate!();
     let (source, target) = (Server::ochre(&[]), Server::ochre(&[]));
     let (mut mover, mut writer, mut there) = (source.client(), source.client(), target.client());
     writer.line("XADD s 1 f v");
@@ -340,6 +343,7 @@ fn a_group_that_is_created_during_a_slow_move_arrives() {
 /// MONITOR or the slow log.
 #[test]
 fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
+    simulate!();
     let (source, target) = (
         debug_server(&["--slowlog-log-slower-than", "0"]),
         debug_server(&["--requirepass", "first"]),

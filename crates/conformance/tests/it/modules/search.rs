@@ -4,6 +4,7 @@ use ochre_base::rng::Rng;
 use ochre_testkit::line::show;
 use ochre_testkit::oracle::{Norm, Pair, Resp};
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Folder, Program, Server};
 
 use super::STACK;
@@ -161,7 +162,7 @@ fn a_temporary_index_ends_on_the_primary_and_takes_its_documents() {
         // Queries keep it alive, and the replica does not end it by itself.
         for _ in 0..30 {
             assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
-            std::thread::sleep(std::time::Duration::from_millis(100));
+            sleep(std::time::Duration::from_millis(100));
         }
         assert_eq!(follower.shown("FT._LIST"), "[short]");
         for client in [&mut client, &mut follower] {
@@ -192,7 +193,7 @@ fn a_new_replica_keeps_the_documents_of_a_temporary_index_that_is_in_use() {
         });
         for _ in 0..40 {
             query();
-            std::thread::sleep(std::time::Duration::from_millis(100));
+            sleep(std::time::Duration::from_millis(100));
         }
         assert_eq!(follower.integer("DBSIZE"), 2);
         assert_eq!(follower.shown("FT.SEARCH other x LIMIT 0 0"), "[(int) 1]");
@@ -222,7 +223,7 @@ fn a_temporary_index_stays_temporary_in_files_and_waits_during_a_pause() {
         let mut client = server.client();
         client.line("CLIENT PAUSE 60000 WRITE");
         wait_until("it is due", || (client.integer("FT.DEBUG TTL short") == 0).then_some(()));
-        std::thread::sleep(std::time::Duration::from_millis(1200));
+        sleep(std::time::Duration::from_millis(1200));
         assert_eq!(client.integer("DBSIZE"), 1);
         client.line("CLIENT UNPAUSE");
         wait_until("it has ended", || (client.integer("DBSIZE") == 0).then_some(()));
@@ -240,7 +241,7 @@ fn a_temporary_index_outlives_the_wait_of_a_query() {
         // KEYS makes the transaction exclusive.
         ["MULTI", "KEYS *", "DEBUG SLEEP 2.5"].iter().for_each(|line| drop(other.line(line)));
         other.send(&["EXEC"]);
-        std::thread::sleep(std::time::Duration::from_millis(200));
+        sleep(std::time::Duration::from_millis(200));
         assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
         other.reply();
     }
@@ -357,7 +358,7 @@ fn an_expired_field_stops_matching_before_it_is_deleted() {
     let lines = "DEBUG SET-ACTIVE-EXPIRE 0;FT.CREATE i SCHEMA t TEXT u TEXT;HSET a t gone u kept;\
         HSET b t gone;HPEXPIRE a 200 FIELDS 1 t;HPEXPIRE b 200 FIELDS 1 t;FT.SEARCH i gone";
     lines.split(';').for_each(|line| assert_eq!(client.line(line).error(), None, "{line}"));
-    std::thread::sleep(std::time::Duration::from_millis(210));
+    sleep(std::time::Duration::from_millis(210));
     for (query, count) in [("gone", 0), ("kept", 1), ("*", 1), ("-gone", 1)] {
         assert_eq!(
             client.shown(&format!("FT.SEARCH i {query} LIMIT 0 0")),

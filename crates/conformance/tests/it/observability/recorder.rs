@@ -21,6 +21,7 @@ fn await_event(client: &mut Client, text: &str) -> String {
 
 #[test]
 fn samples_add_up_to_what_happened_even_over_a_reset() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for total in [300, 600] {
@@ -37,6 +38,7 @@ fn samples_add_up_to_what_happened_even_over_a_reset() {
 
 #[test]
 fn events_say_who_changed_what_without_secrets() {
+    simulate!();
     let server = Server::ochre(&[]);
     let (mut admin, mut eve) = (server.client(), server.client());
     admin.line("ACL SETUSER eve on >hunter2 ~* +@all");
@@ -66,6 +68,7 @@ fn events_say_who_changed_what_without_secrets() {
 
 #[test]
 fn a_change_of_role_is_an_event() {
+    simulate!();
     let (primary, replica) = (ochre(&[]), ochre(&[]));
     let mut client = replica.client();
     follow(&mut client, &primary);
@@ -76,6 +79,7 @@ fn a_change_of_role_is_an_event() {
 
 #[test]
 fn a_slow_command_becomes_a_finding() {
+    simulate!();
     let server = debug_server(&[]);
     let mut client = server.client();
     client.line("DEBUG SLEEP 0.6");

@@ -99,6 +99,7 @@ fn refused_manifest(manifest: &str) -> String {
 
 #[test]
 fn a_damaged_manifest_is_refused_in_the_peers_words() {
+    simulate!();
     for (manifest, words) in [
         ("", "Found an empty AOF manifest"),
         ("file a seq 1 type i\n\nfile b seq 2 type i\n", "Invalid AOF manifest file format"),

@@ -55,6 +55,7 @@ pub(crate) fn fails_to_start(prefix: &[String], folder: &Folder, url: &str) -> S
 
 #[test]
 fn a_folder_end_to_end() {
+    simulate!();
     let (work, backups) = (Folder::new("backup-work"), Folder::new("backup-folder"));
     let folder = backups.path().join("of/this/server");
     fs::create_dir_all(&folder).unwrap();
@@ -157,6 +158,7 @@ fn a_folder_end_to_end() {
 
 #[test]
 fn a_broken_backup_is_not_restored() {
+    simulate!();
     let backups = Folder::new("backup-broken");
     let url = format!("file://{}", backups.path().display());
     // Without compression, the file's middle byte belongs to the value.
@@ -204,6 +206,7 @@ fn a_broken_backup_is_not_restored() {
 
 #[test]
 fn failures_are_shown_and_tried_again() {
+    simulate!();
     let backups = Folder::new("backup-failure");
     // A file occupies the backup directory's path.
     let place = backups.path().join("place");

@@ -8,10 +8,11 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::may_use;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Folder, Program, Server, free_port};
 
 use crate::persistence::backups::{await_backup, backup_field, fails_to_start};

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ochre_base::rng::Rng;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::{PrintSeed, seed};
@@ -53,9 +54,9 @@ fn beside_a_script_that_does_not_end() {
     }
     // Both commands arrive, in this order, while the event loop sleeps.
     sleeper.send(&["DEBUG", "SLEEP", "0.3"]);
-    std::thread::sleep(Duration::from_millis(100));
+    sleep(Duration::from_millis(100));
     writer.send(&["SET", "k", "v"]);
-    std::thread::sleep(Duration::from_millis(20));
+    sleep(Duration::from_millis(20));
     runner.send(&["EVAL", "while true do end", "0"]);
     assert_eq!(writer.reply(), Value::Status(b"OK".to_vec()));
     server.kill();
@@ -122,7 +123,7 @@ fn rounds(name: &str, fsync: &str, meanwhile: Meanwhile) {
             }
             let stop = &stop;
             scope.spawn(move || disturb(port, meanwhile, stop));
-            std::thread::sleep(life);
+            sleep(life);
             server.kill();
             stop.store(true, Ordering::SeqCst);
         });
@@ -143,7 +144,7 @@ fn disturb(port: u16, meanwhile: Meanwhile, stop: &AtomicBool) {
     let Ok(mut client) = Client::try_connect(port) else { return };
     // An error for a save or rewrite already in progress is harmless.
     while !stop.load(Ordering::SeqCst) && client.try_cmd(&[command]).is_ok() {
-        std::thread::sleep(Duration::from_millis(3));
+        sleep(Duration::from_millis(3));
     }
 }
 

@@ -5,8 +5,9 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 /// Timeout for an expected condition.
@@ -40,7 +41,7 @@ fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        sleep(Duration::from_millis(5));
     }
 }
 

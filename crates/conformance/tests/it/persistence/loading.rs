@@ -1,9 +1,10 @@
 //! Replies, INFO and shutdown during loading, and the data afterwards: R4.4.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Folder, Program, Value, free_port};
 
 use crate::seed;
@@ -43,7 +44,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !holds() {
         assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(2));
+        sleep(Duration::from_millis(2));
     }
 }
 
@@ -64,6 +65,7 @@ fn saved(folder: &Folder) -> String {
 
 #[test]
 fn clients_are_told_until_the_data_is_there() {
+    simulate!();
     let folder = Folder::new("loading-rdb");
     let digest = saved(&folder);
     let server = folder.start(&[&FOREVER[..], &["--io-threads", "2"]].concat());
@@ -114,6 +116,7 @@ fn clients_are_told_until_the_data_is_there() {
 
 #[test]
 fn the_words_are_those_of_the_family() {
+    simulate!();
     let folder = Folder::new("loading-family");
     saved(&folder);
     let server = folder.start(&[&FOREVER[..], &["--compat", "valkey-9"]].concat());
@@ -125,6 +128,7 @@ fn the_words_are_those_of_the_family() {
 
 #[test]
 fn access_comes_before_loading() {
+    simulate!();
     let folder = Folder::new("loading-access");
     saved(&folder);
     let server = folder.start(&[&FOREVER[..], &["--requirepass", "secret"]].concat());
@@ -136,6 +140,7 @@ fn access_comes_before_loading() {
 
 #[test]
 fn the_append_only_file_is_loaded_while_clients_are_told() {
+    simulate!();
     let folder = Folder::new("loading-aof");
     let options = ["--appendonly", "yes"];
     let mut server = folder.start(&options);
@@ -194,6 +199,7 @@ fn keys_of_the_base_do_not_expire_before_the_commands_behind_it() {
 /// A shutdown during loading does not overwrite the file with partial data.
 #[test]
 fn the_end_comes_at_once_and_leaves_the_file() {
+    simulate!();
     let folder = Folder::new("loading-end");
     saved(&folder);
     let before = std::fs::read(dump(&folder)).unwrap();
@@ -201,10 +207,7 @@ fn the_end_comes_at_once_and_leaves_the_file() {
         let mut server = folder.start(&[&FOREVER[..], &["--save", "3600 1"]].concat());
         match how {
             "TERM" => {
-                let pid = server.pid().to_string();
-                let done =
-                    std::process::Command::new("kill").args(["-TERM", &pid]).status().unwrap();
-                assert!(done.success());
+                server.signal("-TERM");
             }
             line => {
                 let mut client = server.client();
@@ -242,6 +245,7 @@ pub(crate) fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String
 
 #[test]
 fn a_broken_file_ends_the_start_and_is_left_alone() {
+    simulate!();
     let folder = Folder::new("loading-broken");
     saved(&folder);
     let whole = std::fs::read(dump(&folder)).unwrap();
@@ -263,6 +267,7 @@ fn a_broken_file_ends_the_start_and_is_left_alone() {
 /// the corruption.
 #[test]
 fn changed_bits_are_refused_or_harmless() {
+    simulate!();
     let folder = Folder::new("loading-bits");
     let options = ["--appendonly", "yes"];
     let mut server = folder.start(&options);

@@ -3,9 +3,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Folder, Program, Server};
 
 const AOF: [&str; 4] = ["--appendonly", "yes", "--aof-timestamp-enabled", "yes"];
@@ -55,7 +56,7 @@ fn await_data(client: &mut Client) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while client.shown("PING") != "PONG" {
         assert!(Instant::now() < deadline, "it is loaded");
-        std::thread::sleep(Duration::from_millis(2));
+        sleep(Duration::from_millis(2));
     }
 }
 
@@ -84,7 +85,7 @@ fn later_second(client: &mut Client, than: i64) -> i64 {
             return second;
         }
         assert!(Instant::now() < deadline, "time passes");
-        std::thread::sleep(Duration::from_millis(20));
+        sleep(Duration::from_millis(20));
     }
 }
 
@@ -99,7 +100,7 @@ fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
     client.line("DEBUG POPULATE 300 base");
     assert!(client.shown("BGREWRITEAOF").contains("started"));
     while client.info("persistence", "aof_rewrite_in_progress") != "0" {
-        std::thread::sleep(Duration::from_millis(2));
+        sleep(Duration::from_millis(2));
     }
     let rewritten = later_second(&mut client, 0);
     later_second(&mut client, rewritten);
@@ -115,6 +116,7 @@ fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
 
 #[test]
 fn a_flush_is_left_out() {
+    simulate!();
     let folder = Recovery::new("flush");
     let (before, _) = with_mistake(&folder, "FLUSHALL");
     let old = files(&folder.parts());
@@ -175,6 +177,7 @@ fn a_base_is_not_dated_before_the_writes_in_it() {
 
 #[test]
 fn a_time_and_an_offset() {
+    simulate!();
     let folder = Recovery::new("time");
     let (before, second) = with_mistake(&folder, "DEL a l b");
     let until = format!("time:{second}");
@@ -201,6 +204,7 @@ fn a_time_and_an_offset() {
 
 #[test]
 fn large_deletions_are_listed() {
+    simulate!();
     let folder = Recovery::new("large");
     let keys: Vec<String> = (0..200).map(|n| format!("base:{n}")).collect();
     with_mistake(&folder, &format!("UNLINK {}", keys.join(" ")));
@@ -210,6 +214,7 @@ fn large_deletions_are_listed() {
 
 #[test]
 fn what_cannot_be_done_is_refused_and_changes_nothing() {
+    simulate!();
     let folder = Recovery::new("refused");
     with_mistake(&folder, "FLUSHALL");
     let old = files(&folder.parts());

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::support::{debug_server, reply_text};
@@ -58,6 +59,7 @@ fn stop(mut server: Server) {
 
 #[test]
 fn snapshots_survive_a_restart() {
+    simulate!();
     let folder = Folder::new("snapshot");
     let server = folder.server(&["--save", "3600 1"]);
     let mut client = server.client();
@@ -102,6 +104,7 @@ fn files_go_both_ways() {
 
 #[test]
 fn snapshots_in_the_background() {
+    simulate!();
     let folder = Folder::new("background");
     let server = folder.server(&["--save", ""]);
     let mut client = server.client();
@@ -133,13 +136,14 @@ fn info(client: &mut Client, field: &str) -> String {
 
 fn wait_until_saved(client: &mut Client) {
     while info(client, "rdb_bgsave_in_progress") != "0" {
-        std::thread::sleep(Duration::from_millis(5));
+        sleep(Duration::from_millis(5));
     }
     assert_eq!(info(client, "rdb_last_bgsave_status"), "ok");
 }
 
 #[test]
 fn the_append_only_file_survives_kill() {
+    simulate!();
     let folder = Folder::new("aof");
     for sync in ["always", "everysec"] {
         let options = ["--appendonly", "yes", "--appendfsync", sync, "--save", ""];
@@ -209,6 +213,7 @@ fn increment(folder: &Folder) -> PathBuf {
 /// A file truncated at any length loads as an earlier state, without partial transactions.
 #[test]
 fn a_torn_tail_is_cut_back() {
+    simulate!();
     let folder = Folder::new("torn");
     let options = ["--appendonly", "yes", "--save", ""];
     let mut server = folder.server(&options);
@@ -242,6 +247,7 @@ fn a_torn_tail_is_cut_back() {
 /// A rewrite adds the next increment to the manifest before switching to it.
 #[test]
 fn a_torn_tail_may_have_an_empty_increment_behind_it() {
+    simulate!();
     let folder = Folder::new("torn-rewrite");
     let options = ["--appendonly", "yes", "--save", ""];
     let mut server = folder.server(&options);
@@ -265,6 +271,7 @@ fn a_torn_tail_may_have_an_empty_increment_behind_it() {
 
 #[test]
 fn the_append_only_file_is_switched_on_and_off() {
+    simulate!();
     let folder = Folder::new("switch");
     let server = folder.server(&["--save", ""]);
     let mut client = server.client();
@@ -274,7 +281,7 @@ fn the_append_only_file_is_switched_on_and_off() {
         || info(&mut client, "aof_rewrite_in_progress") != "0"
     {
         client.cmd(&["INCR", "meanwhile"]);
-        std::thread::sleep(Duration::from_millis(1));
+        sleep(Duration::from_millis(1));
     }
     client.cmd(&["SET", "after", "x"]);
     let before = digest(&mut client);
@@ -287,7 +294,7 @@ fn the_append_only_file_is_switched_on_and_off() {
     assert_eq!(digest(&mut client), before);
     client.cmd(&["CONFIG", "SET", "appendonly", "no"]);
     while info(&mut client, "aof_enabled") != "0" {
-        std::thread::sleep(Duration::from_millis(5));
+        sleep(Duration::from_millis(5));
     }
 }
 

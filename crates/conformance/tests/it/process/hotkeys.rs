@@ -88,6 +88,7 @@ fn finds_the_keys_that_take_the_most() {
 
 #[test]
 fn options_and_mistakes() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for line in [
@@ -123,6 +124,7 @@ fn options_and_mistakes() {
 /// The hottest key is found among far more keys than the tracker can hold.
 #[test]
 fn memory_is_bounded() {
+    simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
     client.line("HOTKEYS START METRICS 1 NET COUNT 1");

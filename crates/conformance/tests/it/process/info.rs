@@ -107,6 +107,7 @@ fn selection_of_sections() {
 
 #[test]
 fn numbers_move() {
+    simulate!();
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut client = server.client();
     let number = |client: &mut ochre_testkit::Client, section: &str, field: &str| -> u64 {
@@ -141,6 +142,7 @@ fn numbers_move() {
 
 #[test]
 fn used_memory_returns_to_its_baseline() {
+    simulate!();
     // I6: deleting keys releases their memory. A round may warm up buffers or start a spare thread,
     // but a leak would add to every round.
     let server = Server::ochre(&["--io-threads", "1"]);

@@ -1,9 +1,10 @@
 //! Full synchronisations without a file: `repl-diskless-sync` and similar on a primary,
 //! `repl-diskless-load swapdb` on a replica, and disk failures on a replica.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::replication::replica::{await_link, follow, is_linked, same, write};
@@ -104,6 +105,7 @@ fn servers_of_both_families_take_a_stream() {
 
 #[test]
 fn the_stream_ends_with_its_mark_and_the_log_waits_for_an_acknowledgement() {
+    simulate!();
     let primary = primary("0", &[]);
     let mut client = primary.client();
     fill(&mut client, 500);
@@ -151,6 +153,7 @@ fn replicas_that_cannot_take_a_stream_get_a_file() {
 
 #[test]
 fn replicas_that_come_together_share_a_snapshot() {
+    simulate!();
     // Three waiting replicas start the transfer despite the one-hour delay.
     let primary = primary("3600", &["--repl-diskless-sync-max-replicas", "3"]);
     let mut client = primary.client();
@@ -185,6 +188,7 @@ fn replicas_that_come_together_share_a_snapshot() {
 
 #[test]
 fn who_comes_during_a_transfer_waits_for_the_next() {
+    simulate!();
     let primary = primary("0", &["--repl-timeout", "30"]);
     let mut client = primary.client();
     fill(&mut client, 20_000);
@@ -216,6 +220,7 @@ fn who_comes_during_a_transfer_waits_for_the_next() {
 
 #[test]
 fn one_that_stalls_is_dropped_and_the_others_get_theirs() {
+    simulate!();
     let primary =
         primary("3600", &["--repl-timeout", "3", "--repl-diskless-sync-max-replicas", "2"]);
     let mut client = primary.client();
@@ -317,11 +322,13 @@ fn swap(is_same: bool, fails: bool) {
 
 #[test]
 fn the_old_data_is_served_until_the_new_is_there() {
+    simulate!();
     swap(true, false);
 }
 
 #[test]
 fn data_of_another_history_is_kept_but_not_served() {
+    simulate!();
     swap(false, false);
 }
 
@@ -362,6 +369,7 @@ fn a_replica_that_cannot_write_to_its_disk_goes_on() {
 /// A replica's data is on disk as soon as its first synchronization completes.
 #[test]
 fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
+    simulate!();
     let primary = primary("0", &[]);
     primary.client().cmd(&["SET", "k", "v"]);
     for mode in ["disabled", "on-empty-db"] {
@@ -381,6 +389,7 @@ fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
 /// With `rdb-del-sync-files` and no persistence, the received snapshot is deleted.
 #[test]
 fn the_snapshot_of_a_synchronisation_is_removed_where_nothing_is_kept() {
+    simulate!();
     let primary = primary("0", &[]);
     primary.client().cmd(&["SET", "k", "v"]);
     for (options, is_kept) in [

@@ -62,7 +62,7 @@ fn converse(stream: &mut TcpStream, announced: &str, head: &[u8]) -> std::io::Re
 
 fn received(folder: &Folder) -> usize {
     let names = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
-    names.filter(|name| name.to_string_lossy().starts_with("temp")).count()
+    names.filter(|name| name.to_string_lossy().starts_with("temp-received")).count()
 }
 
 fn follow(server: &Server, port: u16) {

@@ -9,10 +9,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Server};
 
 use crate::replication::relay::{CLOSED, HOLD, LOOK, PASS, Relay, SLOW, SWALLOW};
@@ -95,19 +96,19 @@ fn every_cut_costs_a_partial_synchronisation_only() {
         for round in 0..rounds(100) {
             let partial = stat(&mut client, "sync_partial_ok");
             relay.set([PASS, PASS, HOLD, SWALLOW, SLOW][rng.below(5) as usize]);
-            thread::sleep(Duration::from_millis(rng.below(60)));
+            sleep(Duration::from_millis(rng.below(60)));
             relay.cut();
             relay.set(PASS);
             if rng.below(10) == 0 {
                 // Cut again during the handshake.
-                thread::sleep(Duration::from_millis(rng.below(8)));
+                sleep(Duration::from_millis(rng.below(8)));
                 relay.cut();
             }
             wait_until(&format!("it goes on after round {round}"), || {
                 (stat(&mut client, "sync_partial_ok") > partial).then_some(())
             });
             // A link that breaks right after connecting is retried only after a second.
-            thread::sleep(Duration::from_millis(100));
+            sleep(Duration::from_millis(100));
         }
     });
     same(&mut client, &mut [&mut theirs]);
@@ -153,10 +154,10 @@ fn snapshots_that_are_cut_short_leave_nothing_behind() {
             let deadline = Instant::now() + Duration::from_secs(30);
             while relay.passed() < enough {
                 assert!(Instant::now() < deadline, "round {round}: no snapshot comes");
-                thread::sleep(LOOK);
+                sleep(LOOK);
             }
             relay.set([SLOW, CLOSED, SWALLOW, HOLD][rng.below(4) as usize]);
-            thread::sleep(Duration::from_millis(rng.below(30)));
+            sleep(Duration::from_millis(rng.below(30)));
             relay.cut();
             relay.set(SLOW);
         }

@@ -1,7 +1,8 @@
 //! Redis and Valkey as replicas of Ochre: R5.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value};
 
 fn info(client: &mut Client, field: &str) -> String {
@@ -21,7 +22,7 @@ fn wait_for_same(primary: &mut Client, replica: &mut Client) {
             break;
         }
         assert!(Instant::now() < deadline, "the replica is at {theirs} of {ours}");
-        std::thread::sleep(Duration::from_millis(20));
+        sleep(Duration::from_millis(20));
     }
     // Expired keys are deleted asynchronously.
     loop {
@@ -31,7 +32,7 @@ fn wait_for_same(primary: &mut Client, replica: &mut Client) {
             return;
         }
         assert!(Instant::now() < deadline, "{ours:?} and {theirs:?}");
-        std::thread::sleep(Duration::from_millis(50));
+        sleep(Duration::from_millis(50));
     }
 }
 

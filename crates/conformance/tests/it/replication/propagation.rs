@@ -1,6 +1,7 @@
 //! The contents of the replication stream: transactions, messages and deletions of expired keys.
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Server, Value};
 
 use crate::support::{debug_server, reply_text, text_of};
@@ -56,6 +57,7 @@ fn messages_of_a_transaction_are_replicated_in_it() {
 
 #[test]
 fn listeners_of_a_replica_hear_its_primary() {
+    simulate!();
     let primary = debug_server(&[]);
     let port = primary.port().to_string();
     let replica = debug_server(&["--replicaof", &format!("127.0.0.1 {port}")]);
@@ -109,13 +111,14 @@ fn a_walk_deletes_what_is_past_its_time() {
 
 #[test]
 fn debug_holds_writes_back_and_sends_anything() {
+    simulate!();
     let server = debug_server(&[&DISK_SYNC[..], &["--appendonly", "yes"]].concat());
     let mut client = server.client();
     let mut stream = stream(&server);
     assert_eq!(reply_text(&mut client, &["DEBUG", "REPLICATE", "no-such-command", "x"]), "OK");
     assert_eq!(commands(&mut stream, "no-such-command"), ["no-such-command x"]);
     client.cmd(&["DEBUG", "AOF-FLUSH-SLEEP", "300000"]);
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     client.cmd(&["SET", "k", "v"]);
     assert!(began.elapsed().as_millis() >= 300);
     client.cmd(&["DEBUG", "AOF-FLUSH-SLEEP", "0"]);

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use ochre_testkit::time::sleep;
+
 /// The relay's modes.
 pub(crate) const PASS: u8 = 0;
 pub(crate) const HOLD: u8 = 1;
@@ -115,7 +117,7 @@ fn pump(
     while control.cuts.load(Ordering::Relaxed) == cuts {
         let mode = control.mode.load(Ordering::Relaxed);
         if is_stream && mode == HOLD {
-            thread::sleep(LOOK);
+            sleep(LOOK);
             continue;
         }
         let room = match mode {
@@ -138,7 +140,7 @@ fn pump(
         if is_stream {
             control.passed.fetch_add(bytes as u64, Ordering::Relaxed);
             if mode == SLOW || mode == CRAWL {
-                thread::sleep(LOOK);
+                sleep(LOOK);
             }
         }
     }

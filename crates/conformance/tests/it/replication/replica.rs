@@ -207,6 +207,7 @@ fn follows_redis_8() {
 
 #[test]
 fn follows_ochre() {
+    simulate!();
     follows(&Program::Ochre, &[], &["--io-threads", "1"]);
     follows(&Program::Ochre, &["--appendonly", "yes"], &["--repl-diskless-load", "on-empty-db"]);
 }
@@ -279,6 +280,7 @@ fn shut_down(mut server: Server) {
 
 #[test]
 fn a_restart_needs_no_snapshot() {
+    simulate!();
     let seed = seed();
     let _print = PrintSeed(seed);
     let (mine, theirs) = (Folder::new("replica-restart"), Folder::new("primary-restart"));

@@ -1,6 +1,9 @@
 //! A primary that restarts with less data does not wipe its replicas: R5.1, R6.1, R7.2.
 
+use std::time::Duration;
+
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
 
 use super::replica::{await_link, follow, ochre, same, stat};
@@ -66,24 +69,148 @@ fn await_keys(server: &Server, count: i64) {
 
 #[test]
 fn sentinels_fail_over_a_primary_that_comes_back_empty() {
-    for program in [Program::Ochre, Program::Redis7] {
-        let mut primary = Primary::start(program, &[]);
-        let replicas = [primary.replica(&[]), primary.replica(&[])];
-        let patient = ["sentinel down-after-milliseconds m 30000"];
-        let port = primary.server.port();
-        let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, port, 2, &patient));
-        settled(&watchers);
-        primary.write("precious", 2);
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let replicas = [primary.replica(&[]), primary.replica(&[])];
+    let patient = ["sentinel down-after-milliseconds m 30000"];
+    let port = primary.server.port();
+    let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, port, 2, &patient));
+    settled(&watchers);
+    primary.write("precious", 2);
+    primary.restart();
+    eventually("they have failed over", || watchers.iter().all(|it| it.primary_port() != port));
+    for replica in &replicas {
+        assert_eq!(replica.client().shown("GET precious"), "\"v\"");
+    }
+}
+
+/// Nothing proves that the replica is ahead of a peer, so it follows at once, and keeps a copy.
+#[test]
+fn a_peer_that_restarts_is_followed_at_once() {
+    for (append_only, keys) in [("yes", 2), ("no", 1)] {
+        let mut primary = Primary::start(Program::Redis7, &["--appendonly", append_only]);
+        let replica = primary.replica(&[]);
+        let _sentinel = watch(&replica);
+        primary.write("precious", 1);
         primary.restart();
-        eventually("they have failed over", || watchers.iter().all(|it| it.primary_port() != port));
-        for replica in &replicas {
-            assert_eq!(replica.client().shown("GET precious"), "\"v\"");
+        primary.write("new", 1);
+        await_keys(&replica, keys);
+        assert!(!replica.log().contains("Keeping the data"), "{}", replica.log());
+        assert!(replica.dir().join("dump.rdb.before-resync").exists());
+    }
+}
+
+/// Makes a server believe that a sentinel watches it. That sentinel never fails over.
+fn watch(server: &Server) -> Client {
+    let mut sentinel = server.client();
+    sentinel.line("SUBSCRIBE __sentinel__:hello");
+    sentinel
+}
+
+#[test]
+fn a_primary_with_an_old_snapshot_refuses_writes_for_a_bounded_time() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    // This snapshot is from before the server had a replication offset.
+    primary.write("old", 0);
+    assert_eq!(primary.server.client().shown("SAVE"), "OK");
+    let replica = primary.replica(&[]);
+    let _sentinel = watch(&replica);
+    primary.write("precious", 1);
+    primary.restart();
+    let mut client = primary.server.client();
+    for _ in 0..14 {
+        sleep(Duration::from_secs(2));
+        assert!(client.shown("SET k v").contains("READONLY This primary has restarted"));
+        assert_eq!(replica.client().info("replication", "master_lost_history"), "yes");
+    }
+    assert_eq!(client.info("replication", "waiting_for_failover"), "1");
+    sleep(Duration::from_secs(4));
+    assert_eq!(client.shown("SET old w"), "OK");
+    await_keys(&replica, 1);
+    assert!(replica.dir().join("dump.rdb.before-resync").exists());
+}
+
+#[test]
+fn a_primary_gives_up_its_new_writes_only_for_more_old_ones() {
+    simulate!();
+    for (new_writes, yields) in [(5, true), (500, false)] {
+        let mut primary = Primary::start(Program::Ochre, &[]);
+        let replica = primary.replica(&[]);
+        let _sentinel = watch(&replica);
+        (0..100).for_each(|key| primary.write(&format!("old:{key}"), 1));
+        replica.signal("-STOP");
+        primary.restart();
+        let mut client = primary.server.client();
+        (0..new_writes).for_each(|key| drop(client.line(&format!("SET new:{key} v"))));
+        replica.signal("-CONT");
+        sleep(Duration::from_secs(3));
+        assert_eq!(client.line("SET k v").error().is_some(), yields, "{new_writes} writes");
+        assert_eq!(client.shown("CONFIG SET restart-protection no"), "OK");
+        assert_eq!(client.shown("SET k v"), "OK");
+    }
+}
+
+#[test]
+fn a_former_primary_sets_its_data_aside_only_if_it_has_writes_of_its_own() {
+    simulate!();
+    for (command, has_copy) in [("PUBLISH channel message", false), ("SET late v", true)] {
+        let primary = Primary::start(Program::Ochre, &[]);
+        let successor = primary.replica(&[]);
+        primary.write("shared", 1);
+        assert_eq!(successor.client().shown("REPLICAOF NO ONE"), "OK");
+        let mut client = primary.server.client();
+        client.line(command);
+        follow(&mut client, &successor);
+        await_keys(&primary.server, 1);
+        assert_eq!(primary.folder.join("dump.rdb.before-resync").exists(), has_copy);
+        for question in ["INFO replication", "RECORDER EVENTS 100", "RECORDER FINDINGS"] {
+            let answer = client.shown(question);
+            assert_eq!(answer.contains("before-resync"), has_copy, "{question}: {answer}");
         }
     }
 }
 
 #[test]
+fn both_roles_go_on_by_partial_synchronization_after_a_restart_on_the_aof() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &["--appendonly", "yes"]);
+    let port = primary.server.port().to_string();
+    let options = ["--appendonly", "yes", "--replicaof", "127.0.0.1", &port];
+    let mut replica = Primary::start(Program::Ochre, &options);
+    let mut writer = primary.server.client();
+    writer.line("SELECT 3");
+    writer.line("INCR n");
+    assert_eq!(writer.shown("WAITAOF 1 1 0"), "[(int) 1, (int) 1]");
+    confirm(&mut writer, "k", 1);
+
+    // The stream goes on in database 3 without a SELECT, and only the primary's AOF has it.
+    replica.server.kill();
+    writer.line("INCR n");
+    primary.restart();
+    replica.restart();
+    await_link(&mut replica.server.client());
+    let mut client = primary.server.client();
+    same(&mut client, &mut [&mut replica.server.client()]);
+    assert_eq!((stat(&mut client, "sync_full"), stat(&mut client, "sync_partial_ok")), (0, 1));
+}
+
+#[test]
+fn the_only_primary_hands_over_with_the_documented_replication_user() {
+    simulate!();
+    let settings = "shutdown-on-sigterm failover\nuser copy on >secret +psync +replconf +ping\n\
+                    masteruser copy\nmasterauth secret";
+    let cluster = Cluster::start_with(&[&Program::Ochre; 2], 1, settings);
+    confirm(&mut cluster.0[0].client(), "b", 1);
+    cluster.0[0].signal("-TERM");
+    sleep(Duration::from_millis(500));
+    assert!(cluster.0[0].log().contains("bye bye"));
+    assert_eq!(cluster.0[1].client().shown("GETSET b w"), "\"v\"");
+}
+
+#[test]
 fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
+    simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
     let replica = primary.replica(&[]);
     primary.write("precious", 1);
@@ -101,6 +228,7 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
 
 #[test]
 fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
+    simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
     let (folder, port) = (Folder::new("both"), primary.server.port().to_string());
     let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();
@@ -116,6 +244,7 @@ fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
 
 #[test]
 fn a_primary_that_has_lost_nothing_is_followed_at_once() {
+    simulate!();
     for (options, before_restart) in [
         (&["--appendonly", "yes"][..], "PING"),
         (&[], "SAVE"),
@@ -136,9 +265,9 @@ fn a_primary_that_has_lost_nothing_is_followed_at_once() {
     }
 }
 
-/// After two restarts, the primary's snapshot no longer names the replica's history.
 #[test]
-fn a_primary_with_a_snapshot_never_answers_nohistory() {
+fn a_replica_that_has_missed_two_restarts_is_known_to_be_behind() {
+    simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
     let replica = primary.replica(&[]);
     primary.write("old", 1);
@@ -151,7 +280,7 @@ fn a_primary_with_a_snapshot_never_answers_nohistory() {
     }
     assert_eq!(replica.client().shown("CONFIG SET masteruser '' masterauth ''"), "OK");
     await_keys(&replica, 3);
-    assert!(!replica.log().contains("restarted without"), "{}", replica.log());
+    assert!(!replica.log().contains("lack"), "{}", replica.log());
 }
 
 #[test]
@@ -174,6 +303,7 @@ fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_empty() {
 
 #[test]
 fn in_a_cluster_a_primary_that_has_saved_all_writes_stays_the_primary() {
+    simulate!();
     let mut cluster = Cluster::start_with(&[&Program::Ochre; 2], 1, "repl-ping-replica-period 1");
     confirm(&mut cluster.0[0].client(), "b", 1);
     cluster.0[0].ok("SAVE");
@@ -187,6 +317,7 @@ fn in_a_cluster_a_primary_that_has_saved_all_writes_stays_the_primary() {
 
 #[test]
 fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
+    simulate!();
     let (folder, port) = (Folder::new("expiring"), free_port().to_string());
     let options = ["--port", &port, "--save", "3600 1", "--repl-diskless-sync-delay", "0"];
     let (mut primary, replica) = (folder.server(&options), ochre(&[]));
@@ -209,6 +340,7 @@ fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
 /// A reload in the middle of a full synchronization would delete the keys that have arrived.
 #[test]
 fn a_replica_that_is_loading_refuses_to_reload() {
+    simulate!();
     let primary = Primary::start(Program::Ochre, &[]);
     let mut writer = primary.server.client();
     (0..2000).for_each(|key| drop(writer.line(&format!("SET {key} v"))));

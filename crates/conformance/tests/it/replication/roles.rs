@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ochre_conformance::commands::Commands;
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::replication::replica::{
@@ -229,7 +230,7 @@ fn roles_change_under_load() {
         }
         for round in 0..6 {
             let (new, old) = if round % 2 == 0 { (1, 0) } else { (0, 1) };
-            std::thread::sleep(Duration::from_millis(100));
+            sleep(Duration::from_millis(100));
             control[new].cmd(&["REPLICAOF", "NO", "ONE"]);
             follow(&mut control[old], &servers[new]);
             await_link(&mut control[old]);
@@ -311,8 +312,8 @@ fn a_primary_that_is_demoted_while_keys_expire_goes_idle() {
     client.line("REPLICAOF 127.0.0.1 1");
     assert!(client.integer("DBSIZE") > 0, "all keys have expired before the demotion");
     // An idle loop makes ten iterations a second.
-    let (began, before) = (std::time::Instant::now(), stat(&mut client, "eventloop_cycles"));
-    std::thread::sleep(Duration::from_secs(1));
+    let (began, before) = (Instant::now(), stat(&mut client, "eventloop_cycles"));
+    sleep(Duration::from_secs(1));
     let cycles = stat(&mut client, "eventloop_cycles") - before;
     assert!((cycles as f64) < 300.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");
 }

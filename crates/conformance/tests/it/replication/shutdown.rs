@@ -3,9 +3,10 @@
 //!
 //! The replica is a bare connection, which acknowledges when the test says so.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Server, Value};
 
 use crate::replication::replica::{await_link, follow, ochre};
@@ -53,6 +54,7 @@ fn begin(primary: &Server) -> (Client, Client) {
 
 #[test]
 fn it_waits_until_replicas_are_level_and_holds_writes_back() {
+    simulate!();
     let mut primary = primary("3600");
     let mut link = lagging(&primary);
     let (mut client, _asker) = begin(&primary);
@@ -73,6 +75,7 @@ fn it_waits_until_replicas_are_level_and_holds_writes_back() {
 
 #[test]
 fn it_waits_no_longer_than_it_may() {
+    simulate!();
     let mut primary = primary("1");
     let _link = lagging(&primary);
     let began = Instant::now();
@@ -86,6 +89,7 @@ fn it_waits_no_longer_than_it_may() {
 
 #[test]
 fn a_wait_can_be_called_off() {
+    simulate!();
     let mut primary = primary("3600");
     let mut link = lagging(&primary);
     let (mut client, mut asker) = begin(&primary);
@@ -131,12 +135,12 @@ fn a_wait_can_be_called_off() {
 
 #[test]
 fn signals_wait_too_and_say_when_not() {
+    simulate!();
     for (flags, waits) in [("default", true), ("now", false)] {
         let mut primary = primary("2");
         let _link = lagging(&primary);
         primary.client().cmd(&["CONFIG", "SET", "shutdown-on-sigterm", flags]);
-        let status = std::process::Command::new("kill").arg(primary.pid().to_string()).status();
-        assert!(status.unwrap().success());
+        primary.signal("-TERM");
         assert_eq!(primary.await_exit(), Some(0));
         let log = primary.log();
         assert_eq!(log.contains("Waiting for replicas"), waits, "{log}");
@@ -146,6 +150,7 @@ fn signals_wait_too_and_say_when_not() {
 
 #[test]
 fn a_data_set_that_cannot_be_saved_keeps_the_server_after_the_wait() {
+    simulate!();
     let mut primary = primary("1");
     let _link = lagging(&primary);
     let mut client = primary.client();

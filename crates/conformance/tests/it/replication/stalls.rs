@@ -40,6 +40,7 @@ fn a_paused_replica_receives_only() {
 /// A stalled replica reconnects only after it resumes, and must then catch up.
 #[test]
 fn a_replica_that_stands_still_makes_no_link() {
+    simulate!();
     let (primary, replica) = (ochre(&["--repl-backlog-size", "16384"]), ochre(&[]));
     let (mut a, mut b) = (primary.client(), replica.client());
     follow(&mut b, &primary);
@@ -65,6 +66,7 @@ fn a_replica_that_stands_still_makes_no_link() {
 /// when it disconnects.
 #[test]
 fn what_is_kept_for_replicas() {
+    simulate!();
     let (primary, replica) = (ochre(&["--repl-backlog-size", "100mb"]), ochre(&[]));
     let (mut a, mut b) = (primary.client(), replica.client());
     a.line("CONFIG SET client-output-buffer-limit 'replica 512k 0 0'");

@@ -1,6 +1,7 @@
 //! FUNCTION and FCALL, side by side with redis-server 7.0.15.
 
 use ochre_testkit::oracle::{Norm, Resp};
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Server, Value};
 
 use crate::redis7_pair;
@@ -203,12 +204,12 @@ fn a_slow_load_does_not_end_during_a_pause() {
     let code = load(&format!("for i = 1, 2000000 do end {FUNCTIONS}"));
     for delay in 0..6 {
         loader.send(&["FUNCTION", "LOAD", &code]);
-        std::thread::sleep(std::time::Duration::from_millis(delay));
+        sleep(std::time::Duration::from_millis(delay));
         assert_eq!(admin.shown("CLIENT PAUSE 60000 WRITE"), "OK");
         // This waits for writes that already hold their locks.
         admin.line("KEYS *");
         let paused = admin.line("FUNCTION LIST");
-        std::thread::sleep(std::time::Duration::from_millis(150));
+        sleep(std::time::Duration::from_millis(150));
         assert_eq!(admin.line("FUNCTION LIST"), paused);
         admin.line("CLIENT UNPAUSE");
         loader.reply();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Server, Value};
 
 fn text(value: Value) -> String {
@@ -47,14 +48,14 @@ fn loops_end_everywhere() {
     let (mut runner, mut other) = (server.client(), server.client());
     for script in LOOPS {
         runner.send(&["EVAL", script, "0"]);
-        std::thread::sleep(Duration::from_millis(200));
+        sleep(Duration::from_millis(200));
         assert!(text(other.cmd(&["GET", "x"])).starts_with("BUSY"), "{script}");
         assert_eq!(other.cmd(&["SCRIPT", "KILL"]), Value::Status(b"OK".to_vec()), "{script}");
         assert!(text(runner.reply()).starts_with("ERR Script killed by user"), "{script}");
         assert_eq!(other.cmd(&["GET", "x"]), Value::NullBulk);
     }
     runner.send(&["EVAL", LOOPS[0], "0"]);
-    std::thread::sleep(Duration::from_millis(200));
+    sleep(Duration::from_millis(200));
     other.send(&["SHUTDOWN", "NOSAVE"]);
     assert!(server.await_exit().is_some(), "the server goes on");
 }
@@ -132,7 +133,7 @@ fn similar_strings_do_not_collide() {
     let server = Server::ochre(&[]);
     let script = "local all, head, tail = {}, ('x'):rep(970), ('x'):rep(25)
         for i = 10000, 49999 do all[head .. i .. tail] = true end return 1";
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     assert_eq!(server.client().cmd(&["EVAL", script, "0"]).error(), None);
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Server, Value};
 
 /// During an endless script, clients of another event loop get BUSY and can kill it.
@@ -13,7 +14,7 @@ fn a_script_that_does_not_end() {
     let mut runner = server.client();
     let mut others: Vec<_> = (0..3).map(|_| server.client()).collect();
     runner.send(&["EVAL", "while true do pcall(function() while true do end end) end", "0"]);
-    std::thread::sleep(Duration::from_millis(600));
+    sleep(Duration::from_millis(600));
     for other in &mut others {
         other.send(&["GET", "x"]);
         other.send(&["SCRIPT", "KILL"]);
@@ -52,21 +53,21 @@ fn who_came_with_a_script_that_does_not_end() {
     }
     // All commands arrive while the event loop sleeps.
     sleeper.send(&["DEBUG", "SLEEP", "0.3"]);
-    std::thread::sleep(Duration::from_millis(100));
+    sleep(Duration::from_millis(100));
     runner.send(&["EVAL", "while true do end", "0"]);
-    std::thread::sleep(Duration::from_millis(20));
+    sleep(Duration::from_millis(20));
     other.send(&["GET", "x"]);
     // The other client is served, and gets BUSY once the script has run for 50 ms.
     let mut reply = other.reply();
-    let until = std::time::Instant::now() + Duration::from_secs(30);
+    let until = Instant::now() + Duration::from_secs(30);
     while !matches!(&reply, Value::Error(text) if text.starts_with(b"BUSY")) {
         assert_eq!(reply, Value::NullBulk);
-        assert!(std::time::Instant::now() < until, "it is never busy");
+        assert!(Instant::now() < until, "it is never busy");
         reply = other.cmd(&["GET", "x"]);
     }
     // The script's client sends more while its script runs.
     runner.send(&["PING"]);
-    std::thread::sleep(Duration::from_millis(200));
+    sleep(Duration::from_millis(200));
     assert_eq!(other.cmd(&["SCRIPT", "KILL"]), Value::Status(b"OK".to_vec()));
     assert!(matches!(runner.reply(), Value::Error(_)));
     assert_eq!(runner.reply(), Value::Status(b"PONG".to_vec()));

@@ -11,9 +11,10 @@
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value, login_options};
 
 use crate::replication::replica::{await_link, follow, ochre, same};
@@ -107,7 +108,7 @@ impl Traffic {
             let client = named(sentinels).and_then(|port| Some((port, connect(port)?)));
             match client {
                 Some((port, mut client)) => self.write_to(port, &mut client, writer, &mut count),
-                None => std::thread::sleep(Duration::from_millis(5)),
+                None => sleep(Duration::from_millis(5)),
             }
         }
     }
@@ -120,7 +121,7 @@ impl Traffic {
             match client.try_cmd(&["SET", &key, &key]) {
                 Ok(Value::Status(_)) => {}
                 _ => {
-                    std::thread::sleep(Duration::from_millis(5));
+                    sleep(Duration::from_millis(5));
                     return;
                 }
             }

@@ -149,6 +149,7 @@ fn mixed_sets_agree() {
 /// replica.
 #[test]
 fn a_majority_is_needed() {
+    simulate!();
     let mut servers = three(&Program::Ochre);
     // A single sentinel meets the quorum but is not a majority.
     let mut watchers: Vec<Watcher> =
@@ -178,6 +179,7 @@ fn a_majority_is_needed() {
 /// A returning primary and a misconfigured replica are pointed at the current primary.
 #[test]
 fn servers_are_corrected() {
+    simulate!();
     let servers = three(&Program::Ochre);
     let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
     settled(&watchers);
@@ -194,6 +196,7 @@ fn servers_are_corrected() {
 /// FAILOVER of a live primary: forced, and coordinated, in which no write is lost.
 #[test]
 fn operators_fail_over() {
+    simulate!();
     let servers = three(&Program::Ochre);
     let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
     settled(&watchers);
@@ -220,6 +223,7 @@ fn operators_fail_over() {
 /// A restarted sentinel restores its state from the file, before it receives any message.
 #[test]
 fn a_restart_keeps_what_was_known() {
+    simulate!();
     let mut servers = three(&Program::Ochre);
     let mut watchers: Vec<Watcher> =
         (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
@@ -247,6 +251,7 @@ fn a_restart_keeps_what_was_known() {
 /// Notification and client reconfiguration scripts are run.
 #[test]
 fn scripts_are_told() {
+    simulate!();
     let mut servers = three(&Program::Ochre);
     let folder = servers[1].dir().to_owned();
     let script = |name: &str| {
@@ -276,6 +281,7 @@ fn scripts_are_told() {
 /// Sentinels authenticate to servers and to each other.
 #[test]
 fn passwords() {
+    simulate!();
     let options = ["--requirepass", "s3cret", "--masterauth", "s3cret"];
     let servers: Vec<Server> = (0..3).map(|_| Server::ochre(&options)).collect();
     let login = |server: &Server| {

@@ -3,12 +3,14 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ochre_testkit::child::Child;
 use ochre_testkit::server::{in_path, peer_binary};
 use ochre_testkit::skip::may_use;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Value, free_port, login};
 
 /// Timeout for a failover, allowing for a loaded machine.
@@ -19,7 +21,7 @@ pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        sleep(Duration::from_millis(20));
     }
 }
 
@@ -106,8 +108,7 @@ impl Watcher {
         if self.kind == Kind::Ochre {
             command.arg("--sentinel");
         }
-        let errors = log.try_clone().unwrap();
-        self.child = Some(command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn().unwrap());
+        self.child = Some(Child::spawn(&mut command, log).unwrap());
         eventually("a sentinel answers", || {
             let ended = self.child.as_mut().is_none_or(|child| child.try_wait().unwrap().is_some());
             assert!(!ended, "{:?} ended: {}", self.kind, self.log());
@@ -119,9 +120,7 @@ impl Watcher {
     /// Ends the process, as a crash would.
     pub(crate) fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // The process may have exited already.
-            drop(child.kill());
-            drop(child.wait());
+            child.kill();
         }
     }
 

@@ -1,8 +1,9 @@
 //! An administrative command has taken effect when it replies: R2.4, G5.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Folder, Server};
 
 use super::{
@@ -57,7 +58,7 @@ fn a_failover_keeps_a_slow_write_that_the_pause_met() {
     writer.line("DEL result");
     let replica = replica_of(&primary, &[]);
     writer.send(&union);
-    std::thread::sleep(Duration::from_millis(10));
+    sleep(Duration::from_millis(10));
     fail_over(&mut admin, &mut writer, &replica);
 }
 
@@ -147,7 +148,7 @@ fn a_pause_stops_a_batch_of_the_primary() {
     assert_eq!(admin.shown("CLIENT PAUSE 600000 WRITE"), "OK");
     let state = |admin: &mut Client| (admin.shown("GET count"), offset(admin, "slave_repl_offset"));
     let paused = state(&mut admin);
-    std::thread::sleep(Duration::from_millis(100));
+    sleep(Duration::from_millis(100));
     assert_eq!(state(&mut admin), paused);
 
     assert_eq!(admin.shown("CLIENT UNPAUSE"), "OK");

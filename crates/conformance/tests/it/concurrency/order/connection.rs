@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Value};
 
 use super::{Pause, beside, clients, element, fill, rounds, server, signal, suspend};
@@ -46,7 +47,7 @@ fn a_write_behind_a_sort_runs_after_its_client_has_closed() {
         writer.send(&["RPUSH", "list", "last"]);
         close(writer);
         // The writes are spread out, so that some arrive during the SORT.
-        std::thread::sleep(Duration::from_millis(2));
+        sleep(Duration::from_millis(2));
     }
     assert_eq!(sorter.reply().error(), None);
     wait_until("all writes have run", || (sorter.integer("LLEN list") == expected).then_some(()));
@@ -72,7 +73,7 @@ fn waiting_clients_are_answered_after_the_server_has_stalled() {
                 readers.iter_mut().for_each(|reader| reader.send(&["GET", "key"]));
             }
         });
-        std::thread::sleep(Duration::from_millis(50));
+        sleep(Duration::from_millis(50));
         signal(&server, "-CONT");
     }
     for reader in &mut readers {

@@ -21,9 +21,10 @@ mod turns;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Server, Value};
 
 /// Options that keep a script from causing BUSY errors, however slow the machine is.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Server, Value};
 
 use super::{
@@ -93,7 +94,7 @@ fn ping_is_answered_beside_a_blocked_move_and_a_long_script() {
     for pusher in &mut pushers {
         pusher.send(&["RPUSH", "source", "job"]);
         // The pushes are spread out, so that each one finds the source's shard free.
-        std::thread::sleep(Duration::from_millis(5));
+        sleep(Duration::from_millis(5));
         assert_eq!(other.shown("PING"), "PONG");
     }
 }

@@ -6,12 +6,13 @@ use super::data::BUSY_LOOP;
 use super::{atomicity, delivery};
 use ochre_base::rng::Rng;
 use ochre_testkit::Folder;
+use ochre_testkit::time::Instant;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Performs and checks one operation, given a connection to the primary. Only `Ok` counts as a
 /// completed operation.

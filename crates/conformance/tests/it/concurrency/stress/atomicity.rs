@@ -7,11 +7,12 @@ use super::data::{
     ACCOUNTS, BUSY_LOOP, LARGE, MONEY, SLOW_READ, account_keys, member, transfer_script,
 };
 use ochre_testkit::Value;
+use ochre_testkit::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Each row has a name, the mean pause in milliseconds, and one step for each thread.
 pub(super) const CLIENTS: &[Kind] = &[

@@ -1,10 +1,11 @@
 //! A connection that returns refusals, disconnections and hangs as values, with the command that
 //! met them. Commands are lines of text (see [`ochre_testkit::line::words`]).
 
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Value, line, push_command};
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A command without a reply for this long counts as a hang.
 const REPLY_MAX: Duration = Duration::from_secs(60);
@@ -63,7 +64,7 @@ pub(super) fn wait_for(what: &str, mut holds: impl FnMut() -> Outcome<bool>) -> 
             Err(failure) => return Err(failure),
         }
         ensure(Instant::now() < deadline, || format!("hang: waited {WAIT_MAX:?} for {what}"))?;
-        std::thread::sleep(Duration::from_millis(20));
+        sleep(Duration::from_millis(20));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::actor::{Actor, Kind, Round};
 use super::connection::{Connection, Outcome, ensure, no_effect, number, wait_for};
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder};
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
@@ -114,7 +115,7 @@ fn disconnect_replica(me: &mut Actor, c: &mut Connection) -> Outcome {
 /// Makes snapshots last for a while, so that evictions, flushes and expiry happen during them.
 fn slow_snapshots_down(me: &mut Actor, c: &mut Connection) -> Outcome {
     c.insist("CONFIG SET rdb-key-save-delay 1000")?;
-    std::thread::sleep(Duration::from_millis(me.below(400)));
+    sleep(Duration::from_millis(me.below(400)));
     c.insist("CONFIG SET rdb-key-save-delay 0")
 }
 
@@ -124,7 +125,7 @@ fn connect_slow_replica(me: &mut Actor, _: &mut Connection) -> Outcome {
     let link = Client::try_connect(me.round.primary_port).and_then(|mut link| {
         link.try_send_raw(b"REPLCONF capa eof capa psync2\r\nPSYNC ? -1\r\n").map(|()| link)
     });
-    std::thread::sleep(Duration::from_millis(me.below(300)));
+    sleep(Duration::from_millis(me.below(300)));
     ensure(link.is_ok(), || "cannot ask for a synchronization".into())
 }
 
@@ -176,7 +177,7 @@ fn limit_memory(me: &mut Actor, c: &mut Connection) -> Outcome {
     let limit = number(&c.info("used_memory")?)? + me.pick(&[-512, 0, 512, 2048]) * KIB;
     let policy = me.pick(&["volatile-lru", "volatile-random", "volatile-ttl"]);
     c.call(&format!("CONFIG SET maxmemory-policy {policy} maxmemory {limit}"))?;
-    std::thread::sleep(Duration::from_millis(me.below(300)));
+    sleep(Duration::from_millis(me.below(300)));
     c.insist("CONFIG SET maxmemory 0")
 }
 

@@ -47,11 +47,12 @@ use crate::{PrintSeed, seed};
 use actor::{Actor, Kind, Progress, Round};
 use connection::{Connection, Failure, Outcome, WAIT_MAX, ensure, wait_for};
 use ochre_base::rng::Rng;
+use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Folder, Program, Server};
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
 use std::thread::{self, ScopedJoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum seconds of load in one round.
 const ROUND_SECONDS: u64 = 12;
@@ -265,7 +266,7 @@ fn run_load(plan: &Plan, round: &Round, rng: &mut Rng) {
 /// Waits for `duration`, and then until each thread has completed `count` more operations.
 fn await_progress(round: &Round, running: &[Running], count: u64, duration: Duration) {
     let mut behind: Vec<_> = running.iter().map(|r| (r, r.progress.completed() + count)).collect();
-    thread::sleep(duration);
+    sleep(duration);
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         behind.retain(|(r, goal)| !r.thread.is_finished() && r.progress.completed() < *goal);
@@ -279,7 +280,7 @@ fn await_progress(round: &Round, running: &[Running], count: u64, duration: Dura
         if Instant::now() > deadline {
             break;
         }
-        thread::sleep(Duration::from_millis(10));
+        sleep(Duration::from_millis(10));
     }
     for (r, _) in behind {
         let reason = r.progress.last_refusal.lock().unwrap();
@@ -295,7 +296,7 @@ fn stop(running: Vec<Running>) {
     }
     // A panic must not propagate before all other threads are told to stop.
     while !running.iter().all(|r| r.thread.is_finished()) {
-        thread::sleep(Duration::from_millis(5));
+        sleep(Duration::from_millis(5));
     }
 }
 
@@ -307,7 +308,7 @@ fn settle(plan: &Plan, round: &Round) -> Outcome<data::Contents> {
         Ok(primary.info("connected_clients")? == "1" && primary.info("blocked_clients")? == "0")
     })?;
     primary.call("CONFIG SET maxmemory 0")?;
-    thread::sleep(SHORT_TTL_MAX);
+    sleep(SHORT_TTL_MAX);
     for kind in &plan.kinds {
         round.check(kind.name, (kind.final_check)(round, &mut primary));
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder, Server};
 
 use crate::replication::replica::{await_link, follow, ochre};
@@ -37,6 +38,7 @@ fn with_unfinished_aof(folder: &Folder) -> (Server, Client) {
 
 #[test]
 fn a_write_during_a_slow_promotion_is_logged() {
+    simulate!();
     let (folder, primary) = (Folder::new("promotion"), ochre(&[]));
     let mut replica = folder.server(&AOF);
     let [mut admin, mut reader, mut writer] = [(); 3].map(|()| replica.client());
@@ -49,9 +51,9 @@ fn a_write_during_a_slow_promotion_is_logged() {
     for command in [&["MULTI"][..], &["LCS", "a", "a", "LEN"], &["PING"], &["EXEC"]] {
         reader.send(command);
     }
-    std::thread::sleep(Duration::from_millis(20));
+    sleep(Duration::from_millis(20));
     source.line("DEL a");
-    std::thread::sleep(Duration::from_millis(20));
+    sleep(Duration::from_millis(20));
     admin.send(&["REPLICAOF", "NO", "ONE"]);
     wait_until("a write is accepted", || writer.line("INCR n").integer());
     admin.reply();
@@ -61,6 +63,7 @@ fn a_write_during_a_slow_promotion_is_logged() {
 
 #[test]
 fn a_shutdown_right_after_a_full_synchronization_keeps_all_writes() {
+    simulate!();
     let (folder, primary) = (Folder::new("synchronized"), ochre(&[]));
     primary.client().line("SET old 1");
     let mut replica = folder.server(&AOF);
@@ -75,6 +78,7 @@ fn a_shutdown_right_after_a_full_synchronization_keeps_all_writes() {
 
 #[test]
 fn the_aof_can_be_switched_off_in_and_beside_a_transaction() {
+    simulate!();
     let server = ochre(&AOF);
     let (mut admin, mut other) = (server.client(), server.client());
     for line in ["MULTI", "SET a 1", "CONFIG SET appendonly no", "EXEC"] {
@@ -93,6 +97,7 @@ fn the_aof_can_be_switched_off_in_and_beside_a_transaction() {
 
 #[test]
 fn waitaof_confirms_nothing_before_the_first_aof_is_complete() {
+    simulate!();
     let folder = Folder::new("first-aof");
     let (mut server, mut client) = with_unfinished_aof(&folder);
     assert_eq!(client.shown("WAITAOF 1 0 100"), "[(int) 0, (int) 0]");
@@ -105,6 +110,7 @@ fn waitaof_confirms_nothing_before_the_first_aof_is_complete() {
 
 #[test]
 fn the_commands_of_an_unfinished_aof_never_come_back() {
+    simulate!();
     let folder = Folder::new("unfinished-aof");
     with_unfinished_aof(&folder).0.kill();
     for starts in 1..=2 {
@@ -116,6 +122,7 @@ fn the_commands_of_an_unfinished_aof_never_come_back() {
 
 #[test]
 fn a_second_shutdown_lets_no_write_past_the_final_save() {
+    simulate!();
     let folder = Folder::new("second-shutdown");
     let mut server = folder.server(&["--save", "3600 1", "--io-threads", "4"]);
     let [mut first, mut second, mut writer] = [(); 3].map(|()| server.client());
@@ -124,7 +131,7 @@ fn a_second_shutdown_lets_no_write_past_the_final_save() {
     first.send(&["SHUTDOWN"]);
     wait_until("the save begins", || server.log().contains("Saving the final").then_some(()));
     second.send(&["SHUTDOWN"]);
-    std::thread::sleep(Duration::from_millis(300));
+    sleep(Duration::from_millis(300));
     assert!(!writer.try_cmd(&["SHUTDOWN", "ABORT"]).is_ok_and(|reply| reply.error().is_none()));
     assert!(writer.try_cmd(&["SET", "late", "1"]).is_err());
     assert_eq!(server.await_exit(), Some(0));
@@ -139,8 +146,7 @@ fn nosave_ends_a_final_save_that_takes_too_long() {
     client.line("CONFIG SET busy-reply-threshold 10");
     script.send(&["EVAL", "redis.call('SET', 'a', 1) while true do end", "0"]);
     wait_until("the script is busy", || client.line("PING").error().map(drop));
-    let kill = std::process::Command::new("kill").arg(server.pid().to_string()).status();
-    assert!(kill.unwrap().success());
+    server.signal("-TERM");
     wait_until("the save begins", || server.log().contains("Saving the final").then_some(()));
     client.send(&["SHUTDOWN", "NOSAVE"]);
     assert_eq!(server.await_exit(), Some(0));
@@ -148,6 +154,7 @@ fn nosave_ends_a_final_save_that_takes_too_long() {
 
 #[test]
 fn an_interrupted_full_synchronization_leaves_the_files_alone() {
+    simulate!();
     for files in [["--appendonly", "yes"], ["--save", "1 1"]] {
         let (folder, mut primary) = (Folder::new("interrupted"), ochre(&[]));
         primary.client().line("DEBUG POPULATE 20000 key 1000");
@@ -163,7 +170,7 @@ fn an_interrupted_full_synchronization_leaves_the_files_alone() {
         primary.kill();
         await_info(&mut client, "loading", "0");
         // The periodic work runs once a second.
-        std::thread::sleep(Duration::from_millis(1200));
+        sleep(Duration::from_millis(1200));
         client.line("SAVE");
         shut_down(&mut replica);
         assert_eq!(folder.server(&files).client().shown("KEYS *"), "[\"old\"]");
@@ -172,6 +179,7 @@ fn an_interrupted_full_synchronization_leaves_the_files_alone() {
 
 #[test]
 fn a_full_synchronization_does_not_cancel_the_final_save() {
+    simulate!();
     let primary = ochre(&["--repl-diskless-sync-delay", "1"]);
     let mut replica = ochre(&["--save", "3600 1", "--rdb-key-save-delay", "25000"]);
     let mut client = replica.client();
@@ -184,6 +192,7 @@ fn a_full_synchronization_does_not_cancel_the_final_save() {
 
 #[test]
 fn a_change_of_dir_does_not_leave_the_aof_behind() {
+    simulate!();
     let (old, new) = (Folder::new("old-dir"), Folder::new("new-dir"));
     let mut server = old.server(&["--appendonly", "yes", "--enable-protected-configs", "yes"]);
     let mut client = server.client();
@@ -200,6 +209,7 @@ fn a_change_of_dir_does_not_leave_the_aof_behind() {
 
 #[test]
 fn a_promotion_saves_the_writes_of_a_writable_replica() {
+    simulate!();
     let (folder, primary) = (Folder::new("writable"), ochre(&[]));
     let mut replica = folder.server(&["--appendonly", "yes", "--replica-read-only", "no"]);
     let mut client = replica.client();
@@ -215,6 +225,7 @@ fn a_promotion_saves_the_writes_of_a_writable_replica() {
 
 #[test]
 fn a_shutdown_writes_the_aof_that_waits_for_a_snapshot() {
+    simulate!();
     let folder = Folder::new("scheduled-aof");
     let mut server = folder.server(&["--rdb-key-save-delay", "20000"]);
     let mut client = server.client();

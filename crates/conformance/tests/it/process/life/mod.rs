@@ -270,9 +270,7 @@ fn end(server: &mut Server, setup: &Setup<'_>, how: End, counts: &[Count]) {
                 assert_eq!(server.await_exit(), Some(0));
             }
             End::Terminate => {
-                let pid = server.pid().to_string();
-                let sent = std::process::Command::new("kill").args(["-TERM", &pid]).status();
-                assert!(sent.unwrap().success());
+                server.signal("-TERM");
                 assert_eq!(server.await_exit(), Some(0));
             }
             End::Kill => server.kill(),
