@@ -44,6 +44,10 @@ const SECOND_TIER: &[Stage] = &[
     stage("dependencies", "licences and sources, by cargo-deny", dependencies),
     stage("no-default-user", "files and links with the default user off", no_default_user),
     stage("syncs", "the power cuts without each fsync in turn, which must fail", syncs),
+    stage("simulation", "a thousand seeds, each run twice", |_| {
+        simulate(&["--from=0", "--count=1000", "--twice"])
+    }),
+    stage("mutations", "the simulation with each planted fault, which it must find", mutations),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
     stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
@@ -119,6 +123,13 @@ pub(crate) fn test(names: &[&str]) -> Result<()> {
     report.finish(&[])
 }
 
+/// Builds the simulator, and runs it with `options`.
+pub(crate) fn simulate(options: &[&str]) -> Result<()> {
+    // The second package gives the dependencies the features that they have in the tests.
+    cargo::run("build -p ochre-simulator -p ochre-features --quiet")?;
+    succeed(Command::new(cargo::target_dir().join("debug/ochre-simulator")).args(options))
+}
+
 /// Formats, and applies what clippy can fix.
 pub(crate) fn fix() -> Result<()> {
     cargo::run("clippy --workspace --all-targets --fix --allow-dirty --quiet")?;
@@ -147,6 +158,7 @@ pub(crate) fn soak() -> Result<()> {
     report.stage("no-default-user", |tally| {
         count_tests(conformance(&[])?.env("OCHRE_DEFAULT_USER", "off"), tally)
     });
+    report.stage("simulation", |_| simulate(&["--minutes=120"]));
     report.stage("fuzzing", |_| crate::fuzz::run(&[]));
     report.finish(&[])
 }
@@ -196,6 +208,15 @@ fn integration_tests() -> Result<Command> {
     Ok(tests)
 }
 
+fn mutations(tally: &mut Tally) -> Result<()> {
+    count_tests(
+        cargo::command("test --workspace --test seeds -- --nocapture")
+            .env("OCHRE_PLANT", "all")
+            .arg("planted"),
+        tally,
+    )
+}
+
 fn docs(tally: &mut Tally) -> Result<()> {
     succeed(
         cargo::command("doc --workspace --no-deps --quiet").env("RUSTDOCFLAGS", "-D warnings"),
@@ -208,7 +229,8 @@ fn crates(_: &mut Tally) -> Result<()> {
     cargo::run("clippy -p ochre-server --no-default-features --quiet -- -D warnings")?;
     cargo::forget_packaged_crates()?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
-    let private = "bench conformance features fuzz kit-integrations sim testkit".split(' ');
+    let private =
+        "bench conformance features fuzz kit-integrations sim simulator testkit".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
     succeed(package.arg("--exclude=xtask"))
 }

@@ -25,6 +25,7 @@ cargo xtask ci --full         both tiers; installs what they need, and skips not
 cargo xtask ci STAGE..        the named stages alone; --list names them
 cargo xtask install           install the peers and the tools of both tiers
 cargo xtask upstream STAGE UNIT..  single units of a peer's own suite, such as: redis-drop-in unit/wait
+cargo xtask simulate          whole servers under random faults, on simulated time; --help lists the options
 cargo xtask soak              long random runs, for a night
 cargo xtask fix               format, and apply what clippy can fix
 cargo xtask tidy              layers, features, links, file lengths, head comments, where unsafe may live
@@ -49,6 +50,7 @@ fn main() -> ExitCode {
         ["test", ref names @ ..] => ci::test(names),
         ["install"] => install::both_tiers(),
         ["upstream", stage, ref units @ ..] => upstream::run_named(stage, units),
+        ["simulate", ref options @ ..] => ci::simulate(options),
         ["soak"] => ci::soak(),
         ["fix"] => ci::fix(),
         ["tidy"] => tidy::run(),

@@ -101,6 +101,10 @@ pub(crate) fn supervise(run: &Run) {
                 Files::Gone => world.replace_data(node, None),
                 Files::Old(image) => world.replace_data(node, Some(&image)),
             }
+            if run.plan.servers.get(node).is_some_and(|it| it.persistence.has_aof()) {
+                // CONFIG REWRITE may have stored a moment in which the operator had switched it off.
+                world.reconfigure(node, "appendonly yes");
+            }
             let span = ended..world.now() + seconds(1);
             world.history().troubles.push(Trouble { node, cause: Cause::Down, span });
             world.note(format!("node {node} starts"));

@@ -277,10 +277,14 @@ impl World {
         self.history().configurations.insert(self.now(), texts);
     }
 
-    /// Adds lines to the configuration file of a node that is down.
+    /// Adds lines to the configuration file of a node that is down, unless it has them.
     pub(crate) fn reconfigure(&self, node: NodeId, lines: &str) {
         let mut image = self.image(node);
-        let text = format!("{}{lines}\n", read(&image, CONFIGURATION));
+        let text = read(&image, CONFIGURATION);
+        if text.contains(lines) {
+            return;
+        }
+        let text = format!("{text}{lines}\n");
         image.put(Path::new(CONFIGURATION), text.as_bytes());
         self.nodes.lock()[node].disk = TestDisk::new(image);
     }

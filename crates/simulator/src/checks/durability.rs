@@ -54,14 +54,24 @@ fn promises(plan: &Plan, history: &History, life: &Life) -> Vec<Promise> {
         promises.extend(entries.map(|entry| Promise { entry, since, reason }));
     };
 
-    if life.exit == Some(Exit::Code(0)) && persistence != Persistence::Nothing {
+    let switch = format!("node {}: CONFIG SET appendonly", life.node);
+    let switch = history.actions.iter().rfind(|it| it.time < end && it.text.contains(&switch));
+    let is_switched = switch.is_some_and(|it| it.time + seconds(3) > life.span.start);
+    let keeps_files = match persistence {
+        Persistence::Nothing => false,
+        Persistence::SavePoints | Persistence::EverySecond => true,
+        // It has no save points.
+        Persistence::Always => !is_switched,
+    };
+    if life.exit == Some(Exit::Code(0)) && keeps_files {
         // A replica may apply more during its last save.
         let is_primary = life.states.last().is_some_and(|state| state.role == Role::Primary);
         let since = last_time("Received SIGTERM").filter(|_| !is_primary).unwrap_or(end);
         promise_all(since, "it had at its shutdown");
     }
     // After a full synchronization, an AOF protects nothing until it has been rewritten.
-    let is_complete = last_time("Loading DB in memory") <= last_time("rewrite finished");
+    let is_complete =
+        !is_switched && last_time("Loading DB in memory") <= last_time("rewrite finished");
     if let Some(saved) = last_time("Background saving terminated with success")
         && let Some(began) = life.lines("Saving...").rfind(|line| line.time < saved)
         && !life.logs("Background saving error", began.time..saved)

@@ -5,7 +5,7 @@ pub(crate) mod cluster;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use ochre_os::thread;
 
 use crate::client::field;
@@ -23,6 +23,8 @@ const AFTERMATH: Duration = seconds(10);
 pub(crate) enum Order {
     Save,
     Rewrite,
+    /// Switches the AOF off, and on again.
+    SwitchAof,
     /// Lowers `maxmemory` to what a server uses.
     LimitMemory,
     /// Closes the links of replication.
@@ -48,7 +50,7 @@ impl Order {
             Topology::Sentinel => &[KillLinks, HandOver, Force],
             Topology::Cluster => &[KillLinks, HandOver, Force, Reattach, MoveSlot, MoveKeys],
         };
-        [&[Save, Rewrite, LimitMemory], special].concat()
+        [&[Save, Rewrite, SwitchAof, LimitMemory], special].concat()
     }
 }
 
@@ -97,6 +99,12 @@ fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<String> {
     match order {
         Order::Save => tell(run, node, dice.pick(&["SAVE", "BGSAVE SCHEDULE"])),
         Order::Rewrite => tell(run, node, "BGREWRITEAOF"),
+        Order::SwitchAof => {
+            ensure!(run.plan.servers[node].persistence.has_aof(), "node {node} has no AOF");
+            tell(run, node, "CONFIG SET appendonly no")?;
+            thread::sleep(dice.time(seconds(6)));
+            tell(run, node, "CONFIG SET appendonly yes")
+        }
         Order::LimitMemory => {
             let info = run.ask(node, "INFO memory")?;
             let used = field(&info, "used_memory").context("INFO has no used_memory")?;

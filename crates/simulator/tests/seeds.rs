@@ -1,0 +1,39 @@
+//! The simulator itself: its seeds pass and repeat, and they find planted faults.
+
+#![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
+
+use std::process::Command;
+
+/// Each planted fault, the topology that has it, and the rules that it may break.
+const PLANTED: &[(&str, &str, &[&str])] = &[("KeepFirstShard", "cluster", &["recovery"])];
+
+/// The faults that the first tier tries. Few seeds find them.
+const QUICK: usize = 3;
+
+/// Returns whether all seeds have passed, and the output.
+fn simulate(options: &str) -> (bool, String) {
+    let mut simulator = Command::new(env!("CARGO_BIN_EXE_ochre-simulator"));
+    let output = simulator.args(options.split(' ')).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    (output.status.success(), text.into_owned())
+}
+
+#[test]
+fn seeds_pass_and_repeat() {
+    let (has_passed, text) = simulate("--from 0 --count 50 --twice");
+    assert!(has_passed, "{text}");
+}
+
+/// `OCHRE_PLANT=all` tries all of them.
+#[test]
+fn random_seeds_find_planted_faults() {
+    let count = if std::env::var_os("OCHRE_PLANT").is_some() { PLANTED.len() } else { QUICK };
+    for (fault, topology, rules) in &PLANTED[..count] {
+        let (_, text) =
+            simulate(&format!("--from 0 --count 3000 --topology {topology} --plant {fault}"));
+        let failure = text.lines().find(|line| line.starts_with("seed ")).unwrap_or_default();
+        println!("{fault}: {failure}");
+        let rule = failure.split(": ").nth(1).unwrap_or_default();
+        assert!(rules.contains(&rule), "{fault} was not found:\n{text}");
+    }
+}
