@@ -220,7 +220,20 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
 /// A replica that already reports the primary role and has the most data comes first: another
 /// leader promoted it but failed to announce that. Promoting a second one would lose its writes.
 pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
-    let all = || primary.replicas.values().filter(|one| is_candidate(core, primary, one));
+    // A primary that gives way still has its data. Its successor must have more.
+    let is_gone = crate::health::is_silent(core, primary.node.link, primary.options.down_after);
+    let holders =
+        primary.replicas.values().filter(|one| one.holds_out && (!is_gone || answers(core, one)));
+    let least =
+        holders.map(|one| one.offset).max().filter(|_| !core.has(Mutation::ElectAnyReplica));
+    let has_enough = |one: &&Replica| {
+        one.holds_out
+            || Some(one.offset) > least
+            || one.node.role == Role::Primary && Some(one.offset) == least
+    };
+    let all = || {
+        primary.replicas.values().filter(|one| is_candidate(core, primary, one)).filter(has_enough)
+    };
     let most = all().map(|replica| replica.offset).max().unwrap_or(0);
     let is_promoted = |replica: &Replica| {
         replica.node.role == Role::Primary

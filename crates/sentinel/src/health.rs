@@ -88,7 +88,7 @@ enum Who {
 }
 
 /// Whether a link has had no valid reply for longer than `down_after`.
-fn is_silent(core: &Core, id: LinkId, down_after: Millis) -> bool {
+pub(crate) fn is_silent(core: &Core, id: LinkId, down_after: Millis) -> bool {
     let Some(link) = core.links.get(&id) else { return false };
     let elapsed = match link.unanswered_since {
         Some(since) => core.now - since,

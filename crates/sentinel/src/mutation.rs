@@ -29,6 +29,8 @@ pub enum Mutation {
     IgnorePromoted,
     /// Keeps a primary that has restarted without its data.
     TrustEmptyStart,
+    /// Replaces a primary that gives way by a replica that is behind it.
+    ElectAnyReplica,
 }
 
 impl Mutation {
@@ -36,6 +38,7 @@ impl Mutation {
     pub fn named(name: &str) -> Option<Self> {
         use Mutation::*;
         let all = [
+            ElectAnyReplica,
             VoteTwice,
             ForgetVotes,
             LeadByPlurality,

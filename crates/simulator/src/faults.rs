@@ -42,6 +42,23 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    /// The words between the victim and the fault's length.
+    fn description(self) -> &'static str {
+        match self {
+            Self::Terminate => "gets SIGTERM, and stays down for",
+            Self::Kill => "gets SIGKILL, and stays down for",
+            Self::PowerCut => "is without power for",
+            Self::EmptyStart => "is killed, and starts without data files after",
+            Self::OldFiles => "is killed, and starts with old data files after",
+            Self::Pause => "is stopped for",
+            Self::Isolation => "is isolated for",
+            Self::Partition => "loses some routes for",
+            Self::SlowDisk => "has a slow disk for",
+            Self::FailingDisk => "has a failing disk for",
+            Self::ClockStep => "has a wrong date for",
+        }
+    }
+
     /// All kinds. The most fruitful ones are listed twice.
     pub(crate) const ALL: &[Self] = &[
         Self::Terminate,
@@ -124,7 +141,7 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
     while world.now() < end && threads.len() < FAULTS_MAX {
         choose_victims(run, dice, &mut victims);
         let fault = dice.pick(&run.plan.faults);
-        let length = dice.time(4 * run.plan.node_timeout);
+        let length = dice.time(seconds(8) + 3 * run.plan.node_timeout);
         for &node in &victims {
             let old = old_images[node].clone();
             let blow = Blow { run, node, length, victims: victims.clone(), old };
@@ -172,7 +189,7 @@ impl Blow {
     /// Causes the fault, and returns when it is over.
     fn deal(&self, fault: Fault, dice: &mut Dice) {
         let Self { run: &Run { world, .. }, node, length, .. } = *self;
-        world.note(format!("{fault:?} of node {node}, for {length:.3?}"));
+        world.note(format!("node {node} {} {length:.3?}", fault.description()));
         match fault {
             Fault::Terminate => self.restart(Files::Own, || self.terminate()),
             Fault::Kill => self.restart(Files::Own, || world.signal(node, SIGKILL)),

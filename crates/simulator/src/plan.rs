@@ -67,6 +67,8 @@ pub(crate) struct Server {
     pub(crate) is_protected: bool,
     /// It has too few databases for some writes of its primary, and so diverges.
     pub(crate) is_misconfigured: bool,
+    /// Its `replica-priority` is better than that of the others.
+    pub(crate) is_preferred: bool,
 }
 
 #[derive(Debug)]
@@ -176,6 +178,9 @@ impl Plan {
         if !server.is_protected {
             add("restart-protection no");
         }
+        if server.is_preferred {
+            add("replica-priority 10");
+        }
         let databases = if server.is_misconfigured { 1 } else { 4 };
         add(&format!("databases {databases}"));
         if self.topology == Topology::Cluster {
@@ -205,14 +210,19 @@ impl Plan {
 fn choose_servers(count: usize, dice: &mut Dice) -> Vec<Server> {
     use Persistence::{Always, EverySecond, Nothing, SavePoints};
     const KINDS: &[Persistence] = &[Nothing, SavePoints, EverySecond, Always];
-    let usual =
-        Server { persistence: dice.pick(KINDS), is_protected: true, is_misconfigured: false };
+    let usual = Server {
+        persistence: dice.pick(KINDS),
+        is_protected: true,
+        is_misconfigured: false,
+        is_preferred: false,
+    };
     let mut servers = vec![usual; count];
     if dice.one_in(4) {
         servers.iter_mut().for_each(|server| server.persistence = dice.pick(KINDS));
     }
     servers[0].is_protected = !dice.one_in(8);
-    servers[count - 1].is_misconfigured = count > 2 && dice.one_in(8);
+    servers[count - 1].is_misconfigured = count > 2 && dice.one_in(6);
+    servers[count / 2].is_preferred = dice.one_in(3);
     servers
 }
 

@@ -280,7 +280,7 @@ impl Machine {
     }
 
     fn can_serve(&mut self) -> bool {
-        if self.lease() < self.now && !self.has(Mutation::ServeInMinority) {
+        if self.lease() < self.now {
             let was_in_majority = self.minority_at.is_none_or(|at| self.now - at > REJOIN_MIN);
             if self.is_ok || (was_in_majority && self.now - self.started_at >= WARM_UP) {
                 self.log(Level::Notice, "I am part of a minority partition.".into());
@@ -315,7 +315,7 @@ impl Machine {
     pub fn lease(&self) -> Millis {
         let patience = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {
-            _ if key == self.me => Millis::MAX,
+            _ if key == self.me || self.has(Mutation::ServeInMinority) => Millis::MAX,
             // A replica accepts no writes, so a PONG that gossip reports is sufficient.
             Some(at) if node.is_up() && self.my().facts.is_replica => {
                 at.max(node.pong_at.unwrap_or(at)) + patience

@@ -62,7 +62,10 @@ impl Machine {
         let primary = self.my_primary().filter(|_| self.my().facts.is_replica);
         let is_due = |key: &Key| {
             let node = &self.nodes[*key];
-            !node.slots.is_empty() && (is_manual || (node.is_failed() && !self.config.no_failover))
+            // A primary that gives way still has its data. Its successor must have more.
+            let is_wanted = self.facts.awaits_failover || self.yielded_offset(*key).is_none();
+            let is_automatic = node.is_failed() && is_wanted && !self.config.no_failover;
+            !node.slots.is_empty() && (is_manual || is_automatic)
         };
         let Some(primary) = primary.filter(is_due) else {
             self.election.give_up();
@@ -308,6 +311,9 @@ impl Machine {
         } else {
             match primary {
                 None => Some("it is a primary, or its primary is not known".into()),
+                Some(key) if Some(header.offset) < self.yielded_offset(key) => {
+                    Some("its restarted primary has more data".into())
+                }
                 Some(key) if key == self.me && self.recovery.is_some() => None,
                 Some(key) if !is_forced && !self.nodes[key].is_failed() => {
                     Some("its primary is up".into())

@@ -69,6 +69,9 @@ impl Machine {
 
     /// Handles a FAIL message.
     pub(super) fn told_of_failure(&mut self, sender: Key, key: Key) {
+        if key == sender {
+            self.nodes[key].yielded_at = Some(self.now);
+        }
         if key == self.me || self.nodes[key].is_failed() {
             return;
         }

@@ -41,6 +41,8 @@ pub(crate) struct Node {
     pub(crate) heard_at: Option<Millis>,
     /// Time at which the node was marked as failed.
     pub(crate) failed_at: Option<Millis>,
+    /// The time at which it last reported itself as failed, to give way to a replica that is ahead.
+    pub(crate) yielded_at: Option<Millis>,
     /// The time of each voting primary's last failure report about the node.
     pub(crate) reports: BTreeMap<Key, Millis>,
     /// The outbound connection.
@@ -76,6 +78,7 @@ impl Node {
             pong_at: None,
             heard_at: None,
             failed_at: None,
+            yielded_at: None,
             reports: BTreeMap::new(),
             link: None,
             inbound: None,

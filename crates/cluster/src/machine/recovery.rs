@@ -13,7 +13,7 @@
 
 use ochre_base::clock::Millis;
 
-use super::{Machine, WARM_UP};
+use super::{Key, Machine, WARM_UP};
 use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::wire::Body;
@@ -85,6 +85,17 @@ impl Machine {
         }
         self.recovery = Some(Recovery::Yielding { reported_at: self.now });
         self.send_to_all(Body::Fail(self.my().facts.id), 0);
+    }
+
+    /// The offset of a primary that counts as failed only because it has asked for that.
+    pub(super) fn yielded_offset(&self, key: Key) -> Option<u64> {
+        if key == self.me {
+            return self.recovery.map(|_| self.facts.offset);
+        }
+        let node = &self.nodes[key];
+        let is_alive = node.heard_at.is_some_and(|at| self.now - at <= self.config.node_timeout);
+        (is_alive && node.is_failed() && node.yielded_at >= node.failed_at)
+            .then_some(node.facts.offset)
     }
 
     pub(super) fn end_recovery(&mut self) {

@@ -63,6 +63,7 @@ impl Check<'_> {
         let span = before(line.time, seconds(15));
         let is_automatic = life.logs("+elected-leader", before(line.time, seconds(2)));
         if !is_automatic
+            || self.plan.servers[chosen.node].is_preferred
             || !history.silence([life.node, chosen.node], before(line.time, seconds(1))).is_zero()
         {
             return;

@@ -16,6 +16,10 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
         for line in life.lines(HOLDS_OUT) {
             check_hold(history, life, line.time, verdict);
         }
+        if let Some(line) = life.lines("It refuses writes until").next() {
+            check_progress(plan, history, life, line.time, verdict);
+            check_successor(history, life, line.time, verdict);
+        }
         if plan.servers[life.node].is_protected && !plan.servers[life.node].is_misconfigured {
             for line in life.lines("Finished with success") {
                 check_replacement(plan, history, life, line.time, verdict);
@@ -61,6 +65,71 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
             let text =
                 format!("node {} confirms {entry} while node {node} holds out", primary.node);
             verdict.broken("hold", confirmed, text);
+        }
+    }
+}
+
+/// A primary that gives way at `time` soon has a successor, unless there is more trouble.
+fn check_progress(
+    plan: &Plan,
+    history: &History,
+    primary: &Life,
+    time: Duration,
+    verdict: &mut Verdict,
+) {
+    // A sentinel waits for twice its failover timeout after an attempt, and for 30 s after a stall.
+    let due = time + seconds(if plan.topology == Topology::Cluster { 10 } else { 28 });
+    let is_calm = history.troubles_in(time + seconds(2)..due).next().is_none()
+        && history.troubles_in(time..due).all(|it| it.span.start < time)
+        && !history
+            .lives
+            .iter()
+            .any(|life| life.logs("+tilt", before(time + seconds(2), seconds(32))));
+    let is_waiting = |life: &Life| {
+        life.logs(HOLDS_OUT, time..time + seconds(1))
+            && life.primary_at(due) == Some(primary.node)
+            && life.logs("Connecting to MASTER", before(due, seconds(2)))
+    };
+    if is_calm && history.lives.iter().any(is_waiting) {
+        verdict.broken(
+            "protection",
+            due,
+            format!("node {} still waits for a failover", primary.node),
+        );
+    }
+}
+
+/// A sound primary that gives way at `time` is not replaced by a server with less than it has loaded.
+fn check_successor(history: &History, primary: &Life, time: Duration, verdict: &mut Verdict) {
+    let loaded = &primary.states[0];
+    for life in &history.lives {
+        for [old, new] in life.states.array_windows() {
+            let is_promotion = old.role == Role::Replica
+                && new.role == Role::Primary
+                && (time..time + seconds(30)).contains(&new.time)
+                && life.primary_at(new.time) == Some(primary.node);
+            if !is_promotion {
+                continue;
+            }
+            // After a long absence, it would have been replaced anyway.
+            let span = before(new.time, seconds(40));
+            let is_sound = history.silence([primary.node; 2], span.clone()) < crate::millis(1500)
+                && !history.suffers(primary.node, &[Cause::FailingDisk], span.clone())
+                && !history.suffers(primary.node, &[Cause::CutOff], primary.span.start..new.time)
+                && !history.troubles_in(span.clone()).any(|it| it.cause == Cause::Forced)
+                && history
+                    .blocks
+                    .iter()
+                    .all(|it| it.span.end < span.start || [it.from, it.to].contains(&life.node));
+            let is_old = |it: &usize| history.journals.entries[*it].sent < primary.span.start;
+            if let Some(entry) = history.missing(new, loaded).filter(|it| is_sound && is_old(it)) {
+                let lost = history.journals.describe(entry);
+                let text = format!(
+                    "node {} gives way to node {}, which lacks {lost}",
+                    primary.node, life.node
+                );
+                verdict.broken("protection", new.time, text);
+            }
         }
     }
 }

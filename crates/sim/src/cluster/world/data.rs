@@ -33,6 +33,8 @@ pub(super) struct Data {
     has_lost_data: bool,
     /// The end of its wait for a failover, once a replica with data has reached it.
     yields_until: Option<Time>,
+    /// This replica has reached such a primary.
+    holds_out: bool,
     /// Time until which writes wait for a manual failover.
     pub(super) held_until: Time,
 }
@@ -75,7 +77,8 @@ impl Data {
             link_is_up: self.is_linked && self.synced_at.is_some(),
             data_age: self.synced_at.map(|at| now - at),
             cleared_offset: self.has_lost_data.then_some(0),
-            awaits_failover: self.has_lost_data && self.yields_until > Some(now),
+            awaits_failover: self.holds_out && self.follows.is_some()
+                || self.has_lost_data && self.yields_until > Some(now),
         }
     }
 }
@@ -189,9 +192,11 @@ impl World {
             let is_ahead = is_reached && self.nodes[node].data.synced_at.is_some();
             let theirs = &mut self.nodes[primary];
             let is_recovering = theirs.machine.as_ref().is_none_or(|it| it.view().is_recovering);
-            if is_ahead && is_recovering && theirs.data.has_lost_data {
+            let holds_out = is_ahead && is_recovering && theirs.data.has_lost_data;
+            if holds_out {
                 theirs.data.yields_until.get_or_insert(now + 30_000);
             }
+            self.nodes[node].data.holds_out = holds_out;
             let is_reached = is_reached && !is_recovering;
             self.nodes[node].data.is_linked = is_reached;
             if is_reached && self.rng.below(4) > 0 {

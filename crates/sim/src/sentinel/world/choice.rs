@@ -90,6 +90,8 @@ impl World {
             }
             // An already promoted replica wins unless another has more data.
             Some(one) if one.leads && shown.iter().all(|other| other.offset <= one.offset) => None,
+            // The replicas that keep their data from a restarted primary come first.
+            Some(_) if self.servers.iter().any(|server| server.has_lost_data) => None,
             Some(one) => better(one),
         };
         if let Some(wrong) = wrong {
