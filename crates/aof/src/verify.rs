@@ -65,6 +65,8 @@ pub struct Stream {
     pub db: u16,
     /// The replication offset after its last write, if it has one.
     pub last_write: Option<u64>,
+    /// The bytes of its PINGs and messages.
+    pub idle: u64,
     /// The file offset and the replication offset of its first part, and of some later ones.
     marks: Vec<(u64, u64)>,
 }
@@ -153,6 +155,8 @@ struct Progress {
     bytes: u64,
     /// Those of them up to the end of its last write.
     written: Option<u64>,
+    /// Those of them that are PINGs and messages.
+    idle: u64,
 }
 
 /// The facts up to the last seal that was accepted.
@@ -198,6 +202,7 @@ impl Check {
                         progress.written = Some(progress.bytes + walk.changed_to() - stop.at);
                     }
                     progress.bytes += size;
+                    progress.idle += walk.take_idle();
                 }
                 Step::Note(_) => match Note::parse(walk.bytes()) {
                     Some(Note::Seal(seal)) => {
@@ -242,6 +247,7 @@ impl Check {
             self.stream.last_write = Some(position.offset.saturating_add(bytes));
         }
         position.offset = position.offset.saturating_add(part.bytes);
+        self.stream.idle += part.idle;
         self.stream.mark(self.sealed, position.offset);
     }
 

@@ -52,6 +52,7 @@ pub struct Walk<R> {
     lines: u64,
     selected: u16,
     changed_to: u64,
+    idle: u64,
 }
 
 impl<R: Read> Walk<R> {
@@ -72,6 +73,7 @@ impl<R: Read> Walk<R> {
             lines: 0,
             selected: 0,
             changed_to: 0,
+            idle: 0,
         }
     }
 
@@ -199,18 +201,22 @@ impl<R: Read> Walk<R> {
         self.changed_to
     }
 
+    /// The bytes of PINGs and messages outside transactions since the last call.
+    pub fn take_idle(&mut self) -> u64 {
+        std::mem::take(&mut self.idle)
+    }
+
     /// Notes the effect of the command that was just taken.
     fn follow_command(&mut self) {
         const IDLE: [&[u8]; 4] = [b"ping", b"publish", b"spublish", b"replconf"];
-        let mut args = self.args();
-        let name = args.next().unwrap_or_default();
+        let name = self.args().next().unwrap_or_default();
         if name.eq_ignore_ascii_case(b"select") {
-            let db = args.next().and_then(|db| str::from_utf8(db).ok()?.parse().ok());
-            drop(args);
+            let db = self.args().nth(1).and_then(|db| str::from_utf8(db).ok()?.parse().ok());
             self.selected = db.unwrap_or(self.selected);
         } else if !IDLE.iter().any(|idle| name.eq_ignore_ascii_case(idle)) {
-            drop(args);
             self.changed_to = self.end();
+        } else if self.multi.is_none() {
+            self.idle += (self.to - self.last) as u64;
         }
     }
 

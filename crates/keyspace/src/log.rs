@@ -37,6 +37,9 @@ const LIMIT_MIN: usize = 16 * 1024;
 /// Maximum bytes that a buffer keeps between two records.
 const BUFFER_KEPT: usize = 256 * 1024;
 
+/// The start of a SELECT command.
+const SELECT: &[u8] = b"*2\r\n$6\r\nSELECT\r\n";
+
 /// Empties a buffer that carries records to or from the log. A large one is freed, because it would
 /// count against `maxmemory` for good.
 #[inline]
@@ -144,6 +147,8 @@ struct Window {
     end: u64,
     /// Offset after the last record that has changed data, since the log was restarted or off.
     last_write: Option<u64>,
+    /// See [`ReplicationLog::take_idle`].
+    idle: u64,
     /// Backlog size limit in bytes.
     limit: usize,
     /// The database that a reader at `end` has selected.
@@ -190,6 +195,7 @@ impl ReplicationLog {
                 start: 0,
                 end: 0,
                 last_write: None,
+                idle: 0,
                 limit: limit.max(LIMIT_MIN),
                 selected: None,
                 pins: BTreeMap::new(),
@@ -303,6 +309,9 @@ impl ReplicationLog {
             let start = window.end;
             window.write(bytes);
             window.note(effects, start);
+            if !effects.changes_data && !bytes.starts_with(SELECT) {
+                window.idle += bytes.len() as u64;
+            }
             window.selected = Some(selected);
             window.trim();
         }
@@ -316,6 +325,7 @@ impl ReplicationLog {
             let mut effects = Effects::default();
             effects.add(0, args.iter());
             window.write(&effects.bytes);
+            window.idle += effects.bytes.len() as u64;
             window.trim();
         }
         window.end
@@ -392,7 +402,7 @@ impl ReplicationLog {
                 let mut text = Vec::with_capacity(32);
                 let mut number = [0; I64_TEXT_MAX];
                 let index = format_i64(i64::from(db), &mut number);
-                text.extend_from_slice(b"*2\r\n$6\r\nSELECT\r\n");
+                text.extend_from_slice(SELECT);
                 write_bulk(&mut text, index);
                 window.write(&text);
                 window.selected = Some(db);
@@ -406,6 +416,9 @@ impl ReplicationLog {
             window.write(b"*1\r\n$4\r\nEXEC\r\n");
         }
         window.note(effects, start);
+        if !effects.changes_data {
+            window.idle += effects.bytes.len() as u64;
+        }
         window.trim();
         window.end
     }
@@ -428,6 +441,11 @@ impl ReplicationLog {
     /// Offset after the last record that has changed data; `None` if none has since the log began.
     pub fn last_write(&self) -> Option<u64> {
         lock(&self.window).last_write
+    }
+
+    /// The bytes of PINGs and messages since the last call.
+    pub fn take_idle(&self) -> u64 {
+        std::mem::take(&mut lock(&self.window).idle)
     }
 
     /// Offset of the first byte still held.

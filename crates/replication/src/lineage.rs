@@ -12,7 +12,7 @@
 //!
 //! Forgetting an ancestor is always safe. It can only turn an answer into [`Relation::Unknown`].
 //!
-//! The text form is `LAST_WRITE,UNLOGGED,ID:END,ID:END...`, the newest history first.
+//! The text form is `LAST_WRITE,UNLOGGED,IDLE,ID:END,ID:END...`, the newest history first.
 
 use std::fmt;
 
@@ -106,6 +106,8 @@ pub struct Lineage {
     pub last_write: Point,
     /// The number of changes before the log was switched on.
     pub unlogged: u64,
+    /// The bytes of PINGs and messages in the log so far.
+    pub idle: u64,
 }
 
 impl Lineage {
@@ -115,7 +117,13 @@ impl Lineage {
             Point::Unlogged(changes) => changes,
             Point::Logged(_) => 0,
         };
-        Self { current: Segment { id, end }, ancestors: Vec::new(), last_write: end, unlogged }
+        Self {
+            current: Segment { id, end },
+            ancestors: Vec::new(),
+            last_write: end,
+            unlogged,
+            idle: 0,
+        }
     }
 
     fn segments(&self) -> impl Iterator<Item = &Segment> {
@@ -165,9 +173,9 @@ impl Lineage {
 
     /// An estimate of all that was ever written to this data set, in bytes.
     pub fn volume(&self) -> u64 {
-        let logged = match self.last_write {
+        let logged = match self.current.end {
             Point::Unlogged(_) => 0,
-            Point::Logged(offset) => offset,
+            Point::Logged(offset) => offset.saturating_sub(self.idle),
         };
         self.unlogged.saturating_mul(CHANGE_BYTES).saturating_add(logged)
     }
@@ -177,13 +185,14 @@ impl Lineage {
         let mut parts = text.split(',');
         let last_write = Point::parse(parts.next()?)?;
         let unlogged = parts.next()?.parse().ok()?;
+        let idle = parts.next()?.parse().ok()?;
         let mut segments = parts.map(|part| {
             let (id, end) = part.split_once(':').filter(|(id, _)| is_id(id))?;
             Some(Segment { id: id.to_owned(), end: Point::parse(end)? })
         });
         let current = segments.next()??;
         let ancestors = segments.take(ANCESTORS_MAX).collect::<Option<_>>()?;
-        let mut lineage = Self { current, ancestors, last_write, unlogged };
+        let mut lineage = Self { current, ancestors, last_write, unlogged, idle };
         lineage.end_at(lineage.current.end);
         Some(lineage)
     }
@@ -191,7 +200,7 @@ impl Lineage {
 
 impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{},{}", self.last_write, self.unlogged)?;
+        write!(f, "{},{},{}", self.last_write, self.unlogged, self.idle)?;
         self.segments().try_for_each(|segment| write!(f, ",{}:{}", segment.id, segment.end))
     }
 }

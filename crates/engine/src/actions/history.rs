@@ -45,6 +45,7 @@ pub(super) fn descent(engine: &Engine) -> MutexGuard<'_, Descent> {
     let mut guard = engine.history.descent.lock();
     let Descent { lineage, changes, .. } = &mut *guard;
     if engine.log.is_kept() {
+        lineage.idle = lineage.idle.saturating_add(engine.log.take_idle());
         // This order keeps the last write within the end, although writes go on.
         lineage.last_write = engine.log.last_write().map_or(lineage.last_write, Point::Logged);
         lineage.end_at(Point::Logged(engine.log.end()));
@@ -88,7 +89,9 @@ pub fn stop_log(engine: &Engine) {
 
 /// Begins a history without ancestors, because the data has changed in a way that is not logged.
 pub fn forget(engine: &Engine) {
-    change(engine, |it| *it = Lineage::at(new_id(&it.current.id), Point::Unlogged(1)));
+    change(engine, |it| {
+        *it = Lineage { idle: it.idle, ..Lineage::at(new_id(&it.current.id), Point::Unlogged(1)) };
+    });
 }
 
 /// Makes the log take a primary's stream from here on.

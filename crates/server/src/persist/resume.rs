@@ -109,8 +109,9 @@ fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
     }
     let noted = verdict.position.as_ref().filter(|noted| is_id(&noted.id))?;
     let mut lineage = Lineage::parse(&noted.lineage);
-    if let Some((lineage, offset)) = lineage.as_mut().zip(verdict.stream.last_write) {
-        lineage.last_write = Point::Logged(offset);
+    if let Some(lineage) = &mut lineage {
+        lineage.last_write = verdict.stream.last_write.map_or(lineage.last_write, Point::Logged);
+        lineage.idle = lineage.idle.saturating_add(verdict.stream.idle);
     }
     let id = Some(noted.id.clone());
     let db = verdict.stream.db;

@@ -138,6 +138,8 @@ fn a_primary_gives_up_its_new_writes_only_for_more_old_ones() {
         let mut primary = Primary::start(Program::Ochre, &[]);
         let replica = primary.replica(&[]);
         let _sentinel = watch(&replica);
+        // Messages move the offset, and weigh nothing.
+        primary.server.client().cmd(&["PUBLISH", "channel", &"x".repeat(200_000)]);
         (0..100).for_each(|key| primary.write(&format!("old:{key}"), 1));
         replica.signal("-STOP");
         primary.restart();
