@@ -32,7 +32,9 @@ pub fn promote(engine: &'static Engine) {
             .log(&format!("This new primary lacks writes of its old one. The first: {reason}"));
     }
     // The AOF lacks the writes of a writable replica's clients, and has commands that failed.
-    let is_behind = settings.append_only && (!settings.replica.read_only || divergence.is_some());
+    let was_writable = engine.primary_link.was_writable.swap(false, Ordering::Relaxed);
+    let is_behind = settings.append_only
+        && (was_writable || !settings.replica.read_only || divergence.is_some());
     engine.saves.change(|state| state.rewrite_scheduled |= is_behind);
     engine.saves.aof_gaps.fetch_add(is_behind.into(), Ordering::Relaxed);
     // The role changes last. A write that is accepted before the log leads would not be logged.

@@ -272,6 +272,10 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         engine.host.log("DEBUG RELOAD NOFLUSH: MERGE is required when the server holds data");
         return Err(FAILED);
     }
+    if !save && cx.runtime().settings.append_only {
+        // The AOF does not lead to the data that is loaded now.
+        engine.saves.aof_gaps.fetch_add(1, Ordering::Relaxed);
+    }
     engine.host.reload(engine).map_err(|_| FAILED)?;
     cx.reply().ok();
     Ok(())

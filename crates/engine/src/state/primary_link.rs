@@ -115,6 +115,8 @@ pub struct PrimaryLink {
     pub(crate) applying: Mutex<()>,
     /// Number of clients in DEBUG SLEEP, which stalls the link.
     halts: AtomicUsize,
+    /// `replica-read-only` has been changed, so the data may have writes that are in no log.
+    pub was_writable: AtomicBool,
     view: Mutex<LinkView>,
     divergence: Mutex<Option<Divergence>>,
 }

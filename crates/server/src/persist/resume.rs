@@ -9,6 +9,7 @@
 
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::verify::Verdict;
@@ -71,9 +72,12 @@ pub(super) fn after_aof(
         let earlier = if verdict.sealed > 0 { 0 } else { unsealed };
         unsealed = earlier + verdict.good.saturating_sub(verdict.sealed);
     }
-    // After an edit or a skipped write, the data is that of no position.
+    let base =
+        manifest.base.as_ref().map(|base| File::open(&folder.join(&base.name))).transpose()?;
+    // After an edit, a replaced base or a failed command, the data is that of no position.
     let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
-        && engine.primary_link.divergence().is_none()
+        && !base.is_some_and(|file| Origin::read(file).is_no_base)
+        && engine.replicas.stream_errors.load(Ordering::Relaxed) == 0
         && (unsealed == 0 || !engine.primary_link.is_on());
     let mut found = None;
     let mut backlog = Vec::new();
@@ -115,7 +119,7 @@ fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
     }
     let id = Some(noted.id.clone());
     let db = verdict.stream.db;
-    Origin { id, offset: Some(noted.offset), lineage, db, open_slots: Vec::new() }.position()
+    Origin { id, offset: Some(noted.offset), lineage, db, ..Origin::default() }.position()
 }
 
 /// After a load whose data has no known position.

@@ -319,6 +319,11 @@ impl Process {
         if changed.contains(&const { table::id("maxmemory") }) {
             crate::process::container::check_maxmemory(settings.maxmemory);
         }
+        if changed.contains(&const { table::id("replica-read-only") })
+            && let Some(engine) = self.engine.get()
+        {
+            engine.primary_link.was_writable.store(true, Ordering::Relaxed);
+        }
         crate::process::crash::configure(settings.crash_log);
         log::configure(settings);
         if changed.contains(&const { table::id("aof-disable-auto-gc") }) {

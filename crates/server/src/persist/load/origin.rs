@@ -21,6 +21,8 @@ pub(crate) struct Origin {
     pub(crate) offset: Option<u64>,
     /// The lineage, if Ochre has written the file.
     pub(crate) lineage: Option<Lineage>,
+    /// The file says that it was not written as the base of an AOF.
+    pub(crate) is_no_base: bool,
     /// The database selected at that offset.
     pub(crate) db: u16,
     /// The slots that the writer was moving key by key.
@@ -56,6 +58,7 @@ impl Origin {
                 b"repl-id" if is_id(&text) => origin.id = Some(text.into_owned()),
                 b"repl-offset" => origin.offset = text.parse().ok(),
                 b"repl-stream-db" => origin.db = text.parse().unwrap_or(0),
+                b"aof-base" => origin.is_no_base = text == "0",
                 LINEAGE_FIELD => origin.lineage = Lineage::parse(&text),
                 OPEN_SLOTS_FIELD => match decode_open_slots(&text) {
                     Some(open) => origin.open_slots = open,
