@@ -81,9 +81,8 @@ pub(crate) fn cleared_offset(engine: &Engine) -> Option<u64> {
     engine.runtime().0.settings.restart_protection.then_some(offset)
 }
 
-/// Names a copy of replaced data in the event list, in INFO and to the doctor.
-pub fn note_copy(engine: &Engine, file: String) {
-    let unix_s = engine.host.now().unix_ms / 1000;
+/// Names a copy of replaced data, made at `unix_s`, in the event list, in INFO and to the doctor.
+pub fn note_copy(engine: &Engine, file: String, unix_s: i64) {
     let text = phrase!("The data before a full synchronization is kept in {0}", file);
     engine.past.events.lock().add(unix_s, Kind::Replication, text, Who::default());
     *engine.history.set_aside.lock() = Some(SetAside { file, unix_s });

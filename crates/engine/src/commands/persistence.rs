@@ -66,7 +66,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         [word] if is(word, "cancel") => {
             let scheduled = saves.state().scheduled;
             saves.change(|state| state.scheduled = false);
-            if saves.cancel_if(|work| work != Work::Rewrite) {
+            if saves.cancel_if(|work| !matches!(work, Work::Rewrite | Work::Copy)) {
                 cx.reply().status("Background saving cancelled");
             } else if scheduled {
                 cx.reply().status("Scheduled background saving cancelled");

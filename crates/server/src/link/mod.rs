@@ -39,6 +39,7 @@ pub(crate) struct Services {
 /// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its
 /// discarded data.
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
+    set_aside::recall(engine);
     let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
     instance::spawn("replica-link", move || replica::LinkThread::new(engine, services, bin).run())

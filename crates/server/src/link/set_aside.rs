@@ -57,17 +57,15 @@ impl SetAside {
         let is_needed = !is_proved
             && settings.restart_protection
             && freshness != Freshness::Unrelated
-            && !is_empty(engine);
+            && !(is_empty(engine) && engine.scripts.sources().is_empty());
         // This forgets a copy that has failed.
         self.await_end(Duration::ZERO);
         if !is_needed || self.copied.as_ref() == Some(lineage) {
             return;
         }
         log::warning(match relation {
-            Relation::Ahead => {
-                "The primary lacks writes that this server has. Its data replaces them."
-            }
-            _ => "The primary may lack writes that this server has. Its data replaces them.",
+            Relation::Ahead => "The primary lacks writes that this server has. They are dropped.",
+            _ => "The primary may lack writes that this server has.",
         });
         if settings.rdb_del_sync_files && settings.save_points.is_empty() && !settings.append_only {
             return log::warning("rdb-del-sync-files forbids a copy of the old data on disk.");
@@ -100,18 +98,33 @@ fn copy(engine: &'static Engine) -> io::Result<()> {
     let now = engine.host.now();
     let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
     let file = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?;
-    let path = choose_name(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000);
+    let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000)?;
     file.commit(&path)?;
     log::warning(&format!("The old data is in {}.", settings.shown(&path)));
-    restart::note_copy(engine, settings.shown(&path).to_string());
+    restart::note_copy(engine, settings.shown(&path), now.unix_ms / 1000);
     Ok(())
 }
 
-fn choose_name(settings: &Settings, bytes: u64, unix_s: i64) -> PathBuf {
-    let first = settings.dbfilename.with_added_extension("before-resync");
-    let is_precious = match disk::metadata(&first) {
-        Ok(old) => old.bytes > bytes && unix_s - old.modified_s() < KEPT_FOR_S,
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    };
-    if is_precious { first.with_added_extension("2") } else { first }
+fn names(settings: &Settings) -> [PathBuf; 2] {
+    ["before-resync", "before-resync.2"].map(|end| settings.dbfilename.with_added_extension(end))
+}
+
+/// Returns the name for a new copy of `bytes`. A first copy that gives up its name gets the second.
+fn make_room(settings: &Settings, bytes: u64, unix_s: i64) -> io::Result<PathBuf> {
+    let [first, second] = names(settings);
+    match disk::metadata(&first) {
+        Ok(old) if old.bytes > bytes && unix_s - old.modified_s() < KEPT_FOR_S => Ok(second),
+        Ok(_) => disk::move_file(&first, &second).map(|()| first),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(first),
+        Err(_) => Ok(second),
+    }
+}
+
+/// Names the newest copy of an earlier process again, so that a restart does not hide it.
+pub(super) fn recall(engine: &Engine) {
+    let settings = &engine.runtime().0.settings;
+    let dated = |path: PathBuf| Some((disk::metadata(&path).ok()?.modified_s(), path));
+    if let Some((unix_s, path)) = names(settings).into_iter().filter_map(dated).max() {
+        restart::note_copy(engine, settings.shown(&path), unix_s);
+    }
 }

@@ -229,6 +229,36 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
 }
 
 #[test]
+fn a_larger_copy_does_not_destroy_the_one_before() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let replica = primary.replica(&[]);
+    for key in ["first", "second-and-longer", "third-and-longest-of-all"] {
+        primary.write(key, 1);
+        primary.restart();
+        await_keys(&replica, 0);
+    }
+    for (name, key) in [("dump.rdb.before-resync", "third"), ("dump.rdb.before-resync.2", "second")]
+    {
+        let bytes = std::fs::read(replica.dir().join(name)).unwrap();
+        assert!(String::from_utf8_lossy(&bytes).contains(key), "{name}");
+    }
+}
+
+#[test]
+fn a_replay_with_a_failed_command_allows_no_partial_synchronization() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &["--appendonly", "yes"]);
+    let replica = primary.replica(&[]);
+    primary.write("moved", 1);
+    assert_eq!(primary.server.client().integer("MOVE moved 5"), 1);
+    primary.write("other", 1);
+    primary.options.extend(["--databases".into(), "2".into()]);
+    primary.restart();
+    await_keys(&replica, 2);
+}
+
+#[test]
 fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
     simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
