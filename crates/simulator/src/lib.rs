@@ -4,6 +4,7 @@
 //! - [`run`]: one seed. Its [`plan`] gives the topology, the settings and the kinds of faults. Then an
 //!   `operator` puts the servers together, a `workload` uses them, and `faults` strike;
 //! - `history`, `journals`: all that has happened; `checks`: the rules that it must obey;
+//! - [`planted`]: known faults, which the checks must find;
 //! - [`report`]: a failed history in short, and the rare paths that a run has reached.
 //!
 //! `docs/internals/simulation.md` explains the design.
@@ -16,6 +17,7 @@ mod history;
 mod journals;
 mod operator;
 pub mod plan;
+pub mod planted;
 pub mod report;
 pub mod run;
 mod workload;

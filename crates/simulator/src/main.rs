@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "this program measures real time")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Read};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{self, Sender};
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
 use ochre_simulator::plan::Topology;
+use ochre_simulator::planted::PLANTED;
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -53,6 +54,8 @@ fn parse() -> Result<Options> {
             _ => return Err(argument.unexpected().into()),
         }
     }
+    let names = BTreeSet::from_iter(PLANTED.iter().map(|(name, ..)| *name));
+    ensure!(options.planted.is_none_or(|it| names.contains(it)), "--plant takes one of {names:?}");
     ensure!((0..10).any(|seed| options.wants(seed)), "no such topology: see --help");
     Ok(options)
 }
@@ -60,7 +63,10 @@ fn parse() -> Result<Options> {
 impl Options {
     fn wants(&self, seed: u64) -> bool {
         let topology = format!("{:?}", Topology::of(seed));
-        self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
+        let has_fault =
+            |fault| PLANTED.iter().any(|(name, it, _)| *name == fault && *it == Topology::of(seed));
+        self.planted.is_none_or(has_fault)
+            && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
     }
 }
 
@@ -130,6 +136,7 @@ fn run_many(options: &Options) -> Result<bool> {
     let began = Instant::now();
     let from = options.from.unwrap_or(std::time::UNIX_EPOCH.elapsed()?.as_millis() as u64);
     let minutes = options.minutes.unwrap_or(options.count.map_or(1.0, |_| f64::INFINITY));
+    eprintln!("Running seeds from {from} on.");
     let filter = options.clone();
     let seeds = (from..).filter(move |seed| filter.wants(*seed));
     let seeds = seeds.take(options.count.unwrap_or(usize::MAX));

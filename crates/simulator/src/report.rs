@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::checks::Verdict;
 use crate::history::{History, Line, NEVER};
+use crate::journals;
 use crate::plan::Plan;
 use crate::world::World;
 
@@ -89,7 +90,7 @@ impl Report {
         let history = &*world.history();
         let is_logged = |text| history.lives.iter().any(|life| life.lines(text).next().is_some());
         let paths = RARE_PATHS.iter().filter(|(_, text)| is_logged(text));
-        let losses = verdict.losses.iter().map(|row| format!("lost writes: {row}"));
+        let losses = verdict.losses.iter().map(|row| format!("an allowed loss: {row}"));
         let violation = verdict.violation.as_ref();
         let end = if detail == Detail::Full { Some(NEVER) } else { violation.map(|it| it.time) };
         Self {
@@ -124,6 +125,8 @@ impl fmt::Display for Report {
         f.write_str(&self.story)?;
         if let Some(failure) = &self.failure {
             writeln!(f, "FAILED: {failure}")?;
+        } else {
+            writeln!(f, "passed")?;
         }
         writeln!(f, "reached: {}", self.reached.join("; "))?;
         writeln!(f, "simulated seconds: {}", self.seconds)?;
@@ -133,17 +136,21 @@ impl fmt::Display for Report {
 
 fn outline(plan: &Plan) -> String {
     let Plan { topology, shards, node_timeout, .. } = plan;
-    let mut text = format!("{topology:?}, {shards} shards, timeout {node_timeout:?}. Servers:");
+    let mut text =
+        format!("{topology:?}, {shards} shards, timeout {node_timeout:?}. The servers save:");
     for (node, server) in plan.servers.iter().enumerate() {
-        text += &format!(" {node} {:?}", server.persistence);
+        text += &format!(" {node}={:?}", server.persistence);
         text += if server.is_protected { "" } else { " (unprotected)" };
         text += if server.is_misconfigured { " (one database)" } else { "" };
+    }
+    if !plan.sentinels.is_empty() {
+        text += &format!(". Sentinels: {:?}", Vec::from_iter(plan.sentinels.clone()));
     }
     format!("{text}\nsettings: {}\n", plan.directives.join(", "))
 }
 
 /// The history up to `end`, in the order of time.
-pub(crate) fn story(history: &History, end: Duration, detail: Detail) -> String {
+fn story(history: &History, end: Duration, detail: Detail) -> String {
     let mut lines = Vec::new();
     for life in &history.lives {
         let mut add = |time, text: &str| {
@@ -160,7 +167,12 @@ pub(crate) fn story(history: &History, end: Duration, detail: Detail) -> String 
         }
         for state in life.states.iter().filter(|_| detail == Detail::Full) {
             let lengths = state.last.map(|entry| history.journals.entries[entry].position);
-            add(state.time, &format!("= {:?} {lengths:?}", state.role));
+            let lengths =
+                lengths.iter().enumerate().map(|(at, it)| format!(" {}={it}", journals::key(at)));
+            add(
+                state.time,
+                &format!("{:?} with entries{}", state.role, lengths.collect::<String>()),
+            );
         }
     }
     lines.sort_by_key(|line| line.time);

@@ -17,7 +17,7 @@ use ochre_os::thread::{self, JoinHandle};
 use crate::client::Client;
 use crate::dice::Dice;
 use crate::faults::{self, Restart};
-use crate::history::Role;
+use crate::history::{Line, Role};
 use crate::plan::{PASSWORD, Plan};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World};
@@ -52,6 +52,10 @@ pub fn run(seed: u64, planted: Option<&'static str>, detail: Detail) -> Report {
     }
     run.plan.nodes().for_each(|node| world.observe(node));
     let verdict = checks::judge(&run.plan, &world.history());
+    if let Some(violation) = &verdict.violation {
+        let text = format!("THE RULE `{}` IS BROKEN", violation.rule);
+        world.history().actions.push(Line { time: violation.time, text });
+    }
     Report::new(world, &run.plan, &verdict, detail)
 }
 

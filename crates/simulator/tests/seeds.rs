@@ -4,8 +4,7 @@
 
 use std::process::Command;
 
-/// Each planted fault, the topology that has it, and the rules that it may break.
-const PLANTED: &[(&str, &str, &[&str])] = &[("KeepFirstShard", "cluster", &["recovery"])];
+use ochre_simulator::planted::PLANTED;
 
 /// The faults that the first tier tries. Few seeds find them.
 const QUICK: usize = 3;
@@ -28,9 +27,11 @@ fn seeds_pass_and_repeat() {
 #[test]
 fn random_seeds_find_planted_faults() {
     let count = if std::env::var_os("OCHRE_PLANT").is_some() { PLANTED.len() } else { QUICK };
-    for (fault, topology, rules) in &PLANTED[..count] {
+    for (fault, topology, rules) in
+        PLANTED[..count].iter().filter(|(_, _, rules)| !rules.is_empty())
+    {
         let (_, text) =
-            simulate(&format!("--from 0 --count 3000 --topology {topology} --plant {fault}"));
+            simulate(&format!("--from 0 --count 3000 --topology {topology:?} --plant {fault}"));
         let failure = text.lines().find(|line| line.starts_with("seed ")).unwrap_or_default();
         println!("{fault}: {failure}");
         let rule = failure.split(": ").nth(1).unwrap_or_default();

@@ -25,6 +25,7 @@ mod sockets;
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -73,6 +74,14 @@ impl Default for Settings {
 
 static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
 
+static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
+
+/// The simulation of this real process. In a debug build this is far cheaper than a thread's variable.
+#[inline(always)]
+fn begun() -> Option<Simulation> {
+    if IN_THIS_BUILD.is_some() && HAS_BEGUN.load(Ordering::Relaxed) { IN_THIS_BUILD } else { None }
+}
+
 thread_local! {
     static CURRENT: Cell<Option<Simulation>> = const { Cell::new(None) };
     /// See [`charged_process`].
@@ -120,6 +129,7 @@ impl Simulation {
             settings,
         };
         assert!(KERNEL.set(Mutex::new(kernel)).is_ok(), "a simulation has begun already");
+        HAS_BEGUN.store(true, Ordering::Relaxed);
         CURRENT.set(Some(simulation));
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
@@ -139,7 +149,7 @@ impl Simulation {
     /// The simulation of the calling thread, if it is in one.
     #[inline(always)]
     pub fn current() -> Option<Self> {
-        IN_THIS_BUILD?;
+        begun()?;
         CURRENT.get()
     }
 
@@ -194,7 +204,7 @@ pub fn planted() -> Option<&'static str> {
 /// The simulated process whose memory the calling thread allocates. An allocator may call this.
 #[inline(always)]
 pub fn charged_process() -> Option<ProcessId> {
-    IN_THIS_BUILD?;
+    begun()?;
     CHARGED.get()
 }
 

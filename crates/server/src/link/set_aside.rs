@@ -101,7 +101,7 @@ fn copy(engine: &'static Engine) -> io::Result<()> {
     let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000)?;
     file.commit(&path)?;
     log::warning(&format!("The old data is in {}.", settings.shown(&path)));
-    restart::note_copy(engine, settings.shown(&path), now.unix_ms / 1000);
+    restart::note_copy(engine, settings.shown(&path).to_string(), now.unix_ms / 1000);
     Ok(())
 }
 
@@ -114,7 +114,13 @@ fn make_room(settings: &Settings, bytes: u64, unix_s: i64) -> io::Result<PathBuf
     let [first, second] = names(settings);
     match disk::metadata(&first) {
         Ok(old) if old.bytes > bytes && unix_s - old.modified_s() < KEPT_FOR_S => Ok(second),
-        Ok(_) => disk::move_file(&first, &second).map(|()| first),
+        Ok(_) => {
+            if disk::may_exist(&second) {
+                disk::remove(&second)?;
+            }
+            disk::move_file(&first, &second)?;
+            Ok(first)
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(first),
         Err(_) => Ok(second),
     }
@@ -125,6 +131,6 @@ pub(super) fn recall(engine: &Engine) {
     let settings = &engine.runtime().0.settings;
     let dated = |path: PathBuf| Some((disk::metadata(&path).ok()?.modified_s(), path));
     if let Some((unix_s, path)) = names(settings).into_iter().filter_map(dated).max() {
-        restart::note_copy(engine, settings.shown(&path), unix_s);
+        restart::note_copy(engine, settings.shown(&path).to_string(), unix_s);
     }
 }

@@ -88,8 +88,9 @@ pub(crate) fn give_orders(run: &'static Run, dice: &mut Dice) {
             return;
         }
         thread::sleep(pause);
-        if let Err(error) = give(run, dice.pick(&run.plan.orders), dice) {
-            run.world.note(format!("the order has failed: {}", error.root_cause()));
+        let order = dice.pick(&run.plan.orders);
+        if let Err(error) = give(run, order, dice) {
+            run.world.note(format!("the order {order:?} has failed: {}", error.root_cause()));
         }
     }
 }

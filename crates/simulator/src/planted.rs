@@ -1,0 +1,44 @@
+//! The faults that `--plant` can put back. The server's sources have each name at its fault.
+
+use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
+
+/// Each fault, a topology that has it, and the rules by which random seeds find it. A fault without
+/// rules has been found only by the protocol simulators of `crates/sim`.
+pub const PLANTED: &[(&str, Topology, &[&str])] = &[
+    ("KeepFirstShard", Cluster, &["recovery"]),
+    ("IgnoreFailedSelect", Replicas, &["journal"]),
+    ("WriteWhileYielding", Sentinel, &["hold"]),
+    ("OnlyLastId", Sentinel, &["hold", "protection"]),
+    ("HoldOutOnGuess", Sentinel, &["hold", "recovery"]),
+    ("NoCopyAfterRestart", Replicas, &["copy"]),
+    ("HandOverAsClient", Cluster, &["hand-over"]),
+    ("ExitBeforeElection", Cluster, &["hand-over"]),
+    ("WaitOutLostElection", Cluster, &["protection"]),
+    ("AwaitDiverged", Replicas, &["shutdown"]),
+    ("LeaveDivergedBehind", Cluster, &["migration"]),
+    ("ElectAnyReplica", Sentinel, &["protection"]),
+    ("VoteTwice", Sentinel, &["vote", "majority"]),
+    ("ForgetVotes", Sentinel, &["vote", "majority"]),
+    ("LeadByPlurality", Sentinel, &["majority"]),
+    ("FollowOldConfig", Sentinel, &["epoch"]),
+    ("SkipElection", Sentinel, &["majority"]),
+    ("NeverDemote", Sentinel, &["recovery"]),
+    ("HastyDown", Sentinel, &["suspicion"]),
+    ("WrongReplica", Sentinel, &["choice"]),
+    ("UnsyncedVote", Sentinel, &["majority"]),
+    ("TrustEmptyStart", Sentinel, &["protection"]),
+    ("StaleOffsets", Sentinel, &["choice"]),
+    ("IgnorePromoted", Sentinel, &["choice"]),
+    ("UnsyncedVote", Cluster, &["majority"]),
+    ("VoteTwice", Cluster, &["vote", "majority"]),
+    ("CountReplicas", Cluster, &["suspicion"]),
+    ("KeepEpoch", Cluster, &["recovery", "loss"]),
+    ("WinByPlurality", Cluster, &["majority"]),
+    ("ServeInMinority", Cluster, &["lease"]),
+    ("TrustOldClaims", Cluster, &["recovery", "loss", "majority"]),
+    ("TrustEmptyStart", Cluster, &["protection"]),
+    ("ReportsNeverAge", Cluster, &["suspicion"]),
+    ("ForgetOpenSlots", Cluster, &["loss", "recovery"]),
+    ("YieldImportedSlots", Cluster, &["loss", "recovery"]),
+    ("SkipLeasePings", Cluster, &[]),
+];
