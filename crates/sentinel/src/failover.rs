@@ -268,7 +268,10 @@ fn answers(core: &Core, replica: &Replica) -> bool {
 /// Whether a replica is in good health, with fresh data, and may be promoted.
 fn is_candidate(core: &Core, primary: &Primary, replica: &Replica) -> bool {
     let timing = &core.timing;
-    let down_ms = primary.node.sdown_since.map_or(0, |since| core.now - since);
+    // A primary that has become a replica is found down only much later.
+    let demoted_at = (primary.node.role == Role::Replica).then_some(primary.node.role_at);
+    let failed_at = primary.node.sdown_since.into_iter().chain(demoted_at).min();
+    let down_ms = failed_at.map_or(0, |since| core.now - since);
     let link_down_max = primary.options.down_after * 10 + down_ms;
     let info_max =
         if primary.node.is_down() { timing.ping_period * 5 } else { timing.info_period * 3 };

@@ -39,7 +39,9 @@ impl Check<'_> {
         let Some(suspect) = subject(line) else { return };
         let span = before(line.time, seconds(40));
         let has_changed = self.history.life_at(suspect, line.time).is_some_and(|it| {
-            it.logs("Connecting to MASTER", span.clone()) || it.logs("refuses writes", span.clone())
+            ["Connecting to MASTER", "refuses writes", "FAILOVER requested"]
+                .iter()
+                .any(|text| it.logs(text, span.clone()))
         });
         // A server whose disk has failed answers PING with an error.
         if has_changed || self.history.suffers(suspect, &[Cause::FailingDisk], span.clone()) {
