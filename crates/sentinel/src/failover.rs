@@ -338,6 +338,9 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
 fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     let Some(replica) = primary.replicas.get(key) else { return false };
     let addr = &replica.node.addr;
+    // The pause holds the hello messages of all sentinels, and their PINGs behind those. It must end
+    // before they find the primary down, and replace it without its help.
+    let timeout = primary.options.failover_timeout.min(primary.options.down_after / 2).max(1);
     let args = [
         server_command(&primary.options, "failover"),
         "TO".to_owned(),
@@ -345,7 +348,7 @@ fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
         addr.host.clone(),
         addr.port.to_string(),
         "TIMEOUT".to_owned(),
-        primary.options.failover_timeout.to_string(),
+        timeout.to_string(),
     ];
     core.send(primary.node.link, Purpose::Coordinate(primary.name.clone()), &args)
 }
