@@ -153,9 +153,9 @@ struct Progress {
     stated: Option<Option<Position>>,
     /// The bytes of its commands.
     bytes: u64,
-    /// Those of them up to the end of its last write.
+    /// The bytes of its commands up to the end of the last write.
     written: Option<u64>,
-    /// Those of them that are PINGs and messages.
+    /// The bytes of its PINGs and messages.
     idle: u64,
 }
 

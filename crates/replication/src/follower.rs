@@ -1,4 +1,4 @@
-//! What a replica remembers between its connections to one primary: when to try again, and whether
+//! A replica's state between its connections to one primary: when to try again, and whether
 //! its data is that primary's.
 
 use std::time::Duration;

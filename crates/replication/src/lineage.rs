@@ -68,12 +68,12 @@ pub struct Segment {
     pub end: Point,
 }
 
-/// What can be proved of one data set, compared with another.
+/// The provable relation of one data set to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
     /// The other one has all of its writes.
     Behind,
-    /// It has all writes of the other one, and more.
+    /// This data set has all writes of the other one, and more.
     Ahead,
     /// Each may have writes that the other lacks.
     Unknown,
@@ -98,9 +98,9 @@ impl Relation {
 /// The descent of a data set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
-    /// Its present history.
+    /// The present history.
     pub current: Segment,
-    /// Its earlier histories, the newest first.
+    /// The earlier histories, the newest first.
     pub ancestors: Vec<Segment>,
     /// The place after its last write. PINGs and messages move the offset, but are no writes.
     pub last_write: Point,

@@ -62,7 +62,7 @@ pub struct Introduction {
     pub resume: Option<(String, u64)>,
 }
 
-/// What a replica acknowledges.
+/// The content of an acknowledgement.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
     /// The offset up to which all writes are applied.

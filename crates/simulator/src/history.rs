@@ -23,7 +23,7 @@ pub(crate) enum Role {
     Loading,
 }
 
-/// What a server has in memory.
+/// The role and the data of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct State {
     /// The time at which it was first seen.
@@ -81,10 +81,10 @@ impl Life {
 /// A reason for which a node may fail to do its work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// It ends, is gone, or starts.
+    /// The process ends, is gone, or starts.
     Down,
     Stopped,
-    /// It misses the packets of some nodes, or they miss its packets.
+    /// The node misses the packets of some nodes, or they miss its packets.
     CutOff,
     SlowDisk,
     FailingDisk,

@@ -33,7 +33,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<EntryId> {
     std::str::from_utf8(bytes).ok()?.strip_suffix(',')?.parse().ok()
 }
 
-/// What the client of a write has heard.
+/// The reply to a write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Outcome {
     #[default]

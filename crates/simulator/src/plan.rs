@@ -1,4 +1,4 @@
-//! What a seed decides before its run begins: the topology, the settings, and the kinds of faults.
+//! The plan of a run: the topology, the settings, and the kinds of faults.
 //!
 //! Each seed leaves most kinds out, so that the others meet often. Source: Groce and others, "Swarm
 //! Testing", 2012.
@@ -65,9 +65,9 @@ pub(crate) struct Server {
     pub(crate) persistence: Persistence,
     /// Without restart protection, a server answers its replicas as Redis and Valkey do.
     pub(crate) is_protected: bool,
-    /// It has too few databases for some writes of its primary, and so diverges.
+    /// The server has too few databases for some writes of its primary, and so diverges.
     pub(crate) is_misconfigured: bool,
-    /// Its `replica-priority` is better than that of the others.
+    /// The server's `replica-priority` is better than that of the others.
     pub(crate) is_preferred: bool,
 }
 

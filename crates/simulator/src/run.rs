@@ -29,7 +29,7 @@ const RECOVERY: Duration = seconds(90);
 const TIMEOUT: Duration = seconds(3);
 const CLIENTS: usize = 3;
 
-/// What the threads of a run share.
+/// The state that the threads of a run share.
 pub(crate) struct Run {
     pub(crate) world: &'static World,
     pub(crate) plan: Plan,

@@ -24,7 +24,7 @@ pub fn promote(engine: &'static Engine) {
     let settings = &engine.runtime().0.settings;
     let divergence = engine.primary_link.end_divergence();
     if let Some(divergence) = &divergence {
-        // Its siblings have other data at the same offsets, so none may go on from there.
+        // The other replicas have other data at the same offsets, so none may go on from there.
         history::forget(engine);
         let reason = &divergence.reason;
         engine

@@ -25,9 +25,9 @@ const BEGINNING_MS: u64 = 1_893_456_000_000;
 /// The way in which a process has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// It has exited with this code.
+    /// The process has exited with this code.
     Code(i32),
-    /// This signal has ended it.
+    /// This signal has ended the process.
     Signal(i32),
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Process {
     pub(crate) caught: Vec<i32>,
     /// Caught signals that it has not taken yet.
     pub(crate) signals: VecDeque<i32>,
-    /// Its copies of [`crate::process::Local`], by the variable's address.
+    /// The process's copies of [`crate::process::Local`], by the variable's address.
     pub(crate) variables: BTreeMap<usize, &'static (dyn Any + Send + Sync)>,
 }
 

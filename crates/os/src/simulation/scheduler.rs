@@ -26,7 +26,7 @@ static TURN: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     /// Preemption points that the thread passes before it loses its processor.
     static POINTS_LEFT: Cell<u64> = const { Cell::new(0) };
-/// Its drop ends the thread. It is set first, and so dropped after all other variables.
+/// The drop of this variable ends the thread. It is set first, and so dropped last.
 static LIFE: Cell<Option<Life>> = const { Cell::new(None) };
 }
 

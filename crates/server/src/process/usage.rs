@@ -1,4 +1,4 @@
-//! What the kernel reports of the machine, and of this process's memory and processor time.
+//! The kernel's reports on the machine, and on this process's memory and processor time.
 
 use ochre_os::simulation;
 use rustix::process::{Resource, getrlimit};

@@ -60,7 +60,7 @@ fn promises(plan: &Plan, history: &History, life: &Life) -> Vec<Promise> {
     let keeps_files = match persistence {
         Persistence::Nothing => false,
         Persistence::SavePoints | Persistence::EverySecond => true,
-        // It has no save points.
+        // Such a server has no save points.
         Persistence::Always => !is_switched,
     };
     if life.exit == Some(Exit::Code(0)) && keeps_files {

@@ -71,7 +71,7 @@ fn collect_excuses(history: &History, id: LifeId, excuses: &mut Vec<Excuse>) {
         let soon = life.state_at(state.time + seconds(1)).unwrap_or(state);
         for journal in 0..JOURNALS {
             let mut last = state.last[journal];
-            // It may have taken writes before it was seen in its new role.
+            // The server may have taken writes before it was seen in its new role.
             while let entry = &history.journals.entries[last]
                 && entry.life == id
                 && entry.seen == Some(state.time)

@@ -21,7 +21,7 @@ pub(crate) struct Member {
     pub(crate) flags: String,
     /// The ID of its primary, or `-`.
     pub(crate) primary: String,
-    /// Its ranges of slots. Its own line also has the marks of moving slots.
+    /// The ranges of slots. A node's own line also has the marks of moving slots.
     pub(crate) slots: Vec<String>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn view(run: &Run, node: NodeId) -> Result<Vec<Member>> {
     Ok(members)
 }
 
-/// What each node says of itself.
+/// Each node's line about itself.
 fn own_lines(run: &Run) -> Result<Vec<Member>> {
     run.plan.server_nodes().map(|node| Ok(view(run, node)?.swap_remove(node))).collect()
 }

@@ -84,6 +84,60 @@ fn sentinels_fail_over_a_primary_that_comes_back_empty() {
     }
 }
 
+#[test]
+fn sentinels_pass_over_a_preferred_replica_that_has_lost_its_data_too() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let port = primary.server.port();
+    let options = ["--replica-priority", "10", "--replicaof", "127.0.0.1", &port.to_string()];
+    let mut preferred = Primary::start(Program::Ochre, &options);
+    let ahead = primary.replica(&[]);
+    let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, port, 2, &[]));
+    settled(&watchers);
+    primary.write("precious", 2);
+    preferred.server.kill();
+    primary.restart();
+    eventually("the primary gives way", || primary.server.log().contains("refuses writes"));
+    preferred.restart();
+    eventually("they have failed over", || watchers[0].primary_port() != port);
+    assert_eq!(watchers[0].primary_port(), ahead.port());
+}
+
+#[test]
+fn a_cluster_elects_no_stale_replica_when_the_one_that_is_ahead_dies() {
+    simulate!();
+    let mut cluster = Cluster::start_with(&[&Program::Ochre; 3], 1, "");
+    confirm(&mut cluster.0[0].client(), "old", 2);
+    cluster.0[2].ok("CONFIG SET masteruser unknown masterauth wrong");
+    assert_eq!(cluster.0[2].client().integer("CLIENT KILL TYPE master"), 1);
+    confirm(&mut cluster.0[0].client(), "saved", 1);
+    cluster.0[0].ok("SAVE");
+    confirm(&mut cluster.0[0].client(), "unsaved", 1);
+    cluster.0[0].restart();
+    eventually("the primary gives way", || cluster.0[0].log().contains("refuses writes"));
+    cluster.0[1].kill();
+    cluster.0[2].ok("CONFIG SET masteruser '' masterauth ''");
+    eventually("it serves again", || cluster.0[0].client().shown("GET saved") == "\"v\"");
+}
+
+#[test]
+fn no_replica_goes_on_from_a_diverged_one_that_is_promoted() {
+    simulate!();
+    let primary = Primary::start(Program::Ochre, &[]);
+    let sound = primary.replica(&[]);
+    let diverged = primary.replica(&["--databases", "1"]);
+    let mut writer = primary.server.client();
+    writer.line("SELECT 2");
+    confirm(&mut writer, "elsewhere", 1);
+    eventually("it has diverged", || diverged.log().contains("'set' of the replication stream"));
+    assert_eq!(diverged.client().shown("REPLICAOF NO ONE"), "OK");
+    assert_eq!(diverged.client().integer("DBSIZE"), 0);
+    follow(&mut sound.client(), &diverged);
+    await_link(&mut sound.client());
+    assert_eq!(stat(&mut diverged.client(), "sync_full"), 1);
+    assert!(sound.dir().join("dump.rdb.before-resync").exists());
+}
+
 /// Nothing proves that the replica is ahead of a peer, so it follows at once, and keeps a copy.
 #[test]
 fn a_peer_that_restarts_is_followed_at_once() {
