@@ -11,6 +11,7 @@
 //! Handlers of commands on keys are in `ochre-families`. `testing` stands in for a server in the kit's tests.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(clippy::disallowed_methods, reason = "tests start real threads"))]
 
 pub mod actions;
 pub mod cluster;

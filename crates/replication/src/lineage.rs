@@ -225,7 +225,8 @@ mod tests {
                 let (mut lineage, mut writes) = sets[sets.len() - 1].clone();
                 match (rng.below(20), lineage.current.end) {
                     (0, _) => {
-                        (lineage, writes) = (Lineage::at(id(number), Point::EMPTY), Vec::new())
+                        lineage = Lineage::at(id(number), Point::EMPTY);
+                        writes.clear();
                     }
                     (1..=2, _) => {
                         (lineage, writes) = sets[rng.below(number) as usize].clone();

@@ -24,10 +24,6 @@
 //! a type. Features that Redis 7.0 lacks are compared with Valkey 9.1 or Redis 8.0 in the second
 //! tier (see `ochre_testkit::skip`). Lines with `==>` pin a reply where the families differ.
 #![forbid(unsafe_code)]
-#![expect(
-    clippy::disallowed_methods,
-    reason = "deadlines of tests are wall-clock times; no product code links this crate"
-)]
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 /// Runs the rest of the test on simulated time: see `ochre_testkit::simulation`.

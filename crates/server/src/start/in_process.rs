@@ -9,6 +9,8 @@
 //! The `grow` workload inserts a given number of keys one by one and reports the distribution of
 //! CPU time per insert. For comparison, it also times faulting in the same amount of fresh memory.
 
+#![expect(clippy::disallowed_methods, reason = "a benchmark runs on real threads")]
+
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Barrier;
