@@ -37,6 +37,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("cluster", &["os", "base", "resp"]),
     ("sim", &["base", "cluster", "resp", "sentinel"]),
     ("simulator", &["base", "disk", "engine", "keyspace", "net", "os", "resp", "server"]),
+    ("acl", &["base", "command"]),
     (
         "engine",
         &[
