@@ -30,7 +30,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("aof", &["base"]),
     ("disk", &["os"]),
     ("backup", &["os", "disk", "rdb"]),
-    ("script", &["base", "resp", "command"]),
+    ("script", &["os", "base", "resp", "command"]),
     ("pubsub", &["os", "base"]),
     ("replication", &["base", "resp"]),
     ("sentinel", &["base", "resp"]),

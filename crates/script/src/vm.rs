@@ -36,6 +36,9 @@ const STEP_INSTRUCTIONS: u64 = 10;
 /// Allocated bytes that count as one instruction.
 const INSTRUCTION_BYTES: usize = 64;
 
+/// Bytes of garbage that a small interpreter may keep between two scripts.
+const GARBAGE_MAX: usize = 4 << 20;
+
 /// Instructions that loading a library may take: about half a second.
 const LOAD_INSTRUCTIONS: u64 = 500_000_000;
 
@@ -240,6 +243,7 @@ impl<H: Host> Vm<H> {
         let natives = api::natives(&lua, &shared, &names, constants)?;
         let prelude = Prelude::new(&lua, natives)?;
         watch(&lua, &shared);
+        stop_collector_in_simulation(&lua);
         Ok(Self {
             lua,
             shared,
@@ -268,18 +272,22 @@ impl<H: Host> Vm<H> {
         self.lua.used_memory()
     }
 
-    /// Whether retained memory is so close to the limit that the interpreter must be replaced. May
-    /// collect garbage first.
+    /// Collects the garbage of a script that has left much. Returns whether the rest is so close to
+    /// the limit that the interpreter must be replaced.
     pub fn is_exhausted(&self) -> bool {
         let limit = self.limits.memory;
         let used = self.lua.used_memory();
-        if limit == 0 || used < limit / 2 || used < self.settled.get() + limit / 8 {
+        let settled = self.settled.get();
+        let has_grown = used > 3 * settled + GARBAGE_MAX;
+        let is_near_limit = limit > 0 && used >= limit / 2 && used >= settled + limit / 8;
+        if !has_grown && !is_near_limit {
             return false;
         }
         // The first call may end a cycle that has marked garbage as alive.
         let collected = self.lua.gc_collect().and_then(|()| self.lua.gc_collect());
+        stop_collector_in_simulation(&self.lua);
         self.settled.set(self.lua.used_memory());
-        collected.is_err() || self.settled.get() > limit / 4 * 3
+        collected.is_err() || limit > 0 && self.settled.get() > limit / 4 * 3
     }
 
     /// Compiles a script whose shebang has been removed. On failure, returns the error reply.
@@ -502,6 +510,14 @@ impl<H: Host> Vm<H> {
     fn end(&self) -> (Option<H>, Option<(&'static str, String, i64)>) {
         let mut shared = self.shared.borrow_mut();
         (shared.host.take(), shared.ended.take())
+    }
+}
+
+/// The steps of the collector depend on memory addresses, so they differ between two runs of a seed.
+/// A simulation therefore collects only between scripts.
+fn stop_collector_in_simulation(lua: &Lua) {
+    if ochre_os::simulation::is_on() {
+        lua.gc_stop();
     }
 }
 

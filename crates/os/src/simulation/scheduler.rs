@@ -26,8 +26,10 @@ static TURN: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     /// Preemption points that the thread passes before it loses its processor.
     static POINTS_LEFT: Cell<u64> = const { Cell::new(0) };
-/// The drop of this variable ends the thread. It is set first, and so dropped last.
-static LIFE: Cell<Option<Life>> = const { Cell::new(None) };
+    /// The drop of this variable ends the thread. It is set first, and so dropped last.
+    static LIFE: Cell<Option<Life>> = const { Cell::new(None) };
+    /// This variable is set last, and so dropped first.
+    static TEARDOWN: Cell<Option<Teardown>> = const { Cell::new(None) };
 }
 
 /// Something that threads wait for.
@@ -177,6 +179,18 @@ impl FirstTurn {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             crate::process::abort();
         }
+        // The standard library now removes the thread from a tree that is ordered by addresses. The
+        // memory that this frees differs between two runs.
+        TEARDOWN.set(Some(Teardown(CHARGED.take())));
+    }
+}
+
+/// Charges the drop of the thread's variables to its process.
+struct Teardown(Option<ProcessId>);
+
+impl Drop for Teardown {
+    fn drop(&mut self) {
+        CHARGED.set(self.0);
     }
 }
 
