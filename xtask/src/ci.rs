@@ -125,8 +125,8 @@ pub(crate) fn test(names: &[&str]) -> Result<()> {
 
 /// Builds the simulator, and runs it with `options`.
 pub(crate) fn simulate(options: &[&str]) -> Result<()> {
-    // The second package gives the dependencies the features that they have in the tests.
-    cargo::run("build -p ochre-simulator -p ochre-features --quiet")?;
+    // Selecting a test gives all crates the features that they have in the other tests.
+    cargo::run("build --workspace --bin ochre-simulator --test seeds --quiet")?;
     succeed(Command::new(cargo::target_dir().join("debug/ochre-simulator")).args(options))
 }
 

@@ -23,7 +23,7 @@ const HUNG_AFTER: Duration = seconds(600);
 #[derive(Debug, Clone, Default)]
 struct Options {
     seed: Option<u64>,
-    is_full: bool,
+    detail: Detail,
     from: Option<u64>,
     count: Option<usize>,
     minutes: Option<f64>,
@@ -39,7 +39,8 @@ fn parse() -> Result<Options> {
     while let Some(argument) = parser.next()? {
         match argument {
             Long("seed") => options.seed = Some(parser.value()?.parse()?),
-            Long("full") => options.is_full = true,
+            Long("full") => options.detail = Detail::Full,
+            Long("trace") => options.detail = Detail::Trace,
             Long("from") => options.from = Some(parser.value()?.parse()?),
             Long("count") => options.count = Some(parser.value()?.parse()?),
             Long("minutes") => options.minutes = Some(parser.value()?.parse()?),
@@ -74,8 +75,7 @@ fn main() -> Result<ExitCode> {
     let options = parse()?;
     let has_passed = match options.seed {
         Some(seed) => {
-            let detail = if options.is_full { Detail::Full } else { Detail::Short };
-            let report = run::run(seed, options.planted, detail);
+            let report = run::run(seed, options.planted, options.detail);
             print!("{report}");
             report.failure.is_none()
         }

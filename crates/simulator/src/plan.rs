@@ -133,6 +133,7 @@ impl Plan {
                 latency: Duration::from_micros(dice.pick(&[100, 500, 4000])),
                 socket_buffer: dice.pick(&[4 << 10, 256 << 10]),
                 planted,
+                is_traced: false,
             },
             servers: choose_servers(servers, dice),
             sentinels: servers..servers + sentinels,

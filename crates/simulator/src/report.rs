@@ -62,12 +62,15 @@ const ROUTINE: &[&str] = &[
 const LINES_SHOWN: usize = 45;
 
 /// How much of the history a report tells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Detail {
     /// For a failure: all faults and orders, and the last lines of the logs without repetitions.
+    #[default]
     Short,
     /// Everything, with each change of a server's journals.
     Full,
+    /// As `Short`. Each turn of a thread and each packet goes to the standard error meanwhile.
+    Trace,
 }
 
 /// The result of one run.
@@ -176,7 +179,7 @@ fn story(history: &History, end: Duration, detail: Detail) -> String {
         }
     }
     lines.sort_by_key(|line| line.time);
-    if detail == Detail::Short {
+    if detail != Detail::Full {
         lines.drain(..lines.len().saturating_sub(LINES_SHOWN));
     }
     for Line { time, text } in history.actions.iter().filter(|action| action.time <= end) {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::ThreadId;
 use super::network::EndpointId;
+use super::{Settings, ThreadId};
 
 /// Something that happens at a certain time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,8 @@ pub(super) enum Task {
 pub(crate) struct Agenda {
     pub(super) now: Duration,
     pub(super) fingerprint: u64,
+    /// See [`Settings::is_traced`].
+    is_traced: bool,
     tasks: BTreeSet<(Duration, Task)>,
     /// The state of SplitMix64 (Steele, Lea and Flood, 2014).
     generator: u64,
@@ -30,8 +32,14 @@ fn mix(mut number: u64) -> u64 {
 }
 
 impl Agenda {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { now: Duration::ZERO, fingerprint: 0, tasks: BTreeSet::new(), generator: mix(seed) }
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            now: Duration::ZERO,
+            fingerprint: 0,
+            is_traced: settings.is_traced,
+            tasks: BTreeSet::new(),
+            generator: mix(settings.seed),
+        }
     }
 
     /// A random number below `limit`, or 0.
@@ -62,11 +70,17 @@ impl Agenda {
         self.now = self.now.max(time);
         let (Task::Run(id) | Task::Deliver(id)) = task;
         self.fingerprint = mix(self.fingerprint ^ self.now.as_nanos() as u64) ^ id as u64;
+        if self.is_traced {
+            eprintln!("{:?} {task:?}", self.now);
+        }
         Some(task)
     }
 
     /// Adds bytes to the fingerprint.
     pub(super) fn record(&mut self, bytes: &[u8]) {
+        if self.is_traced {
+            bytes.split(|byte| *byte == b'\n').for_each(|it| eprintln!("  {}", it.escape_ascii()));
+        }
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);

@@ -55,6 +55,8 @@ pub struct Settings {
     pub socket_buffer: usize,
     /// The fault that [`is_planted`] switches on.
     pub planted: Option<&'static str>,
+    /// All that goes into the fingerprint is also written to the standard error.
+    pub is_traced: bool,
 }
 
 /// Quick and quiet machines.
@@ -68,6 +70,7 @@ impl Default for Settings {
             latency: Duration::from_micros(50),
             socket_buffer: 256 << 10,
             planted: None,
+            is_traced: false,
         }
     }
 }
@@ -121,7 +124,7 @@ impl Simulation {
     pub fn begin(settings: Settings) -> Self {
         let simulation = IN_THIS_BUILD.expect("a simulation needs a build with debug assertions");
         let kernel = Kernel {
-            agenda: Agenda::new(settings.seed),
+            agenda: Agenda::new(&settings),
             running: 0,
             threads: Threads::of_caller(),
             processes: Processes::of_caller(),
