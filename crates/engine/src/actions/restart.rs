@@ -42,11 +42,13 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     let relation = replica.compare(lineage);
     let Some(start) = start else { return relation };
     let is_worth_it = now_ms - start.at_ms < RECENT_MS && replica.volume() > lineage.volume();
+    let was_ahead = replica.compare(&start.loaded) == Relation::Ahead;
     let mut is_ahead = match relation {
         Relation::Behind => false,
         Relation::Ahead => true,
-        Relation::Unknown => is_worth_it && replica.compare(&start.loaded) == Relation::Ahead,
+        Relation::Unknown => is_worth_it && was_ahead,
     };
+    let is_outweighed = was_ahead && !is_ahead && relation == Relation::Unknown;
     if is_planted("OnlyLastId") {
         let known = [Some(&lineage.current), lineage.ancestors.first()];
         is_ahead |= known.into_iter().flatten().all(|it| it.id != replica.current.id);
@@ -64,6 +66,13 @@ YIELD_MS / 1000
 ));
     } else if let Point::Logged(offset) = replica.current.end {
         start.cleared_offset = start.cleared_offset.max(offset);
+        drop(descent);
+        if is_outweighed && holds_out {
+            engine.host.log(
+                "A replica has writes that this primary has restarted without. No failover follows, \
+                 because it would lose the writes since the start, and those weigh more.",
+            );
+        }
     }
     if is_ahead { Relation::Ahead } else { relation }
 }

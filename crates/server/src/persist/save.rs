@@ -251,8 +251,13 @@ impl Cut {
             }
             at_cut();
             // After a restart, a replica that lacks a write must synchronize in full.
-            let is_sound = matches!(reader, Reader::Replica { .. })
-                || engine.primary_link.divergence().is_none();
+            let is_sound = engine.primary_link.divergence().is_none();
+            if !is_sound && matches!(reader, Reader::Replica { .. }) {
+                log::warning(
+                    "No snapshot is sent, because this replica lacks a write of its primary",
+                );
+                records.give_up();
+            }
             let origin = is_sound.then(|| Origin::at_cut(engine));
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.counters().dirty))

@@ -37,7 +37,8 @@ impl Check<'_> {
     /// A sentinel finds a node down only after a long silence, or if a primary has given up its role.
     fn suspicion(&mut self, life: &Life, line: &Line) {
         let Some(suspect) = subject(line) else { return };
-        let span = before(line.time, seconds(40));
+        // TILT mode can put the verdict off for a minute.
+        let span = before(line.time, seconds(80));
         let has_changed = self.history.life_at(suspect, line.time).is_some_and(|it| {
             ["Connecting to MASTER", "refuses writes", "FAILOVER requested"]
                 .iter()

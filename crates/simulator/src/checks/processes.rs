@@ -5,16 +5,19 @@ use ochre_os::simulation::Exit;
 
 use super::Verdict;
 use crate::history::{Cause, History, Life, Role, before};
-use crate::plan::Plan;
+use crate::plan::{Plan, Topology};
 use crate::seconds;
 
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for life in &history.lives {
         let node = life.node;
         let has_bad_disk = history.suffers(node, &[Cause::FailingDisk], life.span.clone());
+        // A server that was promoted without a database refuses its AOF until that is rewritten.
+        let refuses_aof = plan.servers.get(node).is_some_and(|server| server.is_misconfigured)
+            && life.lines("Set 'databases' to at least").next().is_some();
         let is_unexpected = match life.exit {
             Some(Exit::Signal(signal)) => signal == SIGABRT,
-            Some(Exit::Code(code)) => code != 0 && !has_bad_disk,
+            Some(Exit::Code(code)) => code != 0 && !has_bad_disk && !refuses_aof,
             None => false,
         };
         if is_unexpected {
@@ -47,7 +50,10 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
     let replicas = Vec::from_iter(replicas.filter(|other| {
         role(other, asked) == Some(Role::Replica) && other.primary_at(asked) == Some(node)
     }));
+    // The primaries of a new cluster still raise their epochs, and may pass the winner's.
+    let is_new_cluster = plan.topology == Topology::Cluster && asked < seconds(4);
     let can_hand_over = plan.hands_over
+        && !is_new_cluster
         && life.exit == Some(Exit::Code(0))
         && replicas.iter().any(|replica| !plan.servers[replica.node].is_misconfigured);
     let due = life.span.end + seconds(1);

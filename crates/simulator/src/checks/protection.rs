@@ -147,6 +147,13 @@ fn check_replacement(
     let Some((old, new)) = life.state_at(began.time).zip(life.state_at(time)) else { return };
     let Some(primary) = primary_of(history, life, time) else { return };
     // In a cluster, a replica that leaves its shard leaves its journals there.
+    let synced = life.lines("Finished with success").rfind(|line| line.time < began.time);
+    let since = synced.map_or(life.span.start, |line| line.time);
+    let moves = life.lines("I am a replica of node").filter(|it| (since..time).contains(&it.time));
+    if moves.count() > 1 {
+        // It may have left the shard and come back.
+        return;
+    }
     let mut old = old.clone();
     let Some(theirs) = primary.state_at(time).filter(|_| new.role != Role::Loading) else { return };
     for (journal, last) in old.last.iter_mut().enumerate() {
@@ -183,7 +190,18 @@ fn could_fail_over(
     let is_first_restart = |node| {
         history.lives.iter().filter(|it| it.node == node && it.span.end <= time).count() <= 1
     };
+    // A sentinel whose clock has stepped holds no election for 30 s.
+    let has_tilted = history.lives.iter().any(|life| life.logs("+tilt", before(time, seconds(62))));
+    // Large values can outweigh a few entries, but not many.
+    let entries = |state: &State| -> usize {
+        state.last.iter().map(|last| history.journals.entries[*last].position).sum()
+    };
+    let most_entries = replica.states.iter().filter(|it| it.time <= time).map(entries).max();
+    let is_outweighed =
+        primary.logs("those weigh more", Duration::ZERO..time) && most_entries < Some(60);
     has_electors
+        && !has_tilted
+        && !is_outweighed
         && plan.servers[primary.node].is_protected
         && primary.states.iter().chain(&earlier.states).all(is_leading)
         && replica.span.start < earlier.span.end

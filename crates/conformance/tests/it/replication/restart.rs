@@ -140,6 +140,18 @@ fn no_replica_goes_on_from_a_diverged_one_that_is_promoted() {
 
 /// Nothing proves that the replica is ahead of a peer, so it follows at once, and keeps a copy.
 #[test]
+fn a_diverged_replica_gives_no_replica_a_snapshot() {
+    simulate!();
+    let primary = Primary::start(Program::Ochre, &[]);
+    let diverged = primary.replica(&["--databases", "1"]);
+    let mut writer = primary.server.client();
+    writer.line("SELECT 2");
+    writer.line("SET elsewhere 1");
+    eventually("it has diverged", || diverged.log().contains("'set' of the replication stream"));
+    assert!(diverged.client().shown("PSYNC ? -1").starts_with("(err) NOMASTERLINK"));
+}
+
+#[test]
 fn a_peer_that_restarts_is_followed_at_once() {
     for (append_only, keys) in [("yes", 2), ("no", 1)] {
         let mut primary = Primary::start(Program::Redis7, &["--appendonly", append_only]);

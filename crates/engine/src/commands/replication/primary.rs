@@ -143,6 +143,10 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
     if is_cut_off(cx) {
         return Err(NO_LINK);
     }
+    // The new replica would lack that write too, and would not know it.
+    if cx.engine.primary_link.divergence().is_some() {
+        return Err(ReplyError::fixed("NOMASTERLINK Can't SYNC while I lack a write of my master"));
+    }
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
     let epoch = cx.engine.history.epoch();
     become_replica(cx, None, announces, epoch)?;
