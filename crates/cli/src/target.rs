@@ -41,10 +41,10 @@ Connection:
   -4, -6                   Prefer this version of IP.
   --mptcp                  Use Multipath TCP.
   --tls                    Use TLS. The certificate's chain is checked, its name is not.
-  --cacert FILE            Trust these certificates instead of the system's.
+  --cacert FILE            Trust these certificates instead of the system's, for any host name.
   --cacertdir DIRECTORY    Trust the certificates in this directory.
   --cert FILE, --key FILE  The client's certificate and its private key.
-  --sni NAME               The server name to send.
+  --sni NAME               The server name to send, and to verify in place of the host.
   --insecure               Accept any certificate.
   --tls-ciphers LIST       The ciphers for TLS 1.2, separated by colons.
   --tls-ciphersuites LIST  The cipher suites for TLS 1.3.
@@ -259,10 +259,11 @@ impl Target {
 
     /// Opens a connection, and sends nothing on it.
     fn open(&self) -> Result<Client> {
-        let connector = if self.uses_tls { Some(self.connector()?) } else { None };
+        let connector =
+            if self.uses_tls { Some(self.connector()?.for_host(&self.host)?) } else { None };
         let stream = match &self.socket {
             Some(path) => UnixStream::connect(path).map(|unix| Stream::Unix(unix.into())),
-            None => self.open_tcp(connector),
+            None => self.open_tcp(connector.as_ref()),
         };
         stream.map(Client::new).map_err(|error| {
             let family = if *FLAVOR == Flavor::Valkey { "Valkey" } else { "Redis" };
@@ -332,6 +333,8 @@ impl Target {
         if options.ca_file.is_none() && options.ca_dir.is_none() && !self.is_insecure {
             let system = || SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists());
             let file = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(system);
+            // A public authority signs certificates for anybody's own name.
+            options.verifies_host = true;
             options.ca_file =
                 Some(file.context("The system has no CA certificates: use --cacert")?);
         }

@@ -72,6 +72,14 @@ fn certificates_are_checked() {
     ]);
     let tls = |line: &str| cli(&server, &format!("-p {port} --tls {line}"));
     tls(&format!("--cacert {good} --sni localhost ping")).ends(0, &["PONG"]);
+    tls(&format!("--cacert {good} ping")).ends(0, &["PONG"]);
+    // The system's authorities sign certificates for anybody's own name.
+    let public = |line: &str| {
+        run(command(CLI, &format!("-p {port} --tls {line}")).env("SSL_CERT_FILE", good), b"")
+    };
+    fails_in_one_line(&public("-h 127.0.0.1 ping"), "not valid for name");
+    public("-h localhost ping").ends(0, &["PONG"]);
+    public("-h 127.0.0.1 --sni localhost ping").ends(0, &["PONG"]);
     tls("--insecure ping").ends(0, &["PONG"]);
     fails_in_one_line(&tls(&format!("--cacert {other} ping")), "certificate");
     fails_in_one_line(&tls("--cacert missing.crt ping"), "missing.crt");

@@ -38,6 +38,8 @@ pub struct TlsSettings {
     pub replication: bool,
     /// Whether the cluster bus and migration links use TLS (`tls-cluster`).
     pub cluster: bool,
+    /// Whether another server's certificate must name its host (`tls-verify-host`).
+    pub verifies_host: bool,
     /// Path of the server's certificate (`tls-cert-file`).
     pub cert_file: Option<PathBuf>,
     /// Path of the server's private key (`tls-key-file`).
@@ -88,6 +90,7 @@ impl View<'_> {
             port: self.number(const { id("tls-port") }) as u16,
             replication: self.0.boolean(const { id("tls-replication") }),
             cluster: self.0.boolean(const { id("tls-cluster") }),
+            verifies_host: self.0.boolean(const { id("tls-verify-host") }),
             cert_file: self.path(const { id("tls-cert-file") }),
             key_file: self.path(const { id("tls-key-file") }),
             key_pass: self.0.text(const { id("tls-key-file-pass") }).to_vec(),

@@ -27,6 +27,12 @@ pub(super) const ROWS: &[Directive] = &[
         "Use TLS on the link to the primary, and on those of a sentinel.",
     ),
     row(
+        "tls-verify-host",
+        Kind::Bool,
+        "no",
+        "On links to other servers, accept only a certificate that names the dialled host.",
+    ),
+    row(
         "tls-auth-clients",
         Kind::Choice(&[("no", 0), ("yes", 1), ("optional", 2)]),
         "yes",

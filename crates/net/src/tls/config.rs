@@ -3,8 +3,9 @@
 //! Everything is validated here: the key matches the certificate, the CAs load, and some cipher
 //! remains. Non-fatal problems are returned as notices.
 //!
-//! Outbound connections verify the server's certificate chain but not its host name. Servers reach
-//! each other by changing addresses, and Redis and Valkey do the same.
+//! Outbound connections verify the server's certificate chain. They verify its host name only with
+//! [`Options::verifies_host`]: servers reach each other by changing addresses, and Redis and Valkey
+//! verify no names.
 //!
 //! Limits: rustls supports only X.509 version 3 certificates, and keys are RSA of 2048 bits and
 //! more, ECDSA on P-256 and P-384, or Ed25519. An encrypted key is PKCS #8
@@ -42,8 +43,9 @@ pub struct Acceptor(pub(super) Arc<ServerConfig>, Option<i64>);
 #[derive(Debug, Clone)]
 pub struct Connector {
     pub(super) config: Arc<ClientConfig>,
-    /// The name that is sent to the server (SNI).
+    /// The name that is sent to the server (SNI), and verified if `verifies_host` is set.
     pub(super) name: Option<ServerName<'static>>,
+    pub(super) verifies_host: bool,
 }
 
 /// A built configuration with notices for the operator.
@@ -168,10 +170,17 @@ impl Connector {
         Ok(Self { name: Some(ServerName::try_from(name.to_owned()).map_err(other)?), ..self })
     }
 
+    /// The connector for one host, a name or an IP address. A name of [`Connector::with_name`] stays.
+    pub fn for_host(&self, host: &str) -> Result<Self, ConfigError> {
+        let is_needed = self.verifies_host && self.name.is_none();
+        if is_needed { self.clone().with_name(host) } else { Ok(self.clone()) }
+    }
+
     fn build(options: &Options, verifies: bool) -> Result<Made<Self>, ConfigError> {
         let mut allowed = Allowed::new(options)?;
-        let mut verifier = AnyName {
+        let mut verifier = Verifier {
             chains: None,
+            verifies_host: options.verifies_host,
             algorithms: allowed.provider.signature_verification_algorithms,
         };
         if verifies {
@@ -203,7 +212,9 @@ impl Connector {
             (Some(_), None, _) => return Err(ConfigError::NoKey),
             (None, _, _) => builder.with_no_client_auth(),
         };
-        Ok(Made { made: Self { config: Arc::new(config), name: None }, notices: allowed.notices })
+        let made =
+            Self { config: Arc::new(config), name: None, verifies_host: options.verifies_host };
+        Ok(Made { made, notices: allowed.notices })
     }
 }
 
@@ -333,15 +344,16 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
     }
 }
 
-/// Verifies a server certificate, ignoring the host name.
+/// Verifies a server certificate.
 #[derive(Debug)]
-struct AnyName {
+struct Verifier {
     /// `None` accepts any certificate.
     chains: Option<Arc<WebPkiServerVerifier>>,
+    verifies_host: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -356,7 +368,9 @@ impl ServerCertVerifier for AnyName {
             chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
             // The name is checked last, so all other checks have passed.
-            Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
+            Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
+                if !self.verifies_host =>
+            {
                 Ok(ServerCertVerified::assertion())
             }
             other => other,

@@ -28,6 +28,9 @@ const RECORDS: usize = 64 << 10;
 impl Connector {
     /// Creates the rustls client state for a new connection.
     pub(super) fn connection(&self) -> io::Result<ClientConnection> {
+        if self.verifies_host && self.name.is_none() {
+            return Err(io::Error::other("the host to verify is unknown"));
+        }
         // No name is checked, and an address is not sent, so any will do.
         let any = || ServerName::from(std::net::IpAddr::from([127, 0, 0, 1]));
         ClientConnection::new(self.config.clone(), self.name.clone().unwrap_or_else(any))

@@ -50,6 +50,8 @@ pub struct Options {
     pub ca_dir: Option<PathBuf>,
     /// Whether clients must present a certificate (`tls-auth-clients`).
     pub verify: Verify,
+    /// Whether a server's certificate must name the host that was dialled (`tls-verify-host`).
+    pub verifies_host: bool,
     /// Allowed TLS versions (`tls-protocols`); empty for the default.
     pub protocols: String,
     /// Allowed TLS 1.2 ciphers (`tls-ciphers`); empty for the default.

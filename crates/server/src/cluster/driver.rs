@@ -283,7 +283,7 @@ impl Driver {
 
     fn open(&mut self, id: LinkId, ip: &str, port: u16) {
         let connector = match self.settings.tls.cluster {
-            true => self.parts.tls.connector().map(Some),
+            true => self.parts.tls.connector(ip).map(Some),
             false => Ok(None),
         };
         let now_ms = self.now_ms();

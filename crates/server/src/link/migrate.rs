@@ -204,9 +204,15 @@ impl Mover {
 }
 
 /// Wraps a connection in TLS if configured. The usual timeout applies to the handshake.
-fn over(engine: &Engine, tls: Option<&Tls>, tcp: Socket, patience: Duration) -> io::Result<Stream> {
+fn over(
+    engine: &Engine,
+    tls: Option<&Tls>,
+    host: &str,
+    tcp: Socket,
+    patience: Duration,
+) -> io::Result<Stream> {
     let Some(tls) = tls else { return Stream::new(tcp, None) };
-    let connector = tls.connector()?;
+    let connector = tls.connector(host)?;
     tcp.set_write_timeout(Some(patience))?;
     tcp.set_read_timeout(Some(patience))?;
     let mut stream = Stream::new(tcp, Some(&connector))?;
@@ -244,7 +250,7 @@ fn connect(
             Ok(tcp) => {
                 // A failure only slows down small migrations.
                 drop(tcp.set_nodelay(true));
-                return over(engine, tls, tcp, patience).map_err(failed);
+                return over(engine, tls, host, tcp, patience).map_err(failed);
             }
             Err(error) => why = reason(&error),
         }

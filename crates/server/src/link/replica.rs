@@ -269,7 +269,7 @@ impl LinkThread {
         tcp.set_read_timeout(Some(PATIENCE))?;
         let patience = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
         tcp.set_write_timeout(Some(Duration::from_millis(patience)))?;
-        let stream = self.over(tcp, settings)?;
+        let stream = self.over(&primary.host, tcp, settings)?;
         let lineage = history::lineage(wire.engine);
         let holds_out = self.would_hold_out(settings);
         let resumable = self.resumable.get_or_insert(false);
@@ -317,12 +317,12 @@ impl LinkThread {
     }
 
     /// Wraps a connection in TLS if configured.
-    fn over(&self, tcp: Socket, settings: &Settings) -> Result<Stream, Broken> {
+    fn over(&self, host: &str, tcp: Socket, settings: &Settings) -> Result<Stream, Broken> {
         let (engine, services) = (self.wire.engine, self.wire.services);
         if !settings.tls.replication {
             return Ok(Stream::new(tcp, None)?);
         }
-        let connector = services.listening.tls.connector()?;
+        let connector = services.listening.tls.connector(host)?;
         let mut stream = Stream::new(tcp, Some(&connector))?;
         let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
         let shaken = stream.shake_hands(|| {

@@ -328,7 +328,7 @@ impl Driver {
             true => self
                 .listening
                 .tls
-                .connector()
+                .connector(ip)
                 .and_then(|connector| Link::open(route, Some(&connector), place, now_ms)),
         };
         match opened {

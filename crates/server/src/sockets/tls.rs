@@ -95,6 +95,7 @@ fn options(settings: &TlsSettings) -> Options {
             TlsClients::Optional => Verify::Optional,
             TlsClients::Yes => Verify::Yes,
         },
+        verifies_host: settings.verifies_host,
         protocols: settings.protocols.clone(),
         ciphers: settings.ciphers.clone(),
         cipher_suites: settings.cipher_suites.clone(),
@@ -197,10 +198,11 @@ impl Tls {
         self.state().made.acceptor.as_ref()?.expiry_s()
     }
 
-    /// The connector for outbound links. Available if any directive enables TLS for them.
-    pub(crate) fn connector(&self) -> io::Result<Connector> {
+    /// The connector for a link to `host`. Available if any directive enables TLS for links.
+    pub(crate) fn connector(&self, host: &str) -> io::Result<Connector> {
         let connector = self.state().made.connector.clone();
-        connector.ok_or_else(|| io::Error::other("TLS is not configured"))
+        let connector = connector.ok_or_else(|| io::Error::other("TLS is not configured"))?;
+        connector.for_host(host).map_err(io::Error::other)
     }
 
     /// Checks the files for changes when due, on a separate thread.
@@ -283,7 +285,7 @@ mod tests {
         assert!(nothing.made.acceptor.is_none() && nothing.made.connector.is_none());
         let tls = Tls::default();
         tls.put(nothing);
-        assert!(tls.connector().is_err());
+        assert!(tls.connector("localhost").is_err());
         settings.tls.port = 1;
         assert_eq!(wanted(&settings.tls), Wanted { acceptor: true, connector: false });
         assert_eq!(Tls::prepare(&settings).map(drop), Err(CannotConfigure));

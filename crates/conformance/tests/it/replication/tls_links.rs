@@ -237,6 +237,18 @@ fn a_wrong_authority() {
     assert!(replica.plain.log().contains("TLS files changed: configuration reloaded."));
 }
 
+#[test]
+fn a_link_verifies_the_host_on_request() {
+    let setup = Setup::new("host");
+    let primary = ours(&setup, &[]);
+    let replica = ours(&setup, &["--tls-verify-host", "yes"]);
+    let mut client = replica.plain.client();
+    follow(&mut client, primary.port);
+    wait_until("it refuses", || replica.plain.log().contains("not valid for name").then_some(()));
+    ok(&mut client, &format!("REPLICAOF localhost {}", primary.port));
+    await_link(&mut client);
+}
+
 /// A replica presents its client certificate if configured, and otherwise its server certificate.
 #[test]
 fn certificates_of_replicas() {
