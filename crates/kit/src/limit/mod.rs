@@ -112,7 +112,8 @@ impl Limiter {
             _ => call.arg(quota.per_us()),
         };
         let call = call.arg(limit).arg(request_id());
-        let (reply, _) = self.kit.shared.urgent.run(&call, self.kit.patience(PATIENCE)).await?;
+        let (reply, _) =
+            self.kit.shared.urgent.run_unless_down(&call, self.kit.patience(PATIENCE)).await?;
         let answer: (bool, u32, u64, u64, u64) = parse(reply)?;
         let (allowed, remaining, retry_us, reset_us, queued_us) = answer;
         count!(

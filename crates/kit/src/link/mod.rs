@@ -20,7 +20,7 @@ mod sentinel;
 mod server;
 mod topology;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -54,6 +54,9 @@ pub(crate) struct Link {
     nodes: Mutex<HashMap<String, Arc<Node>>>,
     /// Signals that a connection was replaced, or that the map changed.
     changes: watch::Sender<()>,
+    /// The addresses of servers that are still down after a request has waited for them. `None`
+    /// stands for an unknown server.
+    awaited_in_vain: Mutex<HashSet<Option<String>>>,
 }
 
 /// The time that a request may take, and whether it is repeated after a transient error.
@@ -135,7 +138,13 @@ struct Progress {
 impl Link {
     pub(crate) fn new(topology: &Arc<Topology>, role: Role) -> Link {
         let changes = watch::Sender::default();
-        Link { topology: topology.clone(), role, nodes: Mutex::default(), changes }
+        Link {
+            topology: topology.clone(),
+            role,
+            nodes: Mutex::default(),
+            changes,
+            awaited_in_vain: Mutex::default(),
+        }
     }
 
     /// Signals each new connection and each change of the map, from now on.
@@ -153,6 +162,26 @@ impl Link {
         let request = Request { key: call.first_key(), script: Some(call), ..Request::default() };
         let mut answer = self.send(&request, patience).await?;
         Ok((answer.replies.pop().unwrap_or_default(), answer.since))
+    }
+
+    /// Like [`Link::run`], but waits only once for each outage of a server. Later calls fail at once.
+    pub(crate) async fn run_unless_down(
+        &self,
+        call: &Call,
+        patience: Patience,
+    ) -> Result<(Value, Moment)> {
+        let key = call.first_key();
+        let address = || self.topology.known_owner(key).map(|server| server.address().to_owned());
+        // Poisoning is harmless: the set is always consistent.
+        let in_vain = || self.awaited_in_vain.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_hopeless = self.is_down(key) && in_vain().contains(&address());
+        let result = self.run(call, if is_hopeless { patience.once() } else { patience }).await;
+        if result.is_err() && self.is_down(key) {
+            in_vain().insert(address());
+        } else if !in_vain().is_empty() {
+            in_vain().retain(|other| other.is_some() && *other != address());
+        }
+        result
     }
 
     /// Sends a command to the server of `key`.

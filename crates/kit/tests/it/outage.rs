@@ -28,6 +28,26 @@ async fn a_kit_is_made_while_its_server_is_down() {
 }
 
 #[tokio::test]
+async fn a_limiter_waits_once_for_a_server_that_is_down() {
+    let port = free_port();
+    let kit = Kit::connect(&format!("redis://:sesame@127.0.0.1:{port}")).await.unwrap();
+    let limiter = kit.limiter("api", ochre_kit::Quota::per_hour(5));
+    limiter.take("user").await.unwrap_err();
+    let began = Instant::now();
+    for _ in 0..10 {
+        limiter.take("user").await.unwrap_err();
+    }
+    assert!(began.elapsed() < 2000 * MS, "{:?}", began.elapsed());
+    let _server = process(&["--port", &port.to_string(), "--requirepass", "sesame"]);
+    soon(async {
+        while limiter.take("user").await.is_err() {
+            sleep(10 * MS).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_wrong_password_fails_at_once() {
     let server = process(&[]);
     for url in
