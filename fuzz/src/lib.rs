@@ -19,12 +19,13 @@ pub mod rdb_file;
 pub mod reply;
 pub mod request;
 pub mod restore;
+pub mod server;
 pub mod tls_handshake;
 
 /// A fuzz target, which panics if it finds a bug.
 pub type Target = fn(&[u8]);
 
-/// All targets by name, which is also that of their directory in `corpus/`.
+/// The targets by name, which is also that of their directory in `corpus/`.
 pub const TARGETS: &[(&str, Target)] = &[
     ("acl_rule", acl_rule::check),
     ("append_only", append_only::check),
@@ -42,7 +43,15 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("tls_handshake", tls_handshake::check),
 ];
 
+/// Like [`TARGETS`], for those that run on a server. They take a hundred times as long.
+pub const SERVER_TARGETS: &[(&str, Target)] = &[
+    ("commands", server::commands),
+    ("payloads", server::payloads),
+    ("queries", server::queries),
+    ("scripts", server::scripts),
+];
+
 /// Looks up a fuzz target by name.
 pub fn target(name: &str) -> Option<Target> {
-    TARGETS.iter().find(|(known, _)| *known == name).map(|(_, check)| *check)
+    TARGETS.iter().chain(SERVER_TARGETS).find(|(known, _)| *known == name).map(|(_, check)| *check)
 }

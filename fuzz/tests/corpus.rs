@@ -6,10 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use ochre_base::rng::Rng;
-use ochre_fuzz::TARGETS;
-
-/// Number of mutated inputs per target.
-const DAMAGED: usize = 10_000;
+use ochre_fuzz::{SERVER_TARGETS, TARGETS, Target};
 
 /// Maximum length of a generated input, in bytes.
 const LENGTH_MAX: usize = 4096;
@@ -50,11 +47,21 @@ fn damage(rng: &mut Rng, input: &mut Vec<u8>, other: &[u8]) {
 
 #[test]
 fn known_and_damaged_inputs_do_no_harm() {
+    try_targets(TARGETS, 10_000);
+}
+
+#[test]
+fn known_and_damaged_inputs_do_a_server_no_harm() {
+    try_targets(SERVER_TARGETS, 200);
+}
+
+/// Runs each target on its corpus, and on so many mutated inputs.
+fn try_targets(targets: &[(&str, Target)], damaged: usize) {
     let seed = std::env::var("OCHRE_SEED").map_or(1, |text| text.parse().unwrap());
-    for (name, check) in TARGETS {
+    for (name, check) in targets {
         let (corpus, mut rng) = (corpus(name), Rng::new(seed));
         corpus.iter().for_each(|input| check(input));
-        for count in 0..DAMAGED {
+        for count in 0..damaged {
             let mut pick = || &corpus[rng.below(corpus.len() as u64) as usize];
             let (mut input, other) = (pick().clone(), pick().clone());
             for _ in 0..=rng.below(4) {

@@ -64,27 +64,27 @@ impl User {
     /// Whether the user may run the command with read access to all keys, as SORT's BY and GET
     /// options require.
     pub fn reads_everything(&self, request: &Request<'_>) -> bool {
-        self.is_unrestricted()
-            || self
-                .all_selectors()
-                .any(|selector| selector.check(request).is_ok() && selector.reads_all_keys())
+        self.is_unrestricted() || self.granting(request).any(Selector::reads_all_keys)
+    }
+
+    /// The selectors that permit all of a command. No other selector gives that command any right.
+    fn granting(&self, request: &Request<'_>) -> impl Iterator<Item = &Selector> {
+        self.all_selectors().filter(|selector| selector.check(request).is_ok())
     }
 }
 
-/// A user's rights while one command runs. Only the selectors that allow this command count.
+/// A user's rights while one command runs, for the keys that the command finds without their names.
 #[derive(Debug, Clone, Copy)]
 pub struct Grant<'a> {
     /// The caller.
     pub user: &'a User,
     /// The command.
-    pub row: RowId,
-    /// The command's arguments, including its name.
-    pub args: &'a [&'a [u8]],
+    pub request: Request<'a>,
 }
 
 impl Grant<'_> {
     fn any(&self, allows: impl Fn(&Selector) -> bool) -> bool {
-        self.user.all_selectors().any(|it| it.allows_call(self.row, self.args) && allows(it))
+        self.user.granting(&self.request).any(allows)
     }
 }
 
@@ -154,7 +154,8 @@ impl Selector {
     /// return nor change data (EXISTS, TYPE, STRLEN) need either read or write permission.
     fn allows_key(&self, key: &[u8], flags: KeyFlags) -> bool {
         const CHANGES: KeyFlags = KeyFlags::INSERT.union(KeyFlags::DELETE).union(KeyFlags::UPDATE);
-        let (reads, writes) = (flags.contains(KeyFlags::ACCESS), flags.intersects(CHANGES));
+        let reads = flags.intersects(KeyFlags::ACCESS | KeyFlags::REVEALS);
+        let writes = flags.intersects(CHANGES);
         self.keys.iter().any(|pattern| {
             (pattern.read || !reads)
                 && (pattern.write || !writes)

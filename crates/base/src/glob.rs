@@ -18,6 +18,8 @@
 //! worst, and only where a long part of the pattern has `?` or classes. A long class is
 //! parsed once for each byte value, because the thread remembers the verdicts.
 //!
+//! In a read that has been stopped ([`crate::token`]), a match ends early with `false`.
+//!
 //! Source: behaviour of redis-server 7.0.15 (7.2 is the same).
 
 use std::cell::RefCell;
@@ -102,6 +104,9 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
         let Some(last) = &mut star else {
             return false;
         };
+        if !crate::token::goes_on(t.saturating_sub(last.tried) / 8) {
+            return false;
+        }
         let rest = &pattern[last.behind..];
         let found = match (case, last.literals) {
             (Case::Sensitive, 1..) => {

@@ -15,4 +15,5 @@ pub mod num;
 pub mod rng;
 pub mod slot;
 pub mod slot_set;
+pub mod token;
 pub mod word_lock;

@@ -9,10 +9,15 @@
 //! the last slot share one, with atomic adds. A block freed by a different thread can make
 //! individual counters negative; only the sum is meaningful.
 //!
-//! `maxmemory` limits [`counted`]: used memory without what eviction cannot free. The owner of such
-//! memory declares it with an [`Uncounted`], which lives as long as the memory.
+//! **Owners.** `maxmemory` limits [`counted`], which is the data. Two kinds of memory stay out of it:
+//!
+//! - All that a thread allocates during a [`Working`] span belongs to that work. The rest that
+//!   outlives the span is counted at its end, in one step. So other threads never see a command's
+//!   temporary memory.
+//! - Memory that lasts, but that eviction cannot free, is declared with an [`Uncounted`].
 
 use std::cell::Cell;
+use std::marker::PhantomData;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use ochre_os::process::Local;
@@ -25,19 +30,28 @@ const SLOTS: usize = 128;
 struct Slot {
     used: AtomicI64,
     uncounted: AtomicI64,
+    counted: AtomicI64,
 }
 
-static COUNTERS: [Slot; SLOTS] =
-    [const { Slot { used: AtomicI64::new(0), uncounted: AtomicI64::new(0) } }; SLOTS];
+impl Slot {
+    const fn new() -> Self {
+        Self { used: AtomicI64::new(0), uncounted: AtomicI64::new(0), counted: AtomicI64::new(0) }
+    }
+}
+
+static COUNTERS: [Slot; SLOTS] = [const { Slot::new() }; SLOTS];
 /// The counters of simulated processes. Only one of their threads runs at a time.
-static SIMULATED: [Slot; PROCESSES_MAX] =
-    [const { Slot { used: AtomicI64::new(0), uncounted: AtomicI64::new(0) } }; PROCESSES_MAX];
+static SIMULATED: [Slot; PROCESSES_MAX] = [const { Slot::new() }; PROCESSES_MAX];
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 /// Peak memory use in bytes, as sampled by [`note_peak`].
 static PEAK: Local<AtomicI64> = Local::new(AtomicI64::new(0));
 
 thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
+    /// See [`of_thread`].
+    static NET: Cell<i64> = const { Cell::new(0) };
+    /// The change of [`counted`] that the innermost [`Working`] span holds back.
+    static HELD_BACK: Cell<Option<i64>> = const { Cell::new(None) };
 }
 
 #[inline]
@@ -71,16 +85,85 @@ fn change(counter: fn(&Slot) -> &AtomicI64, delta: i64) {
     }
 }
 
+/// Changes [`counted`], now or at the end of the thread's [`Working`] span.
+#[inline(always)]
+fn count(delta: i64) {
+    match HELD_BACK.get() {
+        Some(held) if !is_outside_process() => HELD_BACK.set(Some(held + delta)),
+        _ => change(|slot| &slot.counted, delta),
+    }
+}
+
+/// Whether a simulated thread does the work of the kernel, whose memory is not its process's.
+#[inline(always)]
+fn is_outside_process() -> bool {
+    ochre_os::simulation::is_on() && charged_process().is_none()
+}
+
+#[inline(always)]
+fn change_used(delta: i64) {
+    change(|slot| &slot.used, delta);
+    count(delta);
+    if !is_outside_process() {
+        NET.set(NET.get() + delta);
+    }
+}
+
 /// Counts `bytes` as in use.
 #[inline]
 pub fn add(bytes: usize) {
-    change(|slot| &slot.used, bytes as i64);
+    change_used(bytes as i64);
 }
 
 /// Counts `bytes` as no longer in use.
 #[inline]
 pub fn sub(bytes: usize) {
-    change(|slot| &slot.used, -(bytes as i64));
+    change_used(-(bytes as i64));
+}
+
+/// The bytes that the calling thread has allocated, less those that it has freed. Only differences
+/// mean something.
+#[inline]
+pub fn of_thread() -> i64 {
+    NET.get()
+}
+
+/// A span of one thread's work, such as a command. Its net allocation is counted when it is dropped.
+///
+/// Spans nest. The end of an inner one counts only what was allocated inside it.
+#[derive(Debug)]
+#[must_use = "the span ends when this is dropped"]
+pub struct Working {
+    outer: Option<i64>,
+    /// A span belongs to its thread.
+    _thread: PhantomData<*const ()>,
+}
+
+impl Working {
+    /// Begins a span.
+    #[inline]
+    pub fn begin() -> Self {
+        Self { outer: HELD_BACK.replace(Some(0)), _thread: PhantomData }
+    }
+
+    /// Leaves a change of `bytes` to the enclosing span, if there is one. That span will declare
+    /// or free them.
+    #[inline]
+    pub fn pass_on(&mut self, bytes: i64) {
+        if let Some(outer) = &mut self.outer {
+            *outer += bytes;
+            HELD_BACK.set(HELD_BACK.get().map(|held| held - bytes));
+        }
+    }
+}
+
+impl Drop for Working {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(held) = HELD_BACK.replace(self.outer).filter(|held| *held != 0) {
+            change(|slot| &slot.counted, held);
+        }
+    }
 }
 
 /// The size class of `size`, to which a buffer grows. jemalloc has steps of 16 bytes up to 128, and
@@ -123,7 +206,9 @@ impl Uncounted {
     #[inline]
     pub fn set(&mut self, bytes: usize) {
         if bytes != self.0 {
-            change(|slot| &slot.uncounted, bytes as i64 - self.0 as i64);
+            let delta = bytes as i64 - self.0 as i64;
+            change(|slot| &slot.uncounted, delta);
+            count(-delta);
             self.0 = bytes;
         }
     }
@@ -167,7 +252,7 @@ pub fn uncounted() -> usize {
 
 /// Bytes in use that count against `maxmemory`. O(slots).
 pub fn counted() -> usize {
-    sum(|slot| slot.used.load(Ordering::Relaxed) - slot.uncounted.load(Ordering::Relaxed))
+    sum(|slot| slot.counted.load(Ordering::Relaxed))
 }
 
 /// Samples the current memory use for [`peak`], and returns it in bytes.
@@ -227,5 +312,26 @@ mod tests {
         assert!(note_peak() <= peak());
         sub((1 << 30) + 4 * 32_000);
         assert_eq!(used(), before);
+        // Other tests must not change the counters meanwhile, so this is no test of its own.
+        only_memory_that_outlives_a_span_is_counted();
+    }
+
+    fn only_memory_that_outlives_a_span_is_counted() {
+        let before = counted();
+        let outer = Working::begin();
+        add(1000);
+        let mut inner = Working::begin();
+        add(500 + 30 + 7);
+        assert_eq!(counted(), before);
+        sub(500);
+        inner.pass_on(30);
+        drop(inner);
+        assert_eq!(counted(), before + 7);
+        let declared = Uncounted::new(1030);
+        drop(outer);
+        assert_eq!(counted(), before + 7);
+        drop(declared);
+        assert_eq!(counted(), before + 1037);
+        sub(1037);
     }
 }

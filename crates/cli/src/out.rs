@@ -96,6 +96,11 @@ pub fn harmless(bytes: &[u8]) -> String {
     text
 }
 
+/// Like [`harmless`], for a text that must stay within one line.
+pub(crate) fn harmless_line(bytes: &[u8]) -> String {
+    harmless(bytes).replace(['\n', '\t'], " ")
+}
+
 /// Appends each byte as `\xHH`.
 pub(crate) fn escape(bytes: &[u8], text: &mut String) {
     for byte in bytes {

@@ -62,9 +62,6 @@ pub struct Env<'a> {
     pub lazy_user_flush: bool,
     /// The server to emulate where messages and names differ.
     pub compat: Compat,
-    /// Reply size at which the client is disconnected, so handlers can stop writing; `usize::MAX`
-    /// if unlimited.
-    pub reply_max: usize,
     /// Whether DUMP and MIGRATE payloads compress strings (`rdbcompression`).
     pub compress: bool,
     /// The target server of DUMP and MIGRATE payloads (`save-format`); `None` for the most
@@ -407,7 +404,14 @@ impl<'a> Data<'a> {
     /// is logged verbatim unless it supplies its own effects.
     #[inline]
     pub fn changed(&mut self, key: Key<'_>, class: Class, event: &'static str) {
-        self.work.counts.dirty += 1;
+        self.changed_by(1, key, class, event);
+    }
+
+    /// Like [`Data::changed`], for a change of so many elements. Save points count each of them.
+    #[inline]
+    pub fn changed_by(&mut self, elements: usize, key: Key<'_>, class: Class, event: &'static str) {
+        // The count also decides whether the command is logged.
+        self.work.counts.dirty += elements.max(1) as u64;
         self.tell(key, class, event);
     }
 

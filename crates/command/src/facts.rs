@@ -61,19 +61,28 @@ pub enum ScriptArgument {
 /// The placeholder for a secret argument in logs and in MONITOR.
 pub const REDACTED: &[u8] = b"(redacted)";
 
-/// Redacts the given number of arguments after each keyword, from argument `from` up to KEYS.
-pub fn redact_options(args: &mut [&[u8]], from: usize, words: &[(&str, usize)]) {
+/// What follows a keyword, for [`redact_options`].
+#[derive(Debug, Clone, Copy)]
+pub enum Follows {
+    /// So many secrets.
+    Secrets(usize),
+    /// So many arguments that are no keywords, whatever they spell.
+    Values(usize),
+}
+
+/// Redacts the secrets among the options that begin at argument `from`.
+pub fn redact_options(args: &mut [&[u8]], from: usize, keywords: &[(&str, Follows)]) {
     let mut at = from;
     while let Some(arg) = args.get(at) {
-        let count = words.iter().find(|(word, _)| is(arg, word)).map_or(0, |(_, count)| *count);
+        let follows = keywords.iter().find(|(word, _)| is(arg, word)).map(|(_, follows)| *follows);
         at += 1;
-        let end = args.len().min(at + count);
-        if at < end {
-            args[at..end].fill(REDACTED);
-            at = end;
-        }
-        if args.get(at).is_some_and(|arg| is(arg, "keys")) {
-            return;
+        match follows {
+            Some(Follows::Secrets(count)) => {
+                args[at..].iter_mut().take(count).for_each(|secret| *secret = REDACTED);
+                at += count;
+            }
+            Some(Follows::Values(count)) => at = at.saturating_add(count),
+            None => {}
         }
     }
 }

@@ -8,7 +8,7 @@
 use std::any::Any;
 
 use ochre_keyspace::db::{Key, NewValue, Stored};
-use ochre_keyspace::lock::Shards;
+use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_types::module::{ModuleAux, ModuleType, ModuleValue};
 use ochre_types::value::Value;
 
@@ -94,6 +94,10 @@ pub trait Service: Any + Send + Sync {
 
     /// Whether a write to this key causes work.
     fn follows(&self, name: &[u8]) -> bool;
+
+    /// Stops counting the memory that will be freed because this key of database 0 was evicted. The
+    /// caller holds the key's shard.
+    fn expect_removal(&self, shard: ShardId, name: &[u8]);
 
     /// Whether a command with the flag `QUERY` can run without a long wait for background work.
     fn is_ready(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool;

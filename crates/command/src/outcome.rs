@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use ochre_base::token::Stop;
 pub use ochre_resp::Reply;
 
 /// A handler's result. `Ok` means that the reply is written; the caller writes an error.
@@ -42,6 +43,21 @@ impl ReplyError {
     }
 }
 
+impl From<Stop> for ReplyError {
+    fn from(reason: Stop) -> Self {
+        match reason {
+            Stop::Budget => OVER_BUDGET,
+            Stop::Deadline => Self::fixed("Timeout limit was reached"),
+            Stop::Abandoned => {
+                Self::fixed("ERR the command was stopped because its caller has gone")
+            }
+            Stop::Shutdown => {
+                Self::fixed("ERR the command was stopped because the server shuts down")
+            }
+        }
+    }
+}
+
 impl std::fmt::Display for ReplyError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0)
@@ -53,6 +69,9 @@ impl std::error::Error for ReplyError {}
 /// Error for an operation on a key of the wrong type.
 pub const WRONG_TYPE: ReplyError =
     ReplyError::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
+/// Error for a command that needs more memory than its budget has.
+pub const OVER_BUDGET: ReplyError =
+    ReplyError::fixed("ERR not enough memory for the command (command-memory-limit)");
 /// Error for unknown, missing or conflicting options.
 pub const SYNTAX: ReplyError = ReplyError::fixed("ERR syntax error");
 /// Error for a value that is not an integer or is out of range.

@@ -226,6 +226,8 @@ bitflags! {
         const VARIABLE_FLAGS = 1 << 10;
         /// Not a key, but a pattern that expands to keys: see [`crate::keys::patterns`].
         const PATTERN = 1 << 11;
+        /// Returns data from the value, although Redis does not list `ACCESS`. The ACL takes it for that.
+        const REVEALS = 1 << 12;
     }
 }
 

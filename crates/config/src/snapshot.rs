@@ -400,6 +400,8 @@ pub struct Settings {
     /// Script run time after which clients get `BUSY` (`busy-reply-threshold`), in milliseconds; 0
     /// for never.
     pub busy_reply_threshold_ms: u64,
+    /// The budget of one command (`command-memory-limit`), in bytes; 0 for the default.
+    pub command_memory_limit: u64,
     /// Memory limit of a Lua interpreter (`script-memory-limit`), in bytes; 0 for the default.
     pub script_memory_limit: u64,
     /// Maximum execution steps per script (`script-instruction-limit`); 0 for no limit.

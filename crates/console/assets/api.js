@@ -74,9 +74,30 @@ function parse(bytes) {
 // The page sets these. `locked` asks the user to allow changes, and resolves to the answer.
 export const hooks = { loggedOut() {}, locked: async () => false };
 
+// The page's half of the session's token. Other ports of this host get the cookie, but not this.
+const TOKEN = 'ochre-token';
+let unstoredToken = null;
+
+function token() {
+  try {
+    return unstoredToken ?? localStorage.getItem(TOKEN) ?? 'none';
+  } catch {
+    return 'none'; // The browser forbids storage.
+  }
+}
+
+export async function logIn(user, password) {
+  const half = (await (await post('login', [[user, password]])).text()).trim();
+  try {
+    localStorage.setItem(TOKEN, half);
+  } catch {
+    unstoredToken = half; // The session then lasts until the page is closed.
+  }
+}
+
 // Sends one request. A lost connection throws a TypeError, any other refusal a Failure.
 export async function post(action, commands = [], signal = undefined) {
-  const options = { method: 'POST', headers: { 'Ochre-Console': '1' }, body: encode(commands), signal };
+  const options = { method: 'POST', headers: { 'Ochre-Console': token() }, body: encode(commands), signal };
   const response = await fetch(`api/${action}`, options);
   if (response.ok) return response;
   const why = (await response.text()).trim();

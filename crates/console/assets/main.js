@@ -5,7 +5,7 @@
 // server are regions (dom.js), so a screen is never redrawn under the user's hands.
 
 import { access } from './access.js';
-import { Failure, ask, denied, hooks, infoOf, plain, post, repliesOf, text } from './api.js';
+import { Failure, ask, denied, hooks, infoOf, logIn, plain, post, repliesOf, text } from './api.js';
 import { $, button, clock, dialog, duration, explain, field, fill, h, isOffline, refreshRegions } from './dom.js';
 import { keys } from './keys.js';
 import { latency } from './latency.js';
@@ -282,7 +282,7 @@ function login(message = '') {
   async function onsubmit(event) {
     event.preventDefault();
     try {
-      await post('login', [[user.input.value, password.input.value]]);
+      await logIn(user.input.value, password.input.value);
       await loadSession();
       await enter();
     } catch (failure) {
@@ -344,7 +344,7 @@ document.fonts.ready.then(paint);
 
 try {
   const [isIn, isOpen] = await loadSession();
-  if (isOpen) await post('login', [['default', '']]).then(() => loadSession());
+  if (isOpen) await logIn('default', '').then(() => loadSession());
   if (isIn || isOpen) await enter();
   else login();
 } catch (error) {

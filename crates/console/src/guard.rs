@@ -4,7 +4,9 @@
 //! |---|---|
 //! | A page whose own name leads to this machine (DNS rebinding) | `Host` is an IP address, `localhost`, or listed |
 //! | A page of another origin sends a request | The API needs POST, a header of its own, and a matching `Origin` |
-//! | A stolen cookie | A session ends with its user's rules, after 30 idle minutes, and after 12 hours |
+//! | A service on another port of this host gets the cookie | The cookie has half of the token. The page keeps the other half, and sends it in its header |
+//! | A flood of logins | The user with the most sessions loses one |
+//! | A stolen token | A session ends with its user's rules, after 30 idle minutes, and after 12 hours |
 //! | Guessed passwords | Ten failures a minute for each address |
 //! | A slip of the hand | Changes are allowed for ten minutes at a time |
 //!
@@ -82,16 +84,23 @@ impl Cookie {
         Self { name: format!("ochre-{port}"), attributes }
     }
 
-    /// The token that a request carries.
-    pub fn token<'a>(&self, request: &Request<'a>) -> Option<&'a str> {
+    /// The token that a request carries: the cookie's half, then the half in the page's header.
+    pub fn token(&self, request: &Request<'_>) -> Option<String> {
         let mut pairs =
             request.header("cookie")?.split(';').filter_map(|it| it.trim().split_once('='));
-        pairs.find(|(name, _)| *name == self.name).map(|(_, token)| token)
+        let (_, first_half) = pairs.find(|(name, _)| *name == self.name)?;
+        Some([first_half, request.header("ochre-console")?].concat())
     }
 
-    /// The value of `Set-Cookie` that stores a token.
-    pub fn set(&self, token: &str) -> String {
-        format!("{}={token}; {}", self.name, self.attributes)
+    /// The response to a login. Its cookie has the first half of the token, its body the second.
+    pub fn hand_over(&self, token: &str) -> Response {
+        let (first_half, second_half) = token.split_at(token.len() / 2);
+        Response::text(200, second_half).with_cookie(self.set(first_half))
+    }
+
+    /// The value of `Set-Cookie` that stores a text.
+    fn set(&self, text: &str) -> String {
+        format!("{}={text}; {}", self.name, self.attributes)
     }
 
     /// The value of `Set-Cookie` that removes the cookie.
@@ -105,6 +114,7 @@ impl Cookie {
 pub struct Session<U> {
     /// The user, as it was at the login.
     pub user: U,
+    user_name: Vec<u8>,
     began_ms: i64,
     used_ms: i64,
     changes_until_ms: i64,
@@ -133,16 +143,33 @@ impl<U> Default for Sessions<U> {
 }
 
 impl<U> Sessions<U> {
-    /// Begins a session and returns its token. The one that was idle longest may end for it.
-    pub fn begin(&mut self, user: U, random: [u8; 32], now_ms: i64) -> String {
-        let idlest = self.0.iter().min_by_key(|(_, it)| it.used_ms).map(|(token, _)| token.clone());
-        if let Some(token) = idlest.filter(|_| self.0.len() >= SESSIONS_MAX) {
-            self.end(&token);
+    /// Begins a session and returns its token. Another session may end for it.
+    pub fn begin(&mut self, user: U, user_name: &[u8], random: [u8; 32], now_ms: i64) -> String {
+        if self.0.len() >= SESSIONS_MAX {
+            self.make_room();
         }
         let token = String::from_iter(random.map(|byte| format!("{byte:02x}")));
-        let session = Session { user, began_ms: now_ms, used_ms: now_ms, changes_until_ms: now_ms };
+        let session = Session {
+            user,
+            user_name: user_name.to_vec(),
+            began_ms: now_ms,
+            used_ms: now_ms,
+            changes_until_ms: now_ms,
+        };
         self.0.insert(token.clone(), session);
         token
+    }
+
+    /// Ends the longest idle session of the user who has the most.
+    fn make_room(&mut self) {
+        let mut counts: HashMap<&[u8], usize> = HashMap::new();
+        for session in self.0.values() {
+            *counts.entry(&session.user_name).or_default() += 1;
+        }
+        let chosen = self.0.iter().max_by_key(|(_, it)| (counts[&*it.user_name], -it.used_ms));
+        if let Some(token) = chosen.map(|(token, _)| token.clone()) {
+            self.end(&token);
+        }
     }
 
     /// The session of a token. It ends here if it is too old, or if its user is not current.
@@ -219,7 +246,7 @@ mod tests {
     #[test]
     fn a_session_ends_when_it_is_idle_old_or_its_user_has_changed() {
         let mut sessions = Sessions::default();
-        let [idle, old, changed] = [1, 2, 3].map(|byte| sessions.begin((), [byte; 32], 0));
+        let [idle, old, changed] = [1, 2, 3].map(|byte| sessions.begin((), b"user", [byte; 32], 0));
         assert!(sessions.find(&idle, IDLE_MS + 1, |()| true).is_none());
         assert!((1..=24).all(|step| sessions.find(&old, step * IDLE_MS, |()| true).is_some()));
         assert!(sessions.find(&old, LIFE_MS + 1, |()| true).is_none());

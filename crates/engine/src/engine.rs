@@ -322,12 +322,21 @@ impl Engine {
         });
     }
 
-    /// The memory that one script may use, in bytes. A refused allocation would end the process, so
-    /// there is a limit even without `script-memory-limit`.
-    pub(crate) fn script_memory_max(&self, settings: &ochre_config::Settings) -> usize {
-        match settings.script_memory_limit {
+    /// The memory that one command of a client may allocate, in bytes.
+    #[inline]
+    pub(crate) fn command_budget(&self, settings: &ochre_config::Settings) -> usize {
+        match settings.command_memory_limit {
             0 => self.memory_max / 4,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// The memory that one script may allocate, in bytes.
+    pub(crate) fn script_budget(&self, settings: &ochre_config::Settings) -> usize {
+        match usize::try_from(settings.script_memory_limit) {
+            Ok(0) | Err(_) => self.command_budget(settings),
+            Ok(limit) if settings.command_memory_limit == 0 => limit,
+            Ok(limit) => limit.min(self.command_budget(settings)),
         }
     }
 

@@ -229,6 +229,8 @@ pub struct Session {
     pub(crate) waited_us: u64,
     /// The client's connection, for a writer that is about to serve it.
     pub peer: Option<Arc<dyn Peer>>,
+    /// The reasons to stop this client's long reads. The first such read creates it.
+    pub(crate) watch: Option<Arc<dyn ochre_base::token::Watch>>,
     /// The atomic slot migration of which this client is the source. Its commands get no replies.
     pub import: Option<Arc<Move>>,
     /// The reply mode set by CLIENT REPLY.
@@ -279,6 +281,7 @@ impl Session {
             ticket: None,
             was_slow: false,
             peer: None,
+            watch: None,
             import: None,
             waiting_since_ns: 0,
             waited_us: 0,

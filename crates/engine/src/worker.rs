@@ -136,15 +136,13 @@ pub(crate) struct Caller<'a> {
     pub(crate) db: DbIndex,
     /// Reads do not update access clocks.
     pub(crate) no_touch: bool,
-    /// Reply size at which the handler may stop writing.
-    pub(crate) reply_max: usize,
     pub(crate) user: Option<ochre_acl::Grant<'a>>,
 }
 
 impl Caller<'_> {
     /// The server itself, working in database `db`.
     pub(crate) fn server(db: DbIndex) -> Self {
-        Self { db, no_touch: true, reply_max: usize::MAX, user: None }
+        Self { db, no_touch: true, user: None }
     }
 }
 
@@ -249,7 +247,6 @@ impl Worker {
             lazy_user_del: settings.lazyfree.user_del,
             lazy_user_flush: settings.lazyfree.user_flush,
             compat: settings.compat,
-            reply_max: caller.reply_max,
             compress: settings.rdb_compression,
             save_format: settings.save_format,
             hidden: self.cluster_view.as_ref().map(|view| &view.elsewhere),
@@ -350,6 +347,12 @@ impl Worker {
     #[inline]
     pub fn must_obey(&self) -> bool {
         self.source != Source::Clients
+    }
+
+    /// The memory that the next command may allocate, in bytes.
+    #[inline]
+    pub(crate) fn budget(&self, engine: &Engine) -> usize {
+        if self.must_obey() { usize::MAX } else { engine.command_budget(&self.runtime.settings) }
     }
 
     /// Maximum length of a value that a command may create, in bytes.

@@ -6,6 +6,7 @@
 //! MATCH filters what was visited. Source: SCAN documentation of Redis 7.2, redis-server 7.0.15.
 
 use ochre_base::glob::{self, Case};
+use ochre_base::token;
 use ochre_command::args::{self, Cursor};
 use ochre_command::data::{Class, Data, Left};
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -40,16 +41,17 @@ pub(crate) fn write_entry(reply: &mut Reply<'_>, entry: Entry<'_>) {
     }
 }
 
-/// Reports a change to `key`, and its deletion if the collection became empty.
+/// Reports a change of so many elements, and the deletion of `key` if the collection became empty.
 #[inline]
 pub(crate) fn changed(
     data: &mut Data<'_>,
     key: Key<'_>,
     left: Left,
+    elements: usize,
     class: Class,
     event: &'static str,
 ) {
-    data.changed(key, class, event);
+    data.changed_by(elements, key, class, event);
     if left == Left::Nothing {
         data.tell(key, Class::Generic, "del");
     }
@@ -83,14 +85,18 @@ impl Sample {
         }
     }
 
-    /// Rejects a sample too large for any reply, and caps one that would exceed `reply_max` and
+    /// Rejects a sample too large for any reply, and caps one that would exceed `room` bytes and
     /// disconnect the client anyway. Separate from [`Sample::parse`], because syntax errors take
     /// precedence.
-    pub(crate) fn within(self, reply_max: usize) -> Result<Self> {
+    pub(crate) fn within(self, room: usize) -> Result<Self> {
         match self {
             Self::Repeating(n) => {
-                let n = n.min(reply_max / ELEMENT_MIN + 1);
-                if n as u64 > SAMPLE_MAX { Err(SAMPLE_TOO_LARGE) } else { Ok(Self::Repeating(n)) }
+                let n = n.min(room / ELEMENT_MIN + 1);
+                if n as u64 > SAMPLE_MAX {
+                    return Err(SAMPLE_TOO_LARGE);
+                }
+                token::reserve(n * ELEMENT_MIN)?;
+                Ok(Self::Repeating(n))
             }
             distinct => Ok(distinct),
         }
@@ -148,6 +154,9 @@ impl<'a> ScanOptions<'a> {
     pub(crate) fn run(&self, mut cursor: u64, mut step: impl FnMut(u64) -> (u64, usize)) -> u64 {
         let mut seen = 0;
         for _ in 0..self.count.saturating_mul(STEPS_PER_COUNT) {
+            if !token::goes_on(10) {
+                break;
+            }
             let (next, visited) = step(cursor);
             cursor = next;
             seen += visited;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ochre_base::clock::Millis;
 use ochre_base::compat::Readers;
+use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::{Class, Env};
@@ -258,6 +259,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         server.report(&format!("{name} integrity check failed in RESTORE: {why}"));
         BAD_VALUE
     })?;
+    token::check()?;
     let expiry = match (ttl, given.absolute) {
         (0, _) => None,
         (at, true) => Some(at),

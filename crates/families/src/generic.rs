@@ -4,6 +4,7 @@
 //! the same lock: MOVE and COPY act there by switching the database for a moment.
 
 use ochre_base::clock::Millis;
+use ochre_base::token;
 use ochre_command::args::{Cursor, int_within};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -251,14 +252,15 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
     }
     let copied = ctx.data.look(source).is_some()
         && (!in_db(ctx, db, |data| data.find(target).is_some()) || replace)
-        && copy_to(ctx, source, db, target);
+        && copy_to(ctx, source, db, target)?;
     ctx.reply.integer(i64::from(copied));
     Ok(())
 }
 
 /// Copies a value and its expiry to `target`, replacing any existing value.
-fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> bool {
-    let Some(entry_ref) = ctx.data.find(source) else { return false };
+fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> Result<bool> {
+    let Some(entry_ref) = ctx.data.find(source) else { return Ok(false) };
+    token::reserve(ctx.data.db_of(source).key_bytes(entry_ref))?;
     let value = ctx.data.db_of(source).copy(entry_ref);
     let expiry = ctx.data.expiry_at(source, entry_ref);
     let access = ctx.data.env.clock.fresh();
@@ -267,7 +269,7 @@ fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> 
         give(data, target, taken);
         data.changed(target, Class::Generic, "copy_to");
     });
-    true
+    Ok(true)
 }
 
 fn move_key(ctx: &mut Ctx<'_>) -> Result {

@@ -8,8 +8,8 @@ use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, is_match_all, matches};
 use ochre_base::slot::slot_of;
 use ochre_base::slot_set::SlotSet;
+use ochre_base::token;
 use ochre_command::args::{Cursor, int, is};
-use ochre_command::data::type_of;
 use ochre_command::outcome::{BAD_CURSOR, DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX};
 use ochre_command::pending::Flush;
 use ochre_command::spec::{Categories, CommandSpec, Databases, Extent, Flags, Group};
@@ -104,7 +104,7 @@ impl<'a> Shown<'a> {
 
 fn dbsize(ctx: &mut Ctx<'_>) -> Result {
     let (db, hidden) = (ctx.db(), ctx.data.env.hidden);
-    let len = |shard: &Shard| shard.db(db).len_without(hidden) + shard.detached(db).count();
+    let len = |shard: &Shard| shard.view(db).len_without(hidden);
     let sum: usize = ctx.data.locked.each().map(len).sum();
     ctx.reply.integer(sum as i64);
     Ok(())
@@ -113,29 +113,21 @@ fn dbsize(ctx: &mut Ctx<'_>) -> Result {
 fn keys(ctx: &mut Ctx<'_>) -> Result {
     let (pattern, db, shown) = (ctx.args[1], ctx.db(), Shown::new(ctx));
     let all = is_match_all(pattern);
-    let start = ctx.reply.len();
     let mark = ctx.reply.deferred();
     let mut count = 0;
     for id in ctx.data.env.shards.ids() {
-        if ctx.reply.len() - start >= ctx.data.env.reply_max {
-            // The reply already exceeds the limit, so the client will be disconnected.
-            break;
-        }
         let reply = &mut ctx.reply;
         ctx.data.with_shard(id, |shard| {
-            let mut show = |name: &[u8], expiry: Option<Millis>| {
-                let fits = all || matches(pattern, name, Case::Sensitive);
-                if shown.lives(expiry) && fits && shown.is_here(name) {
-                    reply.bulk(name);
+            for key in shard.view(db).keys() {
+                if reply.is_full() {
+                    return;
+                }
+                let fits = all || matches(pattern, key.name, Case::Sensitive);
+                if shown.lives(key.expiry) && fits && shown.is_here(key.name) {
+                    reply.bulk(key.name);
                     count += 1;
                 }
-            };
-            let data = shard.db(db);
-            for value in data.table().iter() {
-                let entry = data.entry_of(value);
-                show(entry.key, entry.expiry);
             }
-            shard.detached(db).for_each(|(name, _, expiry)| show(name, expiry));
         });
     }
     ctx.reply.finish_array(mark, count);
@@ -175,30 +167,22 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     let count = count as u64;
     let is_enough = |seen: u64, steps: u64| seen >= count || steps >= count.saturating_mul(10);
     while shard < shards && !is_enough(seen, steps) {
+        token::spend(10)?;
         (inner, steps) = ctx.data.with_shard(shard as ShardId, |shard| {
-            // List detached keys on every call, because a key may leave and return between calls.
-            // SCAN allows duplicates.
-            for (name, kind, expiry) in shard.detached(db) {
-                let live = shown.lives(expiry) && shown.is_here(name);
-                let fits = pattern.is_none_or(|p| matches(p, name, Case::Sensitive));
-                if live && fits && wanted.is_none_or(|t| is(t, kind.name())) {
-                    names.push(name.to_vec());
-                }
-            }
-            let db = shard.db(db);
+            let view = shard.view(db);
             // Empty shards do not count as steps, so one call can scan a small database.
-            if db.is_empty() || inner == 0 && db.len_without(shown.hidden) == 0 {
+            if view.len_without(None) == 0 || inner == 0 && view.len_without(shown.hidden) == 0 {
                 return (0, steps);
             }
-            let next = db.scan(inner, |entry| {
+            let next = view.scan(inner, |key| {
                 seen += 1;
-                let live = shown.lives(entry.expiry);
-                let fits = pattern.is_none_or(|p| matches(p, entry.key, Case::Sensitive));
-                let typed = wanted.is_none_or(|t| is(t, type_of(&db.stored(&entry)).name()));
-                if live && fits && typed && shown.is_here(entry.key) {
-                    names.push(entry.key.to_vec());
+                let live = shown.lives(key.expiry);
+                let fits = pattern.is_none_or(|p| matches(p, key.name, Case::Sensitive));
+                let typed = wanted.is_none_or(|t| is(t, key.kind().name()));
+                if live && fits && typed && shown.is_here(key.name) {
+                    names.push(key.name.to_vec());
                 } else if !live {
-                    expired.push(entry.key.to_vec());
+                    expired.push(key.name.to_vec());
                 }
             });
             (next, steps + 1)
@@ -276,14 +260,9 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     }
     let found = ctx.data.env.shards.ids().find_map(|id| {
         ctx.data.with_shard(id, |shard| {
-            let data = shard.db(db);
-            let entries = data.table().iter().map(|value| data.entry_of(value));
-            let entries = entries.map(|entry| (entry.key, entry.expiry));
-            let detached = shard.detached(db).map(|(name, _, expiry)| (name, expiry));
-            let mut all = entries.chain(detached);
-            let (name, _) =
-                all.find(|(name, expiry)| shown.lives(*expiry) && shown.is_here(name))?;
-            Some(name.to_vec())
+            let mut keys = shard.view(db).keys();
+            let key = keys.find(|key| shown.lives(key.expiry) && shown.is_here(key.name))?;
+            Some(key.name.to_vec())
         })
     });
     match found.or_else(|| last.filter(|_| ctx.data.env.keeps_expired)) {

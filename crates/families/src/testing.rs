@@ -110,7 +110,6 @@ impl Bench {
             lazy_user_del: false,
             lazy_user_flush: false,
             compat: ochre_base::compat::Compat::Redis72,
-            reply_max: usize::MAX,
             compress: true,
             save_format: None,
             hidden: None,

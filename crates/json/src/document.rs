@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ochre_base::memory::occupied;
+use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_types::defrag::{self, Cursor, Defrag, Progress};
 use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
@@ -140,12 +141,18 @@ pub(crate) struct Edits<'a> {
     edits: Vec<Edit<'a>>,
     /// Bytes by which the document may still grow.
     room: usize,
+    /// The bytes that the edits add.
+    growth: usize,
 }
 
 impl<'a> Edits<'a> {
     /// Begins edits that keep the document within `max` bytes.
     pub(crate) fn new(document: &Json, max: usize) -> Self {
-        Self { edits: Vec::new(), room: max.min(BYTES_MAX).saturating_sub(document.0.len()) }
+        Self {
+            edits: Vec::new(),
+            growth: 0,
+            room: max.min(BYTES_MAX).saturating_sub(document.0.len()),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -159,7 +166,10 @@ impl<'a> Edits<'a> {
 
     fn push(&mut self, edit: Edit<'a>) -> Result {
         // A range may be named twice, so what an edit frees does not count for the others.
-        self.room = self.room.checked_sub(edit.growth().max(0) as usize).ok_or(TOO_LARGE)?;
+        let growth = edit.growth().max(0) as usize;
+        self.room = self.room.checked_sub(growth).ok_or(TOO_LARGE)?;
+        self.growth += growth;
+        token::reserve(self.growth)?;
         self.edits.push(edit);
         Ok(())
     }
@@ -188,7 +198,8 @@ impl<'a> Edits<'a> {
 
     /// The number of edits that will have an effect.
     pub(crate) fn count(&mut self) -> usize {
-        self.edits = Self { edits: std::mem::take(&mut self.edits), room: 0 }.outermost();
+        self.edits =
+            Self { edits: std::mem::take(&mut self.edits), room: 0, growth: 0 }.outermost();
         self.edits.len()
     }
 

@@ -1,19 +1,20 @@
 //! Turns packed values into JSON text.
 
 use ochre_base::num::format_i64;
+use ochre_base::token;
 
 use crate::node::{Kind, Node, Number};
 
 /// The text of a value, without white space.
 pub fn text(node: Node<'_>) -> Vec<u8> {
-    let mut printer = Printer::new(Style::default(), usize::MAX);
+    let mut printer = Printer::new(Style::default());
     printer.value(node);
     printer.out
 }
 
 /// The text of an array of these values, without white space.
 pub fn array_text(nodes: &[Node<'_>]) -> Vec<u8> {
-    let mut printer = Printer::new(Style::default(), usize::MAX);
+    let mut printer = Printer::new(Style::default());
     printer.array(nodes.iter().copied());
     printer.out
 }
@@ -29,26 +30,20 @@ pub(crate) struct Style<'a> {
     pub(crate) space: &'a [u8],
 }
 
-/// Collects text. It stops soon after `max` bytes.
+/// Collects text. It ends early if the read has stopped.
 pub(crate) struct Printer<'a> {
     out: Vec<u8>,
     style: Style<'a>,
     level: usize,
-    max: usize,
 }
 
 impl<'a> Printer<'a> {
-    pub(crate) fn new(style: Style<'a>, max: usize) -> Self {
-        Self { out: Vec::with_capacity(128), style, level: 0, max }
+    pub(crate) fn new(style: Style<'a>) -> Self {
+        Self { out: Vec::with_capacity(128), style, level: 0 }
     }
 
-    /// The text; `None` if it is too long.
-    pub(crate) fn finish(self) -> Option<Vec<u8>> {
-        (!self.is_full()).then_some(self.out)
-    }
-
-    fn is_full(&self) -> bool {
-        self.out.len() > self.max
+    pub(crate) fn finish(self) -> Vec<u8> {
+        self.out
     }
 
     pub(crate) fn value(&mut self, node: Node<'_>) {
@@ -90,7 +85,7 @@ impl<'a> Printer<'a> {
         self.level += 1;
         let mut is_empty = true;
         for item in items {
-            if self.is_full() {
+            if !token::goes_on(1) {
                 break;
             }
             if !std::mem::take(&mut is_empty) {
@@ -109,8 +104,8 @@ impl<'a> Printer<'a> {
     fn line(&mut self) {
         let indents = if self.style.indent.is_empty() { 0 } else { self.level };
         for count in 0..=indents {
-            if !self.is_full() {
-                let piece = if count == 0 { self.style.newline } else { self.style.indent };
+            let piece = if count == 0 { self.style.newline } else { self.style.indent };
+            if !piece.is_empty() && token::goes_on(piece.len() / token::STEP_BYTES) {
                 self.out.extend_from_slice(piece);
             }
         }

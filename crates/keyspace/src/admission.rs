@@ -172,8 +172,16 @@ impl Shards {
     /// A command that was admitted before `version` and still runs; `None` once all have committed.
     /// The caller's own runner must be outside.
     pub fn behind_barrier(&self, version: u64) -> Option<Obstacle> {
-        self.find_slot(|slot, _| (1..version).contains(&slot.version.load(SeqCst)))
-            .map(|(slot, word)| slot.obstacle(word))
+        self.behind_barrier_except(version, &[])
+    }
+
+    /// Like [`Shards::behind_barrier`], but overlooks the commands that `endless` stands for.
+    pub fn behind_barrier_except(&self, version: u64, endless: &[Obstacle]) -> Option<Obstacle> {
+        let is_older = |slot: &Slot, word| {
+            (1..version).contains(&slot.version.load(SeqCst))
+                && !endless.contains(&slot.obstacle(word))
+        };
+        self.find_slot(is_older).map(|(slot, word)| slot.obstacle(word))
     }
 
     /// Raises the version, and blocks until all older commands have committed. For threads that own
@@ -404,6 +412,11 @@ impl<'k> Runner<'k> {
             self.shards.admission.slow.fetch_add(1, Relaxed);
         }
         self.slot.obstacle(old)
+    }
+
+    /// The obstacle that stands for the running command.
+    pub fn obstacle(&self) -> Obstacle {
+        self.slot.obstacle(self.slot.word.load(Relaxed))
     }
 
     #[inline]

@@ -567,7 +567,7 @@ impl Db {
     }
 
     /// One step of a scan: see [`Table::scan`].
-    pub fn scan(&self, cursor: u64, mut emit: impl FnMut(Entry<'_>)) -> u64 {
+    pub fn scan<'a>(&'a self, cursor: u64, mut emit: impl FnMut(Entry<'a>)) -> u64 {
         self.table.scan(cursor, Blocks(&self.arena), |value| {
             emit(self.entry_of(value));
         })

@@ -4,7 +4,7 @@
 //! The command's thread moves its keys into a private shard, releases the locks, runs the command
 //! there, and moves them back under the same locks ([`Locked::detach`], [`DetachedKeys::attach`]). A
 //! large value moves as RENAME moves it: in O(1). Each shard records its detached keys. Commands on
-//! such a key wait; commands that list keys show it.
+//! such a key wait; [`crate::view`] shows it to those that list keys.
 //!
 //! **Invariants**
 //! - A value is in its shard or in one private shard, and moves only under its shard's lock.
@@ -48,13 +48,22 @@ type Places = SmallVec<[(DbIndex, Type, Option<Millis>); 1]>;
 /// Keys by hash, as they were before a script changed them. A script is detached only after it has
 /// run for a while, but KEYS and DBSIZE must see none of its effects.
 #[derive(Debug, Default)]
-pub struct Before(Vec<(u64, Places)>);
+pub struct Before {
+    places: Vec<(u64, Places)>,
+    /// One of the keys had labels.
+    has_labels: bool,
+}
 
 impl Before {
     /// Notes the state of keys whose shards are locked, in place of all earlier notes.
     pub fn note<'a>(&mut self, locked: &Locked<'_>, keys: impl Iterator<Item = Key<'a>>) {
-        self.0.clear();
-        self.0.extend(keys.map(|key| (key.hash, places(locked.shard(key.hash), key))));
+        self.places.clear();
+        self.has_labels = false;
+        for key in keys {
+            let shard = locked.shard(key.hash);
+            self.places.push((key.hash, places(shard, key)));
+            self.has_labels |= shard.dbs().any(|(_, db)| db.is_labelled(key));
+        }
     }
 }
 
@@ -112,6 +121,7 @@ impl<'k> Locked<'k> {
         let keeps_locks = self.is_exclusive()
             || keys.len() > KEYS_MAX
             || self.each().any(|shard| is_captured(shard) || shard.written.is_some())
+            || before.is_some_and(|before| before.has_labels)
             || keys.iter().any(|key| self.shard(key.hash).is_queried(*key, before.is_some()));
         let owner = runner.announce_slow(keeps_locks);
         if keeps_locks {
@@ -132,8 +142,8 @@ impl<'k> Locked<'k> {
                 for (index, ..) in &now {
                     shard.db_mut(*index).move_to(target.db_mut(*index), *key);
                 }
-                let noted =
-                    before.and_then(|before| before.0.iter().find(|(hash, _)| *hash == key.hash));
+                let noted = before
+                    .and_then(|before| before.places.iter().find(|(hash, _)| *hash == key.hash));
                 let places = noted.map_or(now, |(_, places)| places.clone());
                 target.put_readers(key.name, shard.take_readers(key.name));
                 shard.missing.push(Missing {
@@ -214,7 +224,10 @@ impl Shard {
     }
 
     /// Names of detached keys of a database, with their types and expiries.
-    pub fn detached(&self, db: DbIndex) -> impl Iterator<Item = (&[u8], Type, Option<Millis>)> {
+    pub(crate) fn detached(
+        &self,
+        db: DbIndex,
+    ) -> impl Iterator<Item = (&[u8], Type, Option<Millis>)> {
         self.missing.iter().flat_map(move |missing| {
             let here = missing.places.iter().filter(move |(index, ..)| *index == db);
             here.map(|&(_, kind, expiry)| (&*missing.name, kind, expiry))
@@ -228,7 +241,7 @@ impl Shard {
             let kind = || Some(type_of(&db.stored(&db.entry(db.find(key)?))));
             let is_followed = self.follower.as_ref().is_some_and(|it| it.follows(index, key.name));
             is_followed && (has_written || matches!(kind(), Some(Type::Hash | Type::Module(_))))
-                || db.has_labels() && db.module_value(key).is_some_and(|it| !it.labels().is_empty())
+                || db.is_labelled(key)
         })
     }
 
@@ -246,6 +259,10 @@ impl Shard {
 }
 
 impl Db {
+    fn is_labelled(&self, key: Key<'_>) -> bool {
+        self.has_labels() && self.module_value(key).is_some_and(|it| !it.labels().is_empty())
+    }
+
     /// Moves a key with its value to another database, which must not contain it. O(1) for large
     /// values.
     fn move_to(&mut self, to: &mut Self, key: Key<'_>) {

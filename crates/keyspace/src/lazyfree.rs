@@ -1,7 +1,11 @@
 //! Lazy freeing: large values are queued to a background thread that drops them.
+//!
+//! Queued memory does not count towards `maxmemory`, so that no key is evicted in its place. If the
+//! thread falls behind by more than all data, further values count again. That limits the queue.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use ochre_base::memory::{self, Uncounted, Working};
 use ochre_os::channel::{Receiver, Sender, channel};
 use ochre_os::process::Local;
 use ochre_types::value::Value;
@@ -12,9 +16,15 @@ use crate::db::Db;
 /// thread.
 const EFFORT_MIN: usize = 64;
 
-/// An object queued for lazy freeing.
+/// An object queued for lazy freeing, with the declaration of its memory.
 #[derive(Debug)]
-pub enum Garbage {
+pub struct Garbage {
+    object: Object,
+    size: Uncounted,
+}
+
+#[derive(Debug)]
+enum Object {
     /// A deleted or overwritten large value.
     Value(Value),
     /// A database's part in one shard, after a flush.
@@ -29,6 +39,8 @@ pub struct LazyFree {
 
 /// Number of objects waiting to be freed (`lazyfree_pending_objects` in INFO).
 static PENDING: Local<AtomicU64> = Local::new(AtomicU64::new(0));
+/// The bytes that those objects have declared.
+static PENDING_BYTES: Local<AtomicUsize> = Local::new(AtomicUsize::new(0));
 static FREED: Local<AtomicU64> = Local::new(AtomicU64::new(0));
 
 impl LazyFree {
@@ -37,8 +49,7 @@ impl LazyFree {
         Self { queue: None }
     }
 
-    /// Creates a handle and the queue for [`drain`]. The queue is unbounded, but queued objects
-    /// count towards `maxmemory`.
+    /// Creates a handle and the queue for [`drain`].
     pub fn with_thread() -> (Self, Receiver<Garbage>) {
         let (queue, receiver) = channel();
         (Self { queue: Some(queue) }, receiver)
@@ -49,44 +60,59 @@ impl LazyFree {
     pub fn free(&self, value: Option<Value>) {
         let Some(value) = value else { return };
         if value.free_effort() > EFFORT_MIN {
-            self.send(Garbage::Value(value));
+            let is_behind = PENDING_BYTES.get().load(Ordering::Relaxed) > memory::counted();
+            let bytes = if is_behind { 0 } else { value.heap_bytes() };
+            self.send(Object::Value(value), bytes);
         }
     }
 
     /// Frees a database.
     pub fn free_db(&self, db: Db) {
         if !db.is_empty() {
-            self.send(Garbage::Db(Box::new(db)));
+            let bytes = db.estimated_bytes();
+            self.send(Object::Db(Box::new(db)), bytes);
         }
     }
 
-    fn send(&self, garbage: Garbage) {
-        if let Some(queue) = &self.queue {
-            PENDING.get().fetch_add(garbage.objects(), Ordering::Relaxed);
-            // If the thread has exited, drop the value here.
-            if let Err(back) = queue.send(garbage) {
-                PENDING.get().fetch_sub(back.0.objects(), Ordering::Relaxed);
-            }
+    fn send(&self, object: Object, bytes: usize) {
+        let Some(queue) = &self.queue else { return };
+        PENDING.get().fetch_add(object.count(), Ordering::Relaxed);
+        PENDING_BYTES.get().fetch_add(bytes, Ordering::Relaxed);
+        // If the thread has exited, drop the value here.
+        if let Err(back) = queue.send(Garbage { object, size: Uncounted::new(bytes) }) {
+            back.0.free();
+        }
+    }
+}
+
+impl Object {
+    fn count(&self) -> u64 {
+        match self {
+            Self::Value(_value) => 1,
+            Self::Db(db) => db.len() as u64,
         }
     }
 }
 
 impl Garbage {
-    fn objects(&self) -> u64 {
-        match self {
-            Garbage::Value(_) => 1,
-            Garbage::Db(db) => db.len() as u64,
-        }
+    /// Frees the object. Returns the number of its keys.
+    fn free(self) -> u64 {
+        // The memory and its declaration end in one step.
+        let working = Working::begin();
+        let count = self.object.count();
+        let bytes = self.size.bytes();
+        drop(self);
+        drop(working);
+        PENDING_BYTES.get().fetch_sub(bytes, Ordering::Relaxed);
+        PENDING.get().fetch_sub(count, Ordering::Relaxed);
+        count
     }
 }
 
 /// The lazy-free thread's main function: drops objects until all senders are gone.
 pub fn drain(queue: &Receiver<Garbage>) {
     while let Ok(garbage) = queue.recv() {
-        let objects = garbage.objects();
-        drop(garbage);
-        PENDING.get().fetch_sub(objects, Ordering::Relaxed);
-        FREED.get().fetch_add(objects, Ordering::Relaxed);
+        FREED.get().fetch_add(garbage.free(), Ordering::Relaxed);
     }
 }
 

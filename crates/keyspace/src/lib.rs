@@ -20,4 +20,5 @@ pub mod notify;
 pub mod shard;
 pub mod snapshot;
 mod sync;
+pub mod view;
 pub mod written;

@@ -3,7 +3,7 @@
 //! The engine and the sentinel each fill one. INFO, the metrics and the findings only read it.
 
 use std::borrow::Cow;
-use std::fmt::{self, Display, Write};
+use std::fmt::{self, Display};
 
 /// The name of a field, or of a part of one.
 pub type Name = Cow<'static, str>;
@@ -153,8 +153,10 @@ impl Report {
             let end = self.sections.get(at + 1).map_or(self.fields.len(), |(_, next)| *next);
             out.extend([if at > 0 { "\r\n# " } else { "# " }, title, "\r\n"]);
             for (name, value) in &self.fields[*first..end] {
-                // Writing to a string cannot fail.
-                let _ = write!(out, "{name}:{value}\r\n");
+                // Names and values may come from clients. None of them may begin a line of its own.
+                let line = format!("{name}:{value}");
+                out.extend(line.chars().map(|it| if it.is_control() { '_' } else { it }));
+                out.push_str("\r\n");
             }
         }
         out

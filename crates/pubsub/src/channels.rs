@@ -125,6 +125,17 @@ impl Channels {
         }
     }
 
+    /// Ends all subscriptions of the clients whose IDs are `chosen`. Costs O(all subscriptions).
+    pub fn unsubscribe_clients(&self, chosen: impl Fn(u64) -> bool) {
+        for (table, count) in self.tables().iter_mut().zip(&self.counts) {
+            table.retain(|_, subscribers| {
+                subscribers.retain(|subscriber, _| !chosen(subscriber.client));
+                !subscribers.is_empty()
+            });
+            count.store(table.len(), Ordering::Release);
+        }
+    }
+
     /// The number of the newest subscription, without the lock; 0 if there is no subscriber.
     pub fn newest(&self) -> u64 {
         let is_empty = self.counts.iter().all(|count| count.load(Ordering::Acquire) == 0);

@@ -16,6 +16,7 @@
 //! form of doubles is that of Redis 7.2).
 
 use ochre_base::num::{F64_TEXT_MAX, I64_TEXT_MAX, format_f64, format_i64, push_header};
+use ochre_base::token;
 
 /// The protocol version that a client has chosen with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -73,6 +74,43 @@ impl<'a> Reply<'a> {
     pub fn within(mut self, room: usize) -> Self {
         self.limit = self.out.len().saturating_add(room);
         self
+    }
+
+    /// Counts a step of a read. Returns whether the reply will be discarded, so that a loop should end:
+    /// it has reached its limit, or the read has stopped ([`token`]).
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.out.len() >= self.limit || !token::goes_on(1)
+    }
+
+    /// The bytes that are left before the limit of [`Reply::within`].
+    pub fn room(&self) -> usize {
+        self.limit.saturating_sub(self.out.len())
+    }
+
+    /// Reserves `bytes` for a string. Returns false if the reply will be discarded.
+    #[inline]
+    fn make_room(&mut self, bytes: usize) -> bool {
+        self.out.len() < self.limit
+            && (self.out.capacity() - self.out.len() >= bytes || self.grow(bytes))
+    }
+
+    /// The reply of a read grows only within the command's budget. That of a write must be complete.
+    #[inline(never)]
+    fn grow(&mut self, bytes: usize) -> bool {
+        let mut spare = self.out.capacity();
+        if !token::is_stoppable() || token::has_room(bytes.max(spare)) {
+            self.out.reserve(bytes);
+            return true;
+        }
+        while spare > 0 && !token::has_room(bytes + spare) {
+            spare /= 2;
+        }
+        let has_room = token::reserve(bytes + spare).is_ok();
+        if has_room {
+            self.out.reserve_exact(bytes + spare);
+        }
+        has_room
     }
 
     /// Reborrows the writer for a callee.
@@ -156,7 +194,9 @@ impl<'a> Reply<'a> {
 
     #[inline(never)]
     fn line(&mut self, kind: u8, text: &[u8]) {
-        self.out.reserve(text.len() + 3);
+        if !self.make_room(text.len() + 3) {
+            return;
+        }
         self.out.push(kind);
         let start = self.out.len();
         self.out.extend_from_slice(text);
@@ -189,10 +229,9 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) {
         let bytes = bytes.as_ref();
-        if self.out.len() >= self.limit {
+        if !self.make_room(bytes.len() + HEADER_MAX + 2) {
             return;
         }
-        self.out.reserve(bytes.len() + HEADER_MAX + 2);
         self.header(b'$', bytes.len() as i64);
         self.raw(bytes);
         self.raw(b"\r\n");
@@ -318,7 +357,9 @@ impl<'a> Reply<'a> {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
-                self.out.reserve(text.len() + HEADER_MAX + 6);
+                if !self.make_room(text.len() + HEADER_MAX + 6) {
+                    return;
+                }
                 self.header(b'=', text.len() as i64 + 4);
                 self.raw(&format);
                 self.out.push(b':');

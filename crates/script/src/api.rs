@@ -5,13 +5,14 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, LuaString, MultiValue, Result, Table, Value};
 use ochre_base::compat::Compat;
+use ochre_base::token;
 use ochre_resp::Protocol;
 use smallvec::SmallVec;
 
 use crate::convert::{self, Names};
 use crate::lua::{
-    Fault, Native, STEP_BYTES, bad_argument, broken, format_g, int, lower, number, results,
-    to_number, translate,
+    Fault, Native, STEP_BYTES, bad_argument, broken, format_g, int, lower, number, reserve,
+    results, to_number, translate,
 };
 use crate::random::Random;
 use crate::vm::{Host, Shared};
@@ -169,6 +170,12 @@ fn call<H: Host>(
     let mut shared = shared.borrow_mut();
     let Shared { host, args: bytes, out, protocol, .. } = &mut *shared;
     bytes.clear();
+    // One string may be passed many times.
+    let size: usize = args.iter().filter_map(Value::as_string).map(|it| it.as_bytes().len()).sum();
+    if size > KEEP && token::reserve(size).is_err() {
+        return error(b"ERR not enough memory for the arguments of the command", false);
+    }
+    bytes.reserve(size);
     let mut ends: SmallVec<[usize; 16]> = SmallVec::new();
     for arg in args {
         match arg {
@@ -238,7 +245,10 @@ fn log<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
             line.push(b' ');
         }
         match arg {
-            Value::String(text) => line.extend_from_slice(&text.as_bytes()),
+            Value::String(text) => {
+                reserve(text.as_bytes().len())?;
+                line.extend_from_slice(&text.as_bytes());
+            }
             other => {
                 if let Some(n) = to_number(other) {
                     line.extend_from_slice(format_g(n, 14).as_bytes());
@@ -304,6 +314,7 @@ fn acl_check_cmd<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) ->
     }
     let mut words: Vec<Vec<u8>> = Vec::with_capacity(args.len());
     for arg in args {
+        reserve(0)?;
         words.push(match arg {
             Value::String(text) => text.as_bytes().to_vec(),
             Value::Number(n) => format_g(*n, 17).into_bytes(),

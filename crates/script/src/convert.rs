@@ -22,14 +22,11 @@ use std::cell::Cell;
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
 use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_i64};
+use ochre_base::token;
 use ochre_resp::Reply;
 
 /// Maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 512;
-
-/// Reply size at which conversion stops following tables. A table that contains itself twice would
-/// double at every level.
-const REPLY_MAX: usize = 1 << 30;
 
 /// Interned Lua strings for reply field names, so that lookups need no hashing.
 #[derive(Debug)]
@@ -204,7 +201,9 @@ pub(crate) fn write(
     reply: &mut Reply<'_>,
     booleans: bool,
 ) -> Result<()> {
-    write_value(names, value, reply, booleans, 0)
+    token::stoppable(|| write_value(names, value, reply, booleans, 0)).unwrap_or_else(|_| {
+        Err(mlua::Error::runtime("not enough memory for the reply of the script"))
+    })
 }
 
 fn write_value(
@@ -214,13 +213,17 @@ fn write_value(
     booleans: bool,
     depth: usize,
 ) -> Result<()> {
+    // A table that contains itself twice doubles at every level.
+    if reply.is_full() {
+        return Ok(());
+    }
     match value {
         Value::String(text) => reply.bulk(text.as_bytes()),
         Value::Number(n) => reply.integer(cut(*n)),
         Value::Integer(n) => reply.integer(*n),
         Value::Boolean(value) if booleans => reply.boolean(*value),
         Value::Boolean(true) => reply.integer(1),
-        Value::Table(_) if depth > DEPTH_MAX || reply.len() > REPLY_MAX => {
+        Value::Table(_) if depth > DEPTH_MAX => {
             reply.error("ERR reached lua stack limit");
         }
         Value::Table(table) => write_table(names, table, reply, booleans, depth + 1)?,

@@ -4,7 +4,8 @@
 //! * [`vm`]: one interpreter: compiling, running, limits; commands go out through [`Host`];
 //! * [`api`]: the `redis` table; [`convert`]: replies to Lua values and back;
 //! * [`lib_cjson`], [`lib_cmsgpack`], [`lib_struct`], [`lib_bit`]: the libraries, our own code;
-//! * `source`: translation of script source for Luau; `luau`: number formatting and step counting;
+//! * `source`: translation of script source for Luau; `shape`: its limits;
+//!   `luau`: number formatting and step counting;
 //! * [`proof`]: finds scripts that access only their declared keys; `tokens`: the tokenizer;
 //! * [`shebang`]: the first line; [`store`]: scripts and libraries by name; [`dump`]: FUNCTION DUMP;
 //! * [`wording`]: Valkey's variants of error texts.
@@ -26,6 +27,7 @@ mod lua;
 mod luau;
 pub mod proof;
 mod random;
+mod shape;
 pub mod shebang;
 mod source;
 pub mod store;

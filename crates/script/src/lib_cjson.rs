@@ -220,7 +220,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: i32) -> Native<()> {
-        self.work.step(&self.out)?;
+        self.work.step()?;
         match value {
             Value::String(text) => self.string(&text.as_bytes()),
             Value::Number(n) => self.number(*n)?,

@@ -60,7 +60,7 @@ fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
 }
 
 fn pack_value(value: &Value, out: &mut Vec<u8>, work: &mut Work<'_>, depth: usize) -> Native<()> {
-    work.step(out)?;
+    work.step()?;
     match value {
         Value::String(text) => pack_string(&text.as_bytes(), out),
         Value::Boolean(value) => out.push(if *value { 0xC3 } else { 0xC2 }),
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
         if depth > UNPACK_DEPTH {
             return Err("Bad data format in input.".into());
         }
-        self.work.step(b"")?;
+        self.work.step()?;
         let kind = self.take(1)?[0];
         Ok(match kind {
             0x00..=0x7F => Value::Number(f64::from(kind)),

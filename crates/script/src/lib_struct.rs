@@ -154,6 +154,7 @@ fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
     let mut out: Vec<u8> = Vec::new();
     let mut arg = 2;
     while let Some(item) = format.next(out.len(), "pack")? {
+        crate::lua::reserve(item.padding)?;
         out.resize(out.len() + item.padding, 0);
         match item.option {
             b'x' => {

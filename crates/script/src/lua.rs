@@ -9,6 +9,7 @@
 use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Result, Value};
+use ochre_base::token;
 
 /// An error of a native function.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,7 +80,7 @@ pub(crate) fn translate(error: &mlua::Error) -> Fault {
             Some(fault) => fault.clone(),
             None => inner.to_string().into(),
         },
-        mlua::Error::MemoryError(_) => "not enough memory".into(),
+        mlua::Error::MemoryError(_) => NO_MEMORY.into(),
         mlua::Error::RuntimeError(text) => text.clone().into(),
         other => other.to_string().into(),
     }
@@ -93,19 +94,13 @@ pub(crate) fn broken(error: mlua::Error) -> Fault {
 /// Bytes processed by a native function that count as one execution step.
 pub(crate) const STEP_BYTES: usize = 64;
 
-/// Maximum length of a string built by a native function. The interpreter's memory limit does not
-/// cover such buffers.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct TextMax(pub(crate) usize);
-
-impl TextMax {
-    /// The text limit for a memory limit, where 0 means unlimited.
-    pub(crate) fn within(memory: usize) -> Self {
-        // The maximum size of a string value.
-        const MAX: usize = 512 << 20;
-        Self(if memory == 0 { MAX } else { memory.min(MAX) })
-    }
+/// Fails unless the script's budget has room for `bytes` more outside the interpreter.
+pub(crate) fn reserve(bytes: usize) -> Native<()> {
+    token::reserve(bytes).map_err(|_| NO_MEMORY.into())
 }
+
+/// The interpreter's own text for a refused allocation.
+pub(crate) const NO_MEMORY: &str = "not enough memory";
 
 /// A callback that returns an error if the script must stop.
 pub(crate) type LookFn = dyn Fn(&Lua) -> Result<()>;
@@ -119,21 +114,17 @@ pub(crate) struct Look(pub(crate) Rc<LookFn>);
 pub(crate) struct Work<'l> {
     lua: &'l Lua,
     values: usize,
-    text_max: usize,
 }
 
 impl<'l> Work<'l> {
     pub(crate) fn new(lua: &'l Lua) -> Self {
-        let text_max = lua.app_data_ref::<TextMax>().map_or(TextMax::within(0), |max| *max).0;
-        Self { lua, values: 0, text_max }
+        Self { lua, values: 0 }
     }
 
-    /// Accounts for one value and checks the limits. `text` is the output so far.
-    pub(crate) fn step(&mut self, text: &[u8]) -> Native<()> {
+    /// Accounts for one value and checks the limits.
+    pub(crate) fn step(&mut self) -> Native<()> {
         const LOOK_EVERY: usize = 4096;
-        if text.len() > self.text_max {
-            return Err("not enough memory".into());
-        }
+        reserve(0)?;
         self.values += 1;
         if self.values.is_multiple_of(LOOK_EVERY) {
             crate::luau::add_steps(LOOK_EVERY);
@@ -214,6 +205,7 @@ pub(crate) fn string(args: &MultiValue, at: usize, function: &str) -> Native<Vec
         Some(Value::String(text)) => {
             let text = text.as_bytes();
             crate::luau::add_steps(text.len() / STEP_BYTES);
+            reserve(text.len())?;
             Ok(text.to_vec())
         }
         Some(Value::Number(n)) => Ok(format_g(*n, 14).into_bytes()),

@@ -7,6 +7,8 @@
 //!
 //! Cost: lookups are O(1); eviction scans all cached scripts.
 
+use ochre_base::memory::Uncounted;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,6 +17,9 @@ use crate::shebang::Flags;
 
 /// Maximum scripts cached by EVAL, as in Redis 7.4 and Valkey.
 pub const EVAL_MAX: usize = 500;
+
+/// Most bytes in the sources of those scripts. The newest one is kept whatever its size.
+const EVAL_BYTES_MAX: usize = 64 << 20;
 
 /// A script's SHA1, as 40 hexadecimal digits.
 pub type Sha = [u8; 40];
@@ -26,6 +31,8 @@ pub struct Script {
     pub sha: Sha,
     /// The script's source, including any shebang line.
     pub source: Vec<u8>,
+    /// The source's memory, which eviction cannot free.
+    pub size: Uncounted,
     /// The shebang flags; `None` without a shebang.
     pub flags: Option<Flags>,
     /// The script is proven to touch only its declared keys.
@@ -71,15 +78,17 @@ impl Scripts {
     }
 
     fn make_room(&mut self, keep: &Sha) {
-        let passing = || self.by_sha.values().filter(|s| !s.loaded.load(Ordering::Relaxed));
-        if passing().count() <= EVAL_MAX {
-            return;
-        }
-        let oldest = passing()
-            .filter(|script| script.sha != *keep)
-            .min_by_key(|script| script.used.load(Ordering::Relaxed))
-            .map(|script| script.sha);
-        if let Some(script) = oldest.and_then(|sha| self.by_sha.remove(&sha)) {
+        loop {
+            let passing = || self.by_sha.values().filter(|s| !s.loaded.load(Ordering::Relaxed));
+            let bytes: usize = passing().map(|script| script.source.len()).sum();
+            if passing().count() <= EVAL_MAX && bytes <= EVAL_BYTES_MAX {
+                return;
+            }
+            let oldest = passing()
+                .filter(|script| script.sha != *keep)
+                .min_by_key(|script| (script.used.load(Ordering::Relaxed), script.sha))
+                .map(|script| script.sha);
+            let Some(script) = oldest.and_then(|sha| self.by_sha.remove(&sha)) else { return };
             script.dropped.store(true, Ordering::Release);
             self.evicted += 1;
         }
@@ -213,6 +222,7 @@ mod tests {
         let source = format!("return {n}").into_bytes();
         Script {
             sha: crate::sha1_hex(&source),
+            size: Uncounted::default(),
             source,
             flags: None,
             proven: false,

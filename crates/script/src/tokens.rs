@@ -13,45 +13,50 @@ pub(crate) enum Token<'a> {
 }
 
 /// Splits a script into tokens; `None` if the text is not lexically valid Lua 5.1.
-pub(crate) fn tokens(code: &[u8]) -> Option<Vec<Token<'_>>> {
+pub(crate) fn tokens(mut code: &[u8]) -> Option<Vec<Token<'_>>> {
     let mut all = Vec::new();
-    let mut at = 0;
-    while let Some(&byte) = code.get(at) {
-        let rest = &code[at..];
-        if byte.is_ascii_whitespace() || byte == 0x0B {
-            at += 1;
-        } else if rest.starts_with(b"--") {
-            at += 2;
-            at += match long_bracket(&code[at..]) {
-                Some(level) => long_end(&code[at..], level)?,
-                None => {
-                    let end = code[at..].iter().position(|b| matches!(b, b'\n' | b'\r'));
-                    end.unwrap_or(code.len() - at)
-                }
+    while let Some(token) = next(&mut code)? {
+        all.push(token);
+    }
+    Some(all)
+}
+
+/// Takes the next token from `code`. The inner `None` is the end. The outer `None` means that `code`
+/// now begins with something that Lua 5.1 does not have.
+pub(crate) fn next<'a>(code: &mut &'a [u8]) -> Option<Option<Token<'a>>> {
+    while let Some(&byte) = code.first() {
+        let rest = *code;
+        let (token, len) = if byte.is_ascii_whitespace() || byte == 0x0B {
+            (None, 1)
+        } else if let Some(comment) = rest.strip_prefix(b"--") {
+            let line_end = || comment.iter().position(|b| matches!(b, b'\n' | b'\r'));
+            let len = match long_bracket(comment) {
+                Some(level) => long_end(comment, level)?,
+                None => line_end().unwrap_or(comment.len()),
             };
+            (None, 2 + len)
         } else if byte.is_ascii_alphabetic() || byte == b'_' {
             let len = rest.iter().take_while(|b| b.is_ascii_alphanumeric() || **b == b'_').count();
-            all.push(Token::Name(&rest[..len]));
-            at += len;
+            (Some(Token::Name(&rest[..len])), len)
         } else if byte.is_ascii_digit()
             || (byte == b'.' && rest.get(1).is_some_and(u8::is_ascii_digit))
         {
-            at += number_len(rest);
-            all.push(Token::Number);
+            (Some(Token::Number), number_len(rest))
         } else if byte == b'"' || byte == b'\'' {
             let (text, len) = short_string(rest)?;
-            all.push(Token::Text(text));
-            at += len;
+            (Some(Token::Text(text)), len)
         } else if let Some(level) = long_bracket(rest) {
-            at += long_end(rest, level)?;
-            all.push(Token::Text(None));
+            (Some(Token::Text(None)), long_end(rest, level)?)
         } else {
             let len = sign_len(rest)?;
-            all.push(Token::Sign(&rest[..len]));
-            at += len;
+            (Some(Token::Sign(&rest[..len])), len)
+        };
+        *code = &rest[len..];
+        if token.is_some() {
+            return Some(token);
         }
     }
-    Some(all)
+    Some(None)
 }
 
 /// The length of an operator or bracket. `None` for those that only Luau has: `+=`, `//`, types,
@@ -89,7 +94,7 @@ fn short_string(text: &[u8]) -> Option<(Option<&[u8]>, usize)> {
         match *text.get(at)? {
             b'\\' => {
                 plain = false;
-                at += 2;
+                at += if text[at..].starts_with(b"\\\r\n") { 3 } else { 2 };
             }
             b'\n' | b'\r' => return None,
             byte if byte == quote => return Some((plain.then(|| &text[1..at]), at + 1)),

@@ -25,7 +25,7 @@ use ochre_resp::{Protocol, Reply};
 
 use crate::api::{self, Constants};
 use crate::convert::{self, Names};
-use crate::lua::{Look, LookFn, TextMax};
+use crate::lua::{Look, LookFn};
 use crate::random::Random;
 use crate::shebang::{self, Flags};
 use crate::{luau, source, wording};
@@ -203,6 +203,8 @@ pub struct Vm<H: Host> {
     /// The active globals: those of scripts or of functions.
     globals: Cell<Option<Entry>>,
     limits: Limits,
+    /// The memory limit that is in force, in bytes; 0 for none.
+    ceiling: usize,
     /// Memory after the last full collection, in bytes.
     settled: Cell<usize>,
 }
@@ -251,6 +253,7 @@ impl<H: Host> Vm<H> {
             prelude,
             globals: Cell::new(None),
             limits: Limits::default(),
+            ceiling: 0,
             settled: Cell::new(0),
         })
     }
@@ -258,8 +261,14 @@ impl<H: Host> Vm<H> {
     /// Sets the memory and instruction limits for scripts.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
-        self.limit_memory(limits.memory);
-        self.lua.set_app_data(TextMax::within(limits.memory));
+        self.limit_growth(usize::MAX);
+    }
+
+    /// Lets the interpreter grow by at most `bytes` from now on, within its memory limit.
+    pub fn limit_growth(&mut self, bytes: usize) {
+        let limit = if self.limits.memory == 0 { usize::MAX } else { self.limits.memory };
+        self.ceiling = limit.min(self.lua.used_memory().saturating_add(bytes));
+        self.limit_memory(self.ceiling);
     }
 
     fn limit_memory(&self, bytes: usize) {
@@ -353,12 +362,12 @@ impl<H: Host> Vm<H> {
         let prepared = loading
             .raw_set("functions", &functions)
             .and_then(|()| self.prelude.fill(load_own, false));
-        self.limit_memory(self.limits.memory);
+        self.limit_memory(self.ceiling);
         let result = prepared.and_then(|()| self.protect((chunk, &self.prelude.handler)));
         self.limit_memory(0);
         let restored = self.prelude.fill(function_own, true);
         let restored = restored.and_then(|()| loading.raw_set("functions", Value::Nil));
-        self.limit_memory(self.limits.memory);
+        self.limit_memory(self.ceiling);
         let (ok, value) = result?;
         restored?;
         if ok { registered(&functions).map(Ok) } else { Ok(Err(value)) }
@@ -437,7 +446,7 @@ impl<H: Host> Vm<H> {
         let result = self.prelude.xpcall.call(call);
         if !matches!(result, Ok((true, _))) {
             // The handler has lifted the limit.
-            self.limit_memory(self.limits.memory);
+            self.limit_memory(self.ceiling);
         }
         result
     }

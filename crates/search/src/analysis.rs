@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ochre_base::hash::hash;
 use ochre_base::num::parse_f64;
+use ochre_base::token;
 use ochre_json::node::{Kind as JsonKind, Node};
 use ochre_types::geohash::{self, Position};
 use ochre_vector::index::Space;
@@ -131,6 +132,10 @@ impl Analysis {
         }
         values.retain(|raw| !is_null(raw));
         let Some(first) = values.first() else { return Ok(FieldValue::Missing) };
+        // A path may name one large value many times.
+        if !token::has_room(values.iter().map(|raw| raw.bytes().len()).sum()) {
+            return Err(format!("Field `{}` exceeds command-memory-limit", shown(&field.name)));
+        }
         let wrong_type = || format!("Invalid JSON type for field `{}`", shown(&field.name));
         let texts = || values.iter().map(|raw| raw.text().ok_or_else(wrong_type));
         let sortable = first.text().filter(|_| field.has(Flag::Sortable));

@@ -52,6 +52,8 @@ pub(crate) struct Index {
     /// Vectors that wait for their links, and those of them that writes have added.
     pub(crate) unlinked: AtomicUsize,
     pub(crate) unlinked_writes: AtomicUsize,
+    /// A copy of [`Contents::bytes_per_document`], for eviction.
+    pub(crate) bytes_per_document: AtomicUsize,
     pub(crate) expiring: Mutex<Expiring>,
     pub(crate) statistics: Mutex<Statistics>,
     /// The start of a temporary index's timer on the steady clock, in milliseconds.
@@ -93,6 +95,7 @@ impl Index {
             shards_left: AtomicUsize::new(shards),
             unlinked: AtomicUsize::new(0),
             unlinked_writes: AtomicUsize::new(0),
+            bytes_per_document: AtomicUsize::new(0),
             expiring: Mutex::default(),
             statistics: Mutex::default(),
             idle_since_ms: AtomicI64::new(STOPPED),

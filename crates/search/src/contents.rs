@@ -4,6 +4,8 @@
 //! old id is dead: trees and graphs forget it at once, postings at the next compaction. That renumbers
 //! all documents once a third of the ids are dead, so it costs O(1) for each update.
 //!
+//! The memory that the next compaction will free does not count towards `maxmemory`.
+//!
 //! Invariants: `docs` and every column have one slot for each id, and slot 0 is unused. `ids` has
 //! exactly the live documents. A dead id has only missing cells.
 
@@ -11,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ochre_base::clock::Millis;
+use ochre_base::memory::Uncounted;
 use ochre_types::geohash::Position;
 use ochre_vector::index::{NodeId, VectorIndex};
 
@@ -24,6 +27,9 @@ use crate::value::Value;
 pub(crate) type DocId = u32;
 /// An id after all documents.
 pub(crate) const END: DocId = DocId::MAX;
+
+/// Bytes of a posting without its positions, about.
+const POSTING_BYTES: usize = 4;
 
 /// Postings by term or tag.
 pub(crate) type Terms = BTreeMap<Box<[u8]>, Postings>;
@@ -48,6 +54,8 @@ pub(crate) struct Doc {
     pub(crate) len: u32,
     /// The frequency of its most frequent term.
     pub(crate) frequency_max: u32,
+    /// The bytes of its slots and postings, about. They stay until the compaction after its removal.
+    bytes: u32,
 }
 
 /// One field of one document.
@@ -164,6 +172,19 @@ impl Column {
         cell
     }
 
+    /// Frees the memory of removed vectors.
+    fn compact_vectors(&mut self) {
+        let Some(vectors) = &mut self.vectors else { return };
+        vectors.compact(|from, to| {
+            let owner = self.owners[from as usize];
+            self.owners[to as usize] = owner;
+            if let Cell::Vectors(stored) = &mut self.cells[owner as usize] {
+                stored.1.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+            }
+        });
+        self.owners.truncate(vectors.len());
+    }
+
     fn release(&mut self, cell: &Cell) {
         if let Some(vectors) = &mut self.vectors {
             cell.nodes().iter().for_each(|node| vectors.remove(*node));
@@ -182,6 +203,10 @@ pub(crate) struct Contents {
     pub(crate) total_len: u64,
     /// Bytes of their keys' names.
     pub(crate) key_bytes: usize,
+    /// The sums of [`Doc::bytes`] over the live documents, and over the dead ones.
+    live_bytes: usize,
+    dead_bytes: usize,
+    garbage: Uncounted,
 }
 
 impl Contents {
@@ -204,6 +229,9 @@ impl Contents {
             columns: columns.collect(),
             total_len: 0,
             key_bytes: 0,
+            live_bytes: 0,
+            dead_bytes: 0,
+            garbage: Uncounted::default(),
         }
     }
 
@@ -231,7 +259,19 @@ impl Contents {
 
     /// Number of vectors that wait for their links.
     pub(crate) fn unlinked(&self) -> usize {
-        self.columns.iter().filter_map(|it| it.vectors.as_ref()).map(VectorIndex::unlinked).sum()
+        self.vectors().map(VectorIndex::unlinked).sum()
+    }
+
+    fn vectors(&self) -> impl Iterator<Item = &VectorIndex> {
+        self.columns.iter().filter_map(|column| column.vectors.as_ref())
+    }
+
+    /// The bytes that the removal of an average document frees, about.
+    pub(crate) fn bytes_per_document(&self) -> usize {
+        let in_use =
+            |vectors: &VectorIndex| vectors.heap_bytes().saturating_sub(vectors.spare_bytes());
+        let bytes = self.live_bytes + self.key_bytes + self.vectors().map(in_use).sum::<usize>();
+        bytes / self.ids.len().max(1)
     }
 
     /// Adds a document in place of its previous version.
@@ -242,7 +282,9 @@ impl Contents {
             column.push(value, old);
         }
         let mut frequency_max = 1;
+        let mut bytes = size_of::<Option<Doc>>() + self.columns.len() * size_of::<Cell>();
         for (term, occurrences) in analysis.terms {
+            bytes += POSTING_BYTES + occurrences.posting().positions.len();
             frequency_max = frequency_max.max(occurrences.posting().frequency);
             self.terms.entry(term.into()).or_default().push(id, occurrences.posting());
         }
@@ -250,7 +292,9 @@ impl Contents {
         self.total_len += u64::from(len);
         self.key_bytes += key.len();
         self.ids.insert(Arc::clone(&key), id);
-        self.docs.push(Some(Doc { key, version, payload, score, len, frequency_max }));
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.live_bytes += bytes as usize;
+        self.docs.push(Some(Doc { key, version, payload, score, len, frequency_max, bytes }));
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
@@ -267,15 +311,24 @@ impl Contents {
         if let Some(doc) = self.docs[id as usize].take() {
             self.total_len -= u64::from(doc.len);
             self.key_bytes -= key.len();
+            self.live_bytes -= doc.bytes as usize;
+            self.dead_bytes += doc.bytes as usize;
         }
         id
     }
 
-    /// Drops the dead ids if they are many. O(index) then.
+    /// Drops the dead ids if they are many. O(index) then. Call it after each change.
     pub(crate) fn compact(&mut self) {
-        if self.dead() * 2 <= self.ids.len() {
-            return;
+        if self.dead() * 2 > self.ids.len() {
+            self.columns.iter_mut().for_each(Column::compact_vectors);
+            self.renumber();
+            self.dead_bytes = 0;
         }
+        let spare: usize = self.vectors().map(VectorIndex::spare_bytes).sum();
+        self.garbage.set(self.dead_bytes + spare);
+    }
+
+    fn renumber(&mut self) {
         let mut live = 0..;
         let mut number = |is_kept: bool| if is_kept { live.next().unwrap_or(END) } else { 0 };
         let docs = self.docs.iter().enumerate();

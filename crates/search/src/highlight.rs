@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use ochre_base::token;
 use ochre_command::Cursor;
 use ochre_command::outcome::Result;
 
@@ -128,14 +129,16 @@ impl<'a> Highlighter<'a> {
         let (mut matches, mut count) = (Vec::<(Range<usize>, usize)>::new(), 0);
         self.language.split(text, |range, is_part| {
             count += usize::from(!is_part);
-            if self.is_wanted(&text::term(&text[range.clone()])) {
+            if token::goes_on(10 + 10 * self.patterns.len())
+                && self.is_wanted(&text::term(&text[range.clone()]))
+            {
                 while matches.pop_if(|(last, _)| last.end > range.start).is_some() {}
                 matches.push((range, count));
             }
         });
         let tagged =
             |out: &mut Vec<u8>, mut part: Range<usize>, matches: &[(Range<usize>, usize)]| {
-                for (found, _) in matches {
+                for (found, _) in matches.iter().take_while(|_| token::goes_on(1)) {
                     out.extend(
                         [&text[part.start..found.start], tags[0], &text[found.clone()], tags[1]]
                             .concat(),

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::token;
 use ochre_command::{Data, Key};
 
 use crate::analysis::analyse;
@@ -40,15 +41,16 @@ impl Request {
     ) -> Found {
         let server = data.env.server;
         profile.iter_mut().for_each(|profile| profile.parsed_ns = server.ticks_ns());
-        search.settle(data, Some(&self.index), || true);
+        search.settle(data, Some(&self.index), || token::look().is_ok());
         let contents = self.index.contents.read();
         profile.iter_mut().for_each(|profile| profile.settled_ns = server.ticks_ns());
         let clock = || server.ticks_ns();
-        let timer = Timer::new(&clock, self.timeout_ms, profile.is_some());
+        let timer = Timer { clock: &clock, measures: profile.is_some() };
         run::run(
             (&self.index.schema, &contents),
             (&self.query, &self.wanted),
             data.env.expiry_now,
+            self.timeout_ms,
             (&timer, profile),
         )
     }
@@ -66,7 +68,7 @@ impl Request {
         let mut sources = Vec::from_iter(hits.iter().map(|_| None));
         for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
             data.with_shard(shards.of(group[0].1.hash), |shard| {
-                for (at, key) in group {
+                for (at, key) in group.iter().take_while(|_| token::goes_on(100)) {
                     sources[*at] = Source::copy(shard.db(0), *key, schema, extra, (now, now));
                 }
             });
@@ -98,7 +100,8 @@ impl Request {
             (schema, &contents),
             (&self.query, &wanted),
             0,
-            (&Timer::new(&|| 0, 0, false), None),
+            0,
+            (&Timer { clock: &|| 0, measures: false }, None),
         )
         .hits
         .pop()?;

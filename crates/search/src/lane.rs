@@ -12,6 +12,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
+use ochre_base::memory::Uncounted;
 use ochre_keyspace::shard::{DbIndex, Follower};
 use ochre_os::sync::Mutex;
 
@@ -37,30 +38,45 @@ pub(crate) struct Lane {
 #[derive(Debug, Default)]
 struct List {
     names: VecDeque<Arc<[u8]>>,
-    /// The number of each listed key's last write.
-    writes: HashMap<Arc<[u8]>, u64>,
+    notes: HashMap<Arc<[u8]>, Note>,
+}
+
+/// The facts about a listed key.
+#[derive(Debug)]
+pub(crate) struct Note {
+    /// The number of its last write.
+    pub(crate) write: u64,
+    /// The memory that the indexes will free, because the key was evicted.
+    pub(crate) freeing: Uncounted,
 }
 
 impl Lane {
     /// Lists a key. `write` is the number of the write that has changed it, or 0 if time has.
     pub(crate) fn note(&self, name: &[u8], write: u64, totals: &Totals) {
         let mut list = self.list.lock();
-        if let Some(last) = list.writes.get_mut(name) {
-            *last = write.max(*last);
+        if let Some(last) = list.notes.get_mut(name) {
+            last.write = write.max(last.write);
             return;
         }
         let name = Arc::from(name);
         list.names.push_back(Arc::clone(&name));
-        list.writes.insert(name, write);
+        list.notes.insert(name, Note { write, freeing: Uncounted::default() });
         totals.backlog.fetch_add(1, SeqCst);
         self.noted.fetch_add(1, SeqCst);
     }
 
-    /// Takes the first key, with the number of its last write.
-    pub(crate) fn take(&self) -> Option<(Arc<[u8]>, u64)> {
+    /// Records that the indexes will free `bytes` when they take a listed key.
+    pub(crate) fn expect_freeing(&self, name: &[u8], bytes: usize) {
+        if let Some(note) = self.list.lock().notes.get_mut(name) {
+            note.freeing.set(bytes);
+        }
+    }
+
+    /// Takes the first key.
+    pub(crate) fn take(&self) -> Option<(Arc<[u8]>, Note)> {
         let mut list = self.list.lock();
         let name = list.names.pop_front()?;
-        let taken = list.writes.remove_entry(&name);
+        let taken = list.notes.remove_entry(&name);
         if list.names.is_empty() && list.names.capacity() > 16 {
             *list = List::default();
         }

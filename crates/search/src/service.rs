@@ -11,6 +11,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::SeqCst};
 
+use ochre_base::memory::Uncounted;
+use ochre_base::token;
 use ochre_command::data::Class;
 use ochre_command::module::{Service, Work};
 use ochre_command::spec::{CommandSpec, Extent};
@@ -62,6 +64,8 @@ struct Batch<'a> {
     changes: Vec<Change>,
     /// Number of keys taken from the lane.
     noted: u64,
+    /// The memory that applying the batch will free.
+    freeing: Uncounted,
     /// The index whose scan has found the keys, and its next cursor.
     scan: Option<(Arc<Index>, u64)>,
 }
@@ -203,7 +207,14 @@ impl Search {
         let (catalog, lane) = (self.catalog(), &self.lanes[usize::from(id)]);
         let _turn = lane.turn.try_lock()?;
         self.follow(&catalog, id, shard);
-        let mut batch = Batch { _turn, shard: id, changes: Vec::new(), noted: 0, scan: None };
+        let mut batch = Batch {
+            _turn,
+            shard: id,
+            changes: Vec::new(),
+            noted: 0,
+            freeing: Uncounted::default(),
+            scan: None,
+        };
         let (db, mut bytes) = (shard.db(0), 0);
         // Expired keys count until they are deleted.
         let times = (0, self.fields_now.load(SeqCst));
@@ -222,9 +233,10 @@ impl Search {
         let mut is_full = false;
         let Some(index) = scan else {
             while !is_full && batch.noted < BATCH_KEYS as u64 {
-                let Some((name, write)) = lane.take() else { break };
+                let Some((name, note)) = lane.take() else { break };
+                batch.freeing.add(note.freeing.bytes());
                 let covering = catalog.indexes.values().filter(|index| index.schema.covers(&name));
-                covering.for_each(|index| is_full = copy(index, &name, write));
+                covering.for_each(|index| is_full = copy(index, &name, note.write));
                 batch.noted += 1;
             }
             return Some(batch);
@@ -249,7 +261,8 @@ impl Search {
         for change in batch.changes {
             let (index, name) = (Arc::clone(&change.index), Arc::clone(&change.name));
             let field_expiry = change.source.as_ref().and_then(|source| source.field_expiry);
-            change.apply();
+            // A query that is stopped must not leave a document half indexed.
+            token::apart(|| change.apply());
             // Until here, other queries must see the old time, and wait for this key.
             index.expiring.lock().set(&name, field_expiry);
         }
@@ -317,6 +330,7 @@ impl Change {
             None => contents.remove(&name),
         }
         contents.compact();
+        index.bytes_per_document.store(contents.bytes_per_document(), SeqCst);
         count_unlinked(&index, contents.unlinked(), write != 0);
     }
 }
@@ -345,6 +359,7 @@ fn link_one(index: &Index) -> bool {
     if let Some(vectors) = &mut contents.columns[at].vectors {
         vectors.link(plan);
     }
+    index.bytes_per_document.store(contents.bytes_per_document(), SeqCst);
     count_unlinked(index, contents.unlinked(), false);
     true
 }
@@ -440,6 +455,15 @@ impl Service for Search {
 
     fn follows(&self, name: &[u8]) -> bool {
         self.catalog.read().prefixes.cover(name)
+    }
+
+    fn expect_removal(&self, shard: ShardId, name: &[u8]) {
+        let catalog = self.catalog.read();
+        let covering = catalog.indexes.values().filter(|index| index.schema.covers(name));
+        let bytes = covering.map(|index| index.bytes_per_document.load(SeqCst)).sum();
+        if bytes > 0 {
+            self.lanes[usize::from(shard)].expect_freeing(name, bytes);
+        }
     }
 
     fn is_ready(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {

@@ -5,19 +5,16 @@ use std::collections::BTreeSet;
 use ochre_base::clock::Millis;
 use ochre_base::hash::hash;
 use ochre_base::num::parse_f64;
+use ochre_base::token;
 use ochre_command::Key;
 use ochre_command::module::value_as;
-use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::outcome::Result;
 use ochre_json::node::{Kind, Node};
 use ochre_json::{Json, print};
 use ochre_keyspace::db::Db;
 
 use crate::schema::{KEY, Place, Schema};
 use crate::value::Value;
-
-/// Most bytes in the values that a query takes from one document.
-const VALUES_MAX: usize = 512 << 20;
-const TOO_LARGE: ReplyError = ReplyError::fixed("The fields of one result need more than 512 MB");
 
 /// A document at one moment.
 #[derive(Debug)]
@@ -124,21 +121,23 @@ impl Source {
         for place in schema.places() {
             let values = self.raw(place);
             parts.extend(values.len().to_le_bytes());
-            parts.extend(values.iter().flat_map(|value| hash(value.bytes()).to_le_bytes()));
+            // A path may name one large value many times.
+            let values =
+                values.iter().take_while(|it| token::goes_on(it.bytes().len() / token::STEP_BYTES));
+            parts.extend(values.flat_map(|value| hash(value.bytes()).to_le_bytes()));
         }
         hash(&parts)
     }
 
-    /// The [`Source::value`] of each place. Fails above [`VALUES_MAX`], which places that name one
-    /// large value many times can reach.
+    /// The [`Source::value`] of each place. Fails if the query has stopped.
     pub(crate) fn values(&self, key: &[u8], places: &[Place], dialect: u8) -> Result<Vec<Value>> {
-        let mut bytes = 0;
-        let checked = |place| {
+        let mut values = Vec::with_capacity(places.len());
+        for place in places {
             let value = self.value(key, place, dialect);
-            bytes += value.weight();
-            if bytes > VALUES_MAX { Err(TOO_LARGE) } else { Ok(value) }
-        };
-        places.iter().map(checked).collect()
+            token::spend(value.weight() / token::STEP_BYTES)?;
+            values.push(value);
+        }
+        Ok(values)
     }
 
     /// The value that a query gets for a place. From dialect 3 on, a path gives an array of all matches.

@@ -7,6 +7,7 @@
 //! * [`port`]: ports that no earlier server of this process has had;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
+//! * [`sample`]: a key of every type, and arbitrary commands on them;
 //! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
 //! * [`simulation`], [`child`], [`time`]: the same test on real or on simulated processes;
@@ -25,6 +26,7 @@ pub mod line;
 pub mod oracle;
 pub mod port;
 pub mod raw;
+pub mod sample;
 pub mod scenario;
 pub mod server;
 pub mod simulation;

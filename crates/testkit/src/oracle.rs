@@ -66,6 +66,8 @@ pub enum Norm {
     Kind,
     /// Compares only the reply type and the number of elements.
     Size,
+    /// Ignores the value of the field with this name, at every nesting level.
+    Except(&'static str),
     /// Accepts any reply.
     Any,
 }
@@ -376,10 +378,30 @@ pub fn same(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {
             Norm::Unordered => [&mut ours, &mut theirs].into_iter().for_each(sort_items),
             Norm::Pairs => [&mut ours, &mut theirs].into_iter().for_each(sort_pairs),
             Norm::Deep => [&mut ours, &mut theirs].into_iter().for_each(sort_deep),
+            Norm::Except(name) => {
+                [&mut ours, &mut theirs].into_iter().for_each(|it| blank(it, name))
+            }
             Norm::Near(_) | Norm::Float => {}
         }
     }
     alike(&ours, &theirs, norms)
+}
+
+/// Replaces the value of each field `name` by null.
+fn blank(value: &mut Value, name: &str) {
+    let children = match value {
+        Value::Array(items) => Vec::from_iter(items),
+        Value::Map(pairs) => Vec::from_iter(pairs.iter_mut().flat_map(|(key, value)| [key, value])),
+        _ => return,
+    };
+    let mut follows_name = false;
+    for child in children {
+        if follows_name {
+            *child = Value::Null;
+        }
+        follows_name = child.bytes() == Some(name.as_bytes());
+        blank(child, name);
+    }
 }
 
 fn alike(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {

@@ -4,8 +4,10 @@
 //! RedisTimeSeries, `first` and `last` follow that order too. Buckets that cover a whole block use
 //! its summary.
 //!
-//! Failure: the number of empty buckets does not depend on the amount of data, so a command has an
-//! [`Allowance`] of them.
+//! Failure: the number of empty buckets does not depend on the amount of data, so only the command's
+//! [`token`] limits them.
+
+use ochre_base::token::{self, Stop};
 
 use std::collections::BTreeMap;
 
@@ -72,42 +74,29 @@ pub(crate) struct Input<'a> {
     pub(crate) latest: Option<Sample>,
 }
 
-/// The number of empty buckets that a command may still report.
-#[derive(Debug)]
-pub(crate) struct Allowance(pub(crate) usize);
-
-/// The [`Allowance`] is used up.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct TooManyEmpty;
-
 /// The receiver of the samples that a query selects.
 trait Sink {
     /// Takes a whole block by its summary, or declines.
     fn try_add_block(&mut self, block: &Summary) -> bool;
-    fn add(&mut self, sample: Sample) -> Result<(), TooManyEmpty>;
+    fn add(&mut self, sample: Sample) -> Result<(), Stop>;
     /// The number of finished results.
     fn results(&self) -> usize;
 }
 
 impl Query {
     /// Computes the results. O(N) in the samples that it visits.
-    pub(crate) fn run(
-        &self,
-        input: Input<'_>,
-        allowance: &mut Allowance,
-    ) -> Result<Vec<Sample>, TooManyEmpty> {
+    pub(crate) fn run(&self, input: Input<'_>) -> Result<Vec<Sample>, Stop> {
         let mut results = Vec::new();
         let Some(aggregation) = self.aggregation else {
             self.scan(input, &mut results)?;
             return Ok(results);
         };
-        let mut buckets =
-            Buckets { query: self, aggregation, input, allowance, open: None, results };
+        let mut buckets = Buckets { query: self, aggregation, input, open: None, results };
         self.scan(input, &mut buckets)?;
         buckets.finish()
     }
 
-    fn scan(&self, input: Input<'_>, sink: &mut impl Sink) -> Result<(), TooManyEmpty> {
+    fn scan(&self, input: Input<'_>, sink: &mut impl Sink) -> Result<(), Stop> {
         let (from, to) = (self.from.max(input.floor), self.to);
         // A client may have written beyond the open bucket.
         let is_newest = |it: &Sample| input.samples.last().is_none_or(|last| last.time < it.time);
@@ -122,6 +111,7 @@ impl Query {
                 }
             }
             let samples = run.samples();
+            token::spend(samples.len())?;
             for sample in self.order.of(within(&samples, from, to).iter()) {
                 if self.includes(*sample) {
                     sink.add(*sample)?;
@@ -152,7 +142,7 @@ impl Sink for Vec<Sample> {
         false
     }
 
-    fn add(&mut self, sample: Sample) -> Result<(), TooManyEmpty> {
+    fn add(&mut self, sample: Sample) -> Result<(), Stop> {
         self.push(sample);
         Ok(())
     }
@@ -167,7 +157,6 @@ struct Buckets<'a> {
     query: &'a Query,
     aggregation: Aggregation,
     input: Input<'a>,
-    allowance: &'a mut Allowance,
     open: Option<Open>,
     results: Vec<Sample>,
 }
@@ -193,7 +182,7 @@ impl Sink for Buckets<'_> {
     }
 
     #[inline]
-    fn add(&mut self, sample: Sample) -> Result<(), TooManyEmpty> {
+    fn add(&mut self, sample: Sample) -> Result<(), Stop> {
         match &mut self.open {
             Some(open) if open.bucket.contains(sample.time) => {
                 open.state.add(sample);
@@ -211,7 +200,7 @@ impl Sink for Buckets<'_> {
 
 impl Buckets<'_> {
     /// Closes the open bucket, and opens that of `sample`.
-    fn open_bucket(&mut self, sample: Sample) -> Result<(), TooManyEmpty> {
+    fn open_bucket(&mut self, sample: Sample) -> Result<(), Stop> {
         let (query, bucket) = (self.query, self.aggregation.grid.bucket(sample.time));
         let (previous, gap_start) = match self.open.take() {
             Some(open) => (Some(open.latest), self.close(open, Some(sample))),
@@ -227,7 +216,7 @@ impl Buckets<'_> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Vec<Sample>, TooManyEmpty> {
+    fn finish(mut self) -> Result<Vec<Sample>, Stop> {
         let query = self.query;
         let (gap_start, line) = match self.open.take() {
             Some(open) => {
@@ -269,14 +258,15 @@ impl Buckets<'_> {
         stop: Option<Bucket>,
         previous: Sample,
         next: Sample,
-    ) -> Result<(), TooManyEmpty> {
+    ) -> Result<(), Stop> {
         while self.aggregation.reports_empty
             && self.results.len() < self.query.count
             && let Some(time) = start.filter(|it| (self.query.from..=self.query.to).contains(it))
             && let bucket = self.aggregation.grid.bucket(time)
             && Some(bucket) != stop
         {
-            self.allowance.0 = self.allowance.0.checked_sub(1).ok_or(TooManyEmpty)?;
+            token::check()?;
+            token::reserve(size_of_val(self.results.as_slice()))?;
             let value = match self.aggregation.aggregator {
                 Aggregator::Sum | Aggregator::Count => 0.0,
                 Aggregator::Last => previous.value,

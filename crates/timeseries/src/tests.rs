@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ochre_base::rng::Rng;
+use ochre_base::token::{Budget, Stop};
 use ochre_types::module::{Corrupt, ModuleValue, Part};
 use proptest::prelude::*;
 
@@ -10,7 +11,7 @@ use crate::aggregate::{Accumulator, Aggregator};
 use crate::block::{Block, Encoding};
 use crate::labels::{Filter, Labels};
 use crate::payload;
-use crate::query::{Aggregation, Allowance, Input, Order, Query, TooManyEmpty};
+use crate::query::{Aggregation, Input, Order, Query};
 use crate::rule::{Change, Rule};
 use crate::sample::{Grid, Sample, Time};
 use crate::samples::Samples;
@@ -42,7 +43,7 @@ fn bits(samples: &[Sample]) -> Vec<(Time, u64)> {
 }
 
 fn run(query: &Query, input: Input<'_>) -> Vec<(Time, u64)> {
-    bits(&query.run(input, &mut Allowance(1000)).unwrap())
+    bits(&query.run(input).unwrap())
 }
 
 fn content(series: &Series) -> Vec<(Time, u64)> {
@@ -232,12 +233,13 @@ fn empty_buckets_are_limited_at_the_ends_of_time() {
     let mut samples = Samples::default();
     [0, Time::MAX].into_iter().for_each(|time| samples.put(Sample { time, value: 1.0 }));
     let input = Input { samples: &samples, floor: 0, latest: None };
+    let _budget = Budget::begin(10_000);
     for order in [Order::Forward, Order::Reverse] {
-        for (width, expected) in [(1, Err(TooManyEmpty)), (Time::MAX / 3, Ok(4))] {
+        for (width, expected) in [(1, Err(Stop::Budget)), (Time::MAX / 3, Ok(4))] {
             let grid = Grid { width, align: Time::MAX - 1 };
             let mut query = query(0, Time::MAX, order, Some((Aggregator::Twa, grid)));
             query.aggregation.as_mut().unwrap().reports_empty = true;
-            assert_eq!(query.run(input, &mut Allowance(1000)).map(|it| it.len()), expected);
+            assert_eq!(query.run(input).map(|it| it.len()), expected);
         }
     }
 }

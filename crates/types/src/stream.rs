@@ -267,8 +267,9 @@ impl Stream {
     /// Number of entries that a group has yet to read; `None` if it cannot be determined.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let added = self.entries_added as i64;
-        if added == 0 {
-            return Some(0);
+        // The group's counter knows nothing of unread entries that were trimmed.
+        if self.len == 0 || group.last_id.max(self.max_deleted_id) < self.first_id {
+            return Some(self.len as i64);
         }
         let read = match group.entries_read {
             Some(read) if !self.has_gap_from(group.last_id) => Some(read),

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use half::{bf16, f16};
 use ochre_base::memory::occupied;
+use ochre_base::token;
 
 use crate::cell::Cell;
 use crate::graph::{Best, Graph, Plan, Search};
@@ -23,6 +24,8 @@ use crate::pages::vec_bytes;
 pub use crate::store::Query;
 use crate::store::{Store, store_of};
 
+/// The work of one distance, in the steps of [`token`].
+const DISTANCE_STEPS: usize = 8;
 /// The beam of a range query. It only has to lead the walk into the range.
 const RANGE_EF: usize = 64;
 /// Heap bytes of a claim: two reference counts and a flag.
@@ -222,6 +225,35 @@ impl VectorIndex {
         self.free.push(node);
     }
 
+    /// Frees the memory of removed nodes. Other nodes take their ids: `moved` gets each old and new one.
+    pub fn compact(&mut self, mut moved: impl FnMut(NodeId, NodeId)) {
+        let mut holes = std::mem::take(&mut self.free);
+        holes.sort_unstable();
+        // From the highest hole down, the last id is that hole or a live node.
+        for hole in holes.into_iter().rev() {
+            self.store.swap_remove(hole);
+            if self.options.is_some() {
+                self.graph.swap_remove(hole);
+            }
+            self.slots.swap_remove(hole as usize);
+            let last = self.slots.len() as NodeId;
+            let Some(slot) = self.slots.get_mut(hole as usize) else { continue };
+            // Plans that were made before must not take this node for the one that had its id.
+            self.serial += 1;
+            slot.added_at = self.serial;
+            if let Some(at) = slot.tail_at {
+                self.tail[at as usize].node = hole;
+            }
+            moved(last, hole);
+        }
+        self.slots.shrink_to_fit();
+    }
+
+    /// The part of [`VectorIndex::heap_bytes`] that [`VectorIndex::compact`] would free, about.
+    pub fn spare_bytes(&self) -> usize {
+        self.free.len() * self.space.bytes()
+    }
+
     /// Number of nodes.
     pub fn len(&self) -> usize {
         self.slots.len() - self.free.len()
@@ -255,7 +287,8 @@ impl VectorIndex {
             return;
         }
         self.leave_tail(plan.node());
-        plan.retain(|node| (1..=planned_at).contains(&self.slots[node as usize].added_at));
+        let is_unchanged = |slot: &Slot| (1..=planned_at).contains(&slot.added_at);
+        plan.retain(|node| self.slots.get(node as usize).is_some_and(is_unchanged));
         self.graph.link(&*self.store, plan);
     }
 
@@ -322,6 +355,7 @@ impl VectorIndex {
             Some(found) => results = found,
             None => {
                 let ids = (0..).zip(&self.slots).filter(|(_, slot)| slot.added_at != 0);
+                let ids = ids.take_while(|_| token::goes_on(DISTANCE_STEPS));
                 search.scan(ids.map(|(node, _)| node), &mut results);
             }
         }

@@ -5,6 +5,7 @@
 
 use memchr::memmem::Finder;
 use ochre_base::glob::{self, Case};
+use ochre_base::token;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::{CommandSpec, Extent};
 use ochre_command::{Ctx, Cursor, ReplyError, Result};
@@ -36,14 +37,14 @@ const TOO_LONG: ReplyError =
 fn argrep(ctx: &mut Ctx<'_>) -> Result {
     let (from, to) = (bound(ctx.arg(2))?, bound(ctx.arg(3))?);
     let search = Search::parse(Cursor::new(ctx.args, 4))?;
-    let (reply_max, empty) = (ctx.data.env.reply_max, Array::default());
+    let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
     let last = array.len().saturating_sub(1);
     let entries = Span::new(from.unwrap_or(last), to.unwrap_or(last)).entries(array);
     let mut lowered = Vec::new();
     let found =
         entries.filter(|entry| entry.1.with_text(|text| search.accepts(text, &mut lowered)));
-    put_all(&mut ctx.reply, reply_max, found.take(search.limit), |reply, entry| {
+    put_all(&mut ctx.reply, found.take(search.limit), |reply, entry| {
         if search.with_values { put_entry(reply, entry) } else { put_unsigned(reply, entry.0) }
     });
     Ok(())
@@ -105,7 +106,9 @@ impl<'a> Search<'a> {
 
     /// Whether a text satisfies the predicates. `lowered` is a buffer for reuse.
     fn accepts(&self, text: &[u8], lowered: &mut Vec<u8>) -> bool {
-        let mut verdicts = self.predicates.iter().map(|test| test.holds(text, self.case, lowered));
+        let steps = 1 + text.len() / token::STEP_BYTES;
+        let predicates = self.predicates.iter().take_while(|_| token::goes_on(steps));
+        let mut verdicts = predicates.map(|test| test.holds(text, self.case, lowered));
         if self.needs_all { verdicts.all(|holds| holds) } else { verdicts.any(|holds| holds) }
     }
 }

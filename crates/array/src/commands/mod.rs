@@ -107,19 +107,18 @@ fn put_entry(reply: &mut Reply<'_>, (index, element): Entry<'_>) {
     put_slot(reply, Some(element));
 }
 
-/// Writes items as an array. It ends early at `reply_max` bytes, where the client is disconnected.
+/// Writes items as an array. It ends early if the reply will be discarded.
 fn put_all<T>(
     reply: &mut Reply<'_>,
-    reply_max: usize,
     items: impl Iterator<Item = T>,
     put: impl Fn(&mut Reply<'_>, T),
 ) {
-    let (start, mark) = (reply.len(), reply.deferred());
+    let mark = reply.deferred();
     let mut count = 0;
     for item in items {
         put(reply, item);
         count += 1;
-        if reply.len() - start > reply_max {
+        if reply.is_full() {
             break;
         }
     }

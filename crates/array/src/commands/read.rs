@@ -83,22 +83,21 @@ fn arget(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn armget(ctx: &mut Ctx<'_>) -> Result {
-    let reply_max = ctx.data.env.reply_max;
     let array = ctx.data.module::<Array>(ctx.key(1))?;
     let indexes: Vec<u64> = ctx.args[2..].iter().map(|arg| index(arg)).collect::<Result<_>>()?;
     let slots = indexes.into_iter().map(|index| array?.get(index));
-    put_all(&mut ctx.reply, reply_max, slots, put_slot);
+    put_all(&mut ctx.reply, slots, put_slot);
     Ok(())
 }
 
 fn argetrange(ctx: &mut Ctx<'_>) -> Result {
     let span = Span::parse(ctx.arg(2), ctx.arg(3))?;
-    let (reply_max, empty) = (ctx.data.env.reply_max, Array::default());
+    let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
     if span.indexes.end - span.indexes.start > WIDTH_MAX {
         return Err(TOO_WIDE);
     }
-    put_all(&mut ctx.reply, reply_max, span.slots(array), put_slot);
+    put_all(&mut ctx.reply, span.slots(array), put_slot);
     Ok(())
 }
 
@@ -110,9 +109,9 @@ fn arscan(ctx: &mut Ctx<'_>) -> Result {
         [_, _] => return Err(SYNTAX),
         _ => return Err(wrong_arity(ctx.name())),
     };
-    let (reply_max, empty) = (ctx.data.env.reply_max, Array::default());
+    let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
-    put_all(&mut ctx.reply, reply_max, span.entries(array).take(limit), put_entry);
+    put_all(&mut ctx.reply, span.entries(array).take(limit), put_entry);
     Ok(())
 }
 
@@ -128,14 +127,14 @@ fn arlastitems(ctx: &mut Ctx<'_>) -> Result {
         [_] => return Err(SYNTAX),
         _ => return Err(wrong_arity(ctx.name())),
     };
-    let (reply_max, empty) = (ctx.data.env.reply_max, Array::default());
+    let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
     let mut ranges = array.ending_at(array.newest(), array.count().min(count as u64));
     if is_descending {
         ranges.reverse();
     }
     let slots = ranges.into_iter().flat_map(|indexes| Span { indexes, is_descending }.slots(array));
-    put_all(&mut ctx.reply, reply_max, slots, put_slot);
+    put_all(&mut ctx.reply, slots, put_slot);
     Ok(())
 }
 

@@ -6,8 +6,8 @@ use ochre_resp::parse::Value;
 use super::keyspace::primaries;
 use crate::connection::Connection;
 use crate::options::Options;
+use crate::out::harmless_line;
 use crate::target::Target;
-use crate::words::text;
 use crate::{Reported, say};
 
 /// Events that are asked for, and those of them that are printed. Saves are left out.
@@ -42,7 +42,7 @@ impl Record {
     /// A text, or the English form of a sentence.
     pub(super) fn text(&self, name: &str) -> String {
         let value = self.get(name).map(|it| it.items().and_then(<[Value]>::first).unwrap_or(it));
-        text(value.and_then(Value::bytes).unwrap_or_default())
+        harmless_line(value.and_then(Value::bytes).unwrap_or_default())
     }
 
     pub(super) fn number(&self, name: &str) -> i64 {

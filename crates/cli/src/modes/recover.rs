@@ -11,8 +11,8 @@ use super::doctor::{Record, ago, each_server};
 use super::keyspace::primaries;
 use crate::connection::Connection;
 use crate::options::Options;
+use crate::out::harmless_line;
 use crate::say;
-use crate::words::text;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -112,7 +112,7 @@ fn report(job: &Record, is_preview: bool) -> Result<()> {
     say!("{verb} {restored} keys. Left alone, because they have been written since: {kept}.");
     for pattern in job.get("patterns").and_then(Value::items).unwrap_or_default() {
         if let Some([name, Value::Integer(keys)]) = pattern.items() {
-            say!("{keys:>12}  {}", text(name.bytes().unwrap_or_default()));
+            say!("{keys:>12}  {}", harmless_line(name.bytes().unwrap_or_default()));
         }
     }
     match job.number("refused") {

@@ -32,3 +32,12 @@ fn old_values_return_only_on_request() {
     cli(&server, "--recover last --inexact").ends(0, &["Restored 1 keys"]);
     cli(&Server::start(&Program::Redis7, &[]), "--doctor").ends(1, &["needs an Ochre server"]);
 }
+
+#[test]
+fn recover_prints_no_escape_of_a_key_name() {
+    let server = Server::ochre(&["--appendonly", "yes"]);
+    server.client().cmd(&["SET", "\x1b[2Jname:1", "v"]);
+    cli(&server, "FLUSHDB").ends(0, &["OK"]);
+    let ran = cli(&server, "--recover last --dry-run");
+    assert!(!ran.ends(0, &["Would restore 1 keys", "name"]).output.contains('\x1b'));
+}

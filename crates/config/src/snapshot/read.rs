@@ -73,6 +73,7 @@ impl Settings {
             latency_percentiles: view
                 .percentiles(const { id("latency-tracking-info-percentiles") }),
             busy_reply_threshold_ms: view.number(const { id("busy-reply-threshold") }),
+            command_memory_limit: config.bytes(const { id("command-memory-limit") }),
             script_memory_limit: config.bytes(const { id("script-memory-limit") }),
             script_instruction_limit: view.number(const { id("script-instruction-limit") }),
             log_level: LogLevel::of(config.int(const { id("loglevel") })),

@@ -75,10 +75,16 @@ pub(super) const ROWS: &[Directive] = &[
     )
     .also(&["lua-time-limit"]),
     row(
+        "command-memory-limit",
+        bytes(0),
+        "0",
+        "Memory that one command, script or transaction may allocate; 0 for a quarter of the machine's.",
+    ),
+    row(
         "script-memory-limit",
         bytes(0),
         "0",
-        "Memory that the scripts of one thread may use; 0 for no limit.",
+        "A lower limit for one script, and for the interpreter of one thread; 0 for none.",
     ),
     row(
         "script-instruction-limit",

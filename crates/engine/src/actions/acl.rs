@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_acl::Grant;
 use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
 use ochre_base::clock::Now;
 use ochre_command::keys::patterns;
@@ -22,14 +23,14 @@ use ochre_keyspace::shard::Waiter;
 use ochre_pubsub::Kind;
 
 use crate::actions::client_filter::describe;
+use crate::actions::leave::kill;
 use crate::actions::pubsub;
 use crate::actions::slowlog::{NAME_BYTES, shortened};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::{Access, Session};
 use crate::state::acl::{context, outer};
-use crate::state::clients::{ClientInfo, FLAG_PRIMARY, FLAG_UNAUTHENTICATED};
-use crate::state::mailbox::Message;
+use crate::state::clients::{ClientInfo, FLAG_UNAUTHENTICATED};
 use crate::state::registry::Row;
 use crate::worker::Worker;
 
@@ -184,10 +185,33 @@ fn verdict(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> std::result::Result<(
 }
 
 fn request<'a>(cx: &Context<'_>, row: &'a Row, args: &'a [&'a [u8]]) -> Request<'a> {
-    let outer = outer(cx.engine.registry, row);
-    let db = cx.session.multi.as_ref().and_then(|multi| multi.db).unwrap_or(cx.session.db);
-    let databases = cx.worker.runtime.databases.into();
+    request_of(cx.engine, cx.worker, cx.session, row, args)
+}
+
+fn request_of<'a>(
+    engine: &Engine,
+    worker: &Worker,
+    session: &Session,
+    row: &'a Row,
+    args: &'a [&'a [u8]],
+) -> Request<'a> {
+    let outer = outer(engine.registry, row);
+    let db = session.multi.as_ref().and_then(|multi| multi.db).unwrap_or(session.db);
+    let databases = worker.runtime.databases.into();
     Request { row: outer.id, spec: &row.spec, args, db: db.into(), databases }
+}
+
+/// The rights of a session's user during one command; `None` if the user has all rights.
+#[inline]
+pub(crate) fn grant<'a>(
+    engine: &Engine,
+    worker: &Worker,
+    session: &'a Session,
+    row: &'a Row,
+    args: &'a [&'a [u8]],
+) -> Option<Grant<'a>> {
+    let user = session.access.user.as_deref().filter(|_| !session.access.unrestricted)?;
+    Some(Grant { user, request: request_of(engine, worker, session, row, args) })
 }
 
 fn reason(denied: Denied) -> Reason {
@@ -277,7 +301,8 @@ pub(crate) fn still_allows(
     args: &[&[u8]],
     compat: Compat,
 ) -> Result {
-    let Some(info) = engine.clients.by_id(waiter.client) else { return Ok(()) };
+    let info =
+        engine.clients.by_id(waiter.client).ok_or(ReplyError::fixed("ERR the client has gone"))?;
     let name = info.user();
     let user = engine.acl.users().find(&name).cloned();
     let row = outer(engine.registry, row);
@@ -392,24 +417,6 @@ fn check_sort(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
     Err(ReplyError::new(format!(
         "ERR {option} option of SORT denied due to insufficient ACL permissions."
     )))
-}
-
-/// Kills clients, the calling one after its reply. After the barrier, none of the others runs
-/// another command or takes an element that it waited for. Their loops close the connections soon
-/// afterwards.
-pub(crate) fn kill(cx: &mut Context<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
-    for victim in victims {
-        if victim.id == cx.session.id() {
-            cx.session.close_after_reply = true;
-            continue;
-        }
-        victim.is_killed.store(true, Ordering::Release);
-        victim.claim_wait();
-        // No event loop owns the link to the primary; its thread polls `is_killed`.
-        if !victim.has_flag(FLAG_PRIMARY) {
-            cx.engine.send_to(victim.event_loop, Message::Kill { client: victim.id });
-        }
-    }
 }
 
 /// Disconnects the clients whose user name satisfies `chosen`.

@@ -8,6 +8,7 @@ pub mod failover;
 pub mod history;
 pub(crate) mod hotkeys;
 pub mod inbox;
+pub(crate) mod leave;
 pub mod monitor;
 pub(crate) mod output_limit;
 pub mod pubsub;

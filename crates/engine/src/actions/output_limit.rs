@@ -4,7 +4,7 @@
 //! The limit is checked after each command, before any part of the reply is written: the output is
 //! dropped and the connection closed, even if the socket could accept it. A transaction or script
 //! has completed by then. Commands that return many elements stop as soon as they exceed the limit
-//! (`Env::reply_max`). Subscribers and replicas have limits of their own, which the event loop
+//! (`Reply::is_full`). Subscribers and replicas have limits of their own, which the event loop
 //! checks when it writes; a primary's commands have none.
 //!
 //! Source: behaviour of redis-server 7.0.15 and its documentation of the directive.

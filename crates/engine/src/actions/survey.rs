@@ -14,8 +14,6 @@ use crate::state::key_counts::KeyCounts;
 pub enum Reach<'a> {
     /// The caller holds all locks.
     Held(&'a Locked<'static>),
-    /// No slow command holds a lock, so each wait is short.
-    Waiting,
     /// Busy shards are tried again for this many milliseconds in all.
     Within(u32),
 }
@@ -28,7 +26,7 @@ pub fn survey(engine: &Engine, mut reach: Reach<'_>) -> KeyCounts {
     for (id, last) in (0..).zip(&engine.key_counts) {
         // The shard's lock orders the counts, so an older one never replaces a newer one.
         let count = |shard: &Shard| *last.lock() = KeyCounts::of(shard, hidden, now_ms);
-        visit(engine, &mut reach, id, count);
+        sum.is_stale |= !visit(engine, &mut reach, id, count);
         sum.add(&last.lock());
     }
     sum
@@ -43,17 +41,17 @@ pub(crate) fn renew(engine: &Engine) {
     }
 }
 
-/// Calls `count` on a shard, unless it stays busy.
-fn visit(engine: &Engine, reach: &mut Reach<'_>, id: ShardId, count: impl Fn(&Shard)) {
+/// Calls `count` on a shard, unless it stays busy. Returns whether it has.
+fn visit(engine: &Engine, reach: &mut Reach<'_>, id: ShardId, count: impl Fn(&Shard)) -> bool {
     match reach {
         Reach::Held(locked) => count(locked.shard(u64::from(id))),
-        Reach::Waiting => engine.shards.visit(id, |shard| count(shard)),
         Reach::Within(left_ms) => {
-            while engine.shards.try_lock_one(id, |shard| count(shard)).is_none() {
-                let Some(less) = left_ms.checked_sub(1) else { return };
+            while engine.shards.visit_soon(id, |shard| count(shard)).is_err() {
+                let Some(less) = left_ms.checked_sub(1) else { return false };
                 *left_ms = less;
                 engine.host.sleep(0.001);
             }
         }
     }
+    true
 }

@@ -170,7 +170,7 @@ pub(crate) fn receive(
     if tracking.redirect == 0 {
         return write_invalidation(session, names, false, out);
     }
-    if engine.clients.by_id(tracking.redirect).is_some() {
+    if engine.clients.receiver(tracking.redirect).is_some() {
         // The redirection began after the invalidation was posted.
         return post(engine, vec![(session.info.event_loop, session.id())], names, cause);
     }
@@ -263,7 +263,7 @@ fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cau
         targets.retain(|(_, client)| {
             let Some(info) = engine.clients.by_id(*client) else { return false };
             let redirect = u64::try_from(info.redirect.load(Ordering::Relaxed)).ok();
-            let Some(target) = redirect.and_then(|id| engine.clients.by_id(id)) else {
+            let Some(target) = redirect.and_then(|id| engine.clients.receiver(id)) else {
                 return true;
             };
             if cause.concerns(info.has_flag(FLAG_TRACKING_BCAST)) {

@@ -226,7 +226,7 @@ pub fn foreign_slots(engine: &Engine) -> Vec<u16> {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let Some(view) = view.filter(|view| !view.me().is_replica) else { return Vec::new() };
     let has_keys = |&slot: &u16| {
-        let is_used = |shard: &mut Shard| shard.dbs().any(|(_, db)| db.slot_len(slot) > 0);
+        let is_used = |shard: &mut Shard| shard.views().any(|view| view.slot_len(slot) > 0);
         stretch(slot).is_some_and(|at| engine.shards.visit(engine.shards.of(at.hash), is_used))
     };
     view.elsewhere.iter().filter(has_keys).collect()

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use ochre_base::clock::Now;
 use ochre_base::num::parse_i64;
-use ochre_base::slot::{slot_of, stretch};
+use ochre_base::slot::stretch;
 use ochre_command::Key;
 use ochre_command::data::Env;
 use ochre_command::keys::each_key;
@@ -188,11 +188,8 @@ impl Exporter {
         let shards = &self.engine.shards;
         shards.visit(shards.of(stretch.hash), |shard| {
             shard.begin_export(slot);
-            for (index, db) in shard.dbs() {
-                let detached = shard.detached(index).map(|(name, ..)| name);
-                let here = db.slot_entries(slot).map(|entry| entry.key);
-                let names = here.chain(detached.filter(|name| slot_of(name) == slot));
-                self.names.extend(names.map(|name| (index, name.into())));
+            for view in shard.views() {
+                self.names.extend(view.slot_keys(slot).map(|key| (view.index(), key.name.into())));
             }
         });
         self.job.count_sent(1, 0);

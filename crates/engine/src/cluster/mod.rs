@@ -20,7 +20,7 @@ use ochre_cluster::{Handle, SlotSet, View};
 use ochre_command::ReplyError;
 
 use crate::engine::Engine;
-use crate::session::Session;
+use crate::state::clients::ClientInfo;
 use crate::state::clients::FLAG_TLS;
 use crate::worker::Worker;
 
@@ -43,7 +43,6 @@ impl Worker {
 }
 
 /// The client's kind of connection, which selects the addresses in replies.
-pub(crate) fn client_of(session: &Session) -> Client {
-    let is_ipv6 = session.info.addr.starts_with('[');
-    Client { has_tls: session.info.has_flag(FLAG_TLS), is_ipv6 }
+pub(crate) fn client_of(info: &ClientInfo) -> Client {
+    Client { has_tls: info.has_flag(FLAG_TLS), is_ipv6: info.addr.starts_with('[') }
 }

@@ -261,7 +261,7 @@ fn decide(
             count if count < keys.names.len() || !is_only => Err(TRY_AGAIN.into()),
             _ => {
                 gate::before_ask(cx, row, args)?;
-                let ask = view.ask(slot, client_of(cx.session));
+                let ask = view.ask(slot, client_of(&cx.session.info));
                 Err(ask.map_or(NOT_SERVED, ReplyError::new).into())
             }
         };
@@ -270,7 +270,7 @@ fn decide(
         let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names)? == 0;
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN.into()) };
     }
-    Err(view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new).into())
+    Err(view.moved(slot, client_of(&cx.session.info)).map_or(NOT_SERVED, ReplyError::new).into())
 }
 
 /// Whether a command writes a key into another database than `db`.
@@ -310,7 +310,14 @@ pub fn refusal_of_wait(
     let reads = !writes && session.info.has_flag(FLAG_READONLY) && view.is_my_primarys(slot);
     let imports = view.importing.contains_key(&slot) && !view.me().is_replica;
     let stays = view.is_mine(slot) || imports || reads;
-    (!stays).then(|| view.moved(slot, client_of(session)).map_or(NOT_SERVED, ReplyError::new))
+    (!stays).then(|| view.moved(slot, client_of(&session.info)).map_or(NOT_SERVED, ReplyError::new))
+}
+
+/// The redirection for a blocked client whose key is missing; `None` unless the slot moves key by key.
+pub(crate) fn ask_of_waiter(engine: &Engine, client: u64, key: &[u8]) -> Option<String> {
+    let view = engine.cluster.handle()?.view();
+    let info = engine.clients.by_id(client)?;
+    view.ask(slot_of(key), client_of(&info))
 }
 
 /// Unsubscribes a client from shard channels that moved away, and notifies it. Returns false if
@@ -376,7 +383,8 @@ pub(crate) fn refusal_in_script(
     }
     // A replica sends writers to its primary, as it does outside of scripts.
     let is_away = row.spec.flags.contains(Flags::WRITE) && view.me().is_replica;
-    is_away.then(|| view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new))
+    is_away
+        .then(|| view.moved(slot, client_of(&cx.session.info)).map_or(NOT_SERVED, ReplyError::new))
 }
 
 /// Clears ASKING after a command, except inside a transaction.

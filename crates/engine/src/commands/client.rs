@@ -10,8 +10,8 @@ use ochre_command::outcome::{NOT_INTEGER, SYNTAX, wrong_arity};
 use ochre_command::spec::{Categories, Flags, Group};
 use ochre_command::{ReplyError, Result};
 
-use crate::actions::acl;
 use crate::actions::client_filter::{Filter, describe};
+use crate::actions::leave;
 use crate::commands::connection::valid_name;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
@@ -275,7 +275,7 @@ fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let victims: Vec<Arc<ClientInfo>> =
         cx.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
     let count = victims.len();
-    acl::kill(cx, victims);
+    leave::kill(cx, victims);
     match (old_form, count) {
         (true, 0) => return Err(ReplyError::fixed("ERR No such client")),
         (true, _) => cx.reply().ok(),

@@ -21,8 +21,8 @@ use ochre_command::outcome::{SYNTAX, wrong_arity};
 use ochre_command::spec::{Categories, Databases, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
-use ochre_keyspace::db::Db;
 use ochre_keyspace::shard::Shard;
+use ochre_keyspace::view::View as KeyView;
 use ochre_os::channel::channel;
 use ochre_resp::Reply;
 
@@ -323,7 +323,7 @@ fn cursor_as_key(args: &[&[u8]]) -> FoundKeys {
 /// Dispatches a CLUSTER subcommand.
 fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
-    let (view, client) = (handle.view(), client_of(cx.session));
+    let (view, client) = (handle.view(), client_of(&cx.session.info));
     match row.spec.name {
         "help" => return help::run(cx, args, row),
         "keyslot" => cx.reply().integer(slot_of(args[2]).into()),
@@ -391,7 +391,7 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Re
     let most = parse_i64(args[3]).and_then(|most| usize::try_from(most).ok()).ok_or(INVALID)?;
     let mut names = Vec::new();
     visit_slot(cx, slot, |db| {
-        names.extend(db.slot_entries(slot).take(most).map(|entry| entry.key.to_vec()));
+        names.extend(db.slot_keys(slot).take(most).map(|key| key.name.to_vec()));
     });
     let is_leaving = view.is_mine(slot) && view.migrating.contains_key(&slot);
     if names.is_empty() && is_leaving && cx.held.is_none() {
@@ -420,7 +420,7 @@ fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
 
 /// Calls `visit` on the selected database in the shard of a slot, under the locks of the
 /// transaction if there is one.
-fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(&Db)) {
+fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(KeyView<'_>)) {
     let (shards, db) = (&cx.engine.shards, cx.session.db);
     let Some(stretch) = stretch(slot) else { return };
     // The keys of a slot that has moved away are as good as deleted.
@@ -435,9 +435,9 @@ fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(&Db)) {
         return;
     }
     match &cx.held {
-        Some(held) if held.holds(stretch.hash) => visit(held.shard(stretch.hash).db(db)),
+        Some(held) if held.holds(stretch.hash) => visit(held.shard(stretch.hash).view(db)),
         Some(_) => {}
-        None => shards.visit(shards.of(stretch.hash), |shard| visit(shard.db(db))),
+        None => shards.visit(shards.of(stretch.hash), |shard| visit(shard.view(db))),
     }
 }
 
@@ -460,7 +460,7 @@ fn order(
         None => {
             let mut keys = 0;
             cx.each_shard(|shard| {
-                keys += shard.dbs().map(|(_, db)| db.len() as u64).sum::<u64>();
+                keys += shard.views().map(|view| view.len_without(None) as u64).sum::<u64>();
             });
             keys
         }
@@ -505,8 +505,8 @@ fn count_all(cx: &Context<'_>, slot: u16) -> u64 {
 }
 
 /// Sums `of` over the databases in a slot's shard. Uses the transaction's locks if they are held.
-fn sum_over(cx: &Context<'_>, slot: u16, of: impl Fn(&Db) -> u64) -> u64 {
-    let sum = |shard: &Shard| shard.dbs().map(|(_, db)| of(db)).sum();
+fn sum_over(cx: &Context<'_>, slot: u16, of: impl Fn(KeyView<'_>) -> u64) -> u64 {
+    let sum = |shard: &Shard| shard.views().map(&of).sum();
     let (shards, Some(stretch)) = (&cx.engine.shards, stretch(slot)) else { return 0 };
     match &cx.held {
         Some(held) if held.holds(stretch.hash) => sum(held.shard(stretch.hash)),

@@ -2,6 +2,7 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, matches};
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::keys::each_key;
 use ochre_command::outcome::SYNTAX;
@@ -102,12 +103,15 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let (registry, compat) = (cx.engine.registry, cx.runtime().settings.compat);
     let mut reply = cx.reply();
     reply.array(args.len() - 2);
-    for name in &args[2..] {
-        match registry.by_called_name(name) {
-            Some(row) => describe(registry, compat, row, &mut reply),
-            None => reply.null(),
+    // A request can repeat a name that has a long description.
+    token::stoppable(|| {
+        for name in args[2..].iter().take_while(|_| token::goes_on(1)) {
+            match registry.by_called_name(name) {
+                Some(row) => describe(registry, compat, row, &mut reply),
+                None => reply.null(),
+            }
         }
-    }
+    })?;
     Ok(())
 }
 
@@ -442,8 +446,10 @@ fn command_docs(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     };
     let mut reply = cx.reply();
     reply.map(chosen.len());
-    for row in chosen {
-        docs::write(registry, row, &mut reply);
-    }
+    token::stoppable(|| {
+        for row in chosen.into_iter().take_while(|_| token::goes_on(1)) {
+            docs::write(registry, row, &mut reply);
+        }
+    })?;
     Ok(())
 }

@@ -80,10 +80,8 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if !args.len().is_multiple_of(2) {
         return Err(wrong_arity(&row.full_name));
     }
-    let info = &cx.session.info;
-    let local = info.is_unix || info.addr.starts_with("127.") || info.addr.starts_with("[::1]");
     let loading = cx.engine.loading.is_on() || cx.engine.loading.is_aside();
-    let context = SetContext { local_client: local, loading };
+    let context = SetContext { local_client: cx.session.info.is_local, loading };
     change(cx.engine, &args[2..], context)?;
     (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.runtime();
     cx.reply().ok();

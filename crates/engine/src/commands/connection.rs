@@ -1,7 +1,7 @@
 //! PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET.
 
 use ochre_command::args::is;
-use ochre_command::facts::{REDACTED, redact_options};
+use ochre_command::facts::{Follows, REDACTED, redact_options};
 use ochre_command::outcome::{DB_OUT_OF_RANGE, SYNTAX};
 use ochre_command::spec::{Databases, Flags, Group};
 use ochre_command::{ReplyError, Result};
@@ -73,7 +73,9 @@ pub const COMMANDS: &[SessionRow] = &[
             "[protover [AUTH username password] [SETNAME clientname]]",
         ),
     )
-    .redact(|args| redact_options(args, 2, &[("auth", 2)])),
+    .redact(|args| {
+        redact_options(args, 1, &[("auth", Follows::Secrets(2)), ("setname", Follows::Values(1))]);
+    }),
     row(
         "select",
         2,
@@ -246,8 +248,8 @@ fn select(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn quit(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    crate::actions::leave::quit(cx);
     cx.reply().ok();
-    cx.session.close_after_reply = true;
     Ok(())
 }
 

@@ -19,6 +19,7 @@ use crate::commands::help;
 use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_keys};
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::request::admit::{self, Scope};
 use crate::request::script::local::{self, Local};
 use crate::request::script::running::{self, Call};
 use crate::state::registry::Row;
@@ -316,7 +317,14 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let scripts = &cx.engine.scripts;
-    let slow = scripts.slow().first().cloned();
+    // As in Redis, the answer comes when the running function has ended or is busy.
+    if let Some(script) =
+        scripts.first_not_busy().filter(|_| cx.held.is_none() && !scripts.is_busy())
+    {
+        admit::put_back::<()>(cx, script.into(), Scope::Exclusive);
+        return Ok(());
+    }
+    let slow = scripts.busy_scripts().into_iter().next();
     if slow.as_ref().is_some_and(|slow| slow.kind == Kind::Script)
         && let Some(busy) = scripts.busy()
     {

@@ -29,6 +29,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
 
 /// The time that INFO gives busy shards, in milliseconds. Most scripts end much sooner.
 const PATIENCE_MS: u32 = 20;
+/// Like [`PATIENCE_MS`], while no command is known to be slow. The holder may only lack a processor.
+const ADMITTED_PATIENCE_MS: u32 = 250;
 
 fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let names = |name: &str| args[1..].iter().any(|word| is(word, name));
@@ -61,16 +63,16 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     cx.flush_counts();
     let reach = match &cx.held {
         Some(locked) if locked.holds_all() => Reach::Held(locked),
-        _ if is_admitted => Reach::Waiting,
+        _ if is_admitted => Reach::Within(ADMITTED_PATIENCE_MS),
         _ => Reach::Within(PATIENCE_MS),
     };
-    let mut keys = 0;
+    let mut is_quick_to_scan = false;
     let mut report = report::build(engine, cx.worker.now, &sections, || {
         let counts = survey(engine, reach);
-        keys = counts.keys();
+        is_quick_to_scan = !counts.is_stale && counts.keys() <= keysizes::KEYS_MAX;
         counts
     });
-    if names_sizes || (all && is_admitted && keys <= keysizes::KEYS_MAX) {
+    if names_sizes || (all && is_admitted && is_quick_to_scan) {
         KeySizes::count(cx).add_to(&mut report);
     }
     cx.reply().verbatim(*b"txt", report.info_text());

@@ -191,7 +191,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             if index >= dbs.len() {
                 dbs.resize(index + 1, (0, 0));
             }
-            dbs[index].0 += db.len();
+            dbs[index].0 += shard.view(index as u16).len_without(None);
             dbs[index].1 += db.heap_bytes().0;
             // Free space in the arenas counts as fragmentation, like free space in the slabs.
             facts.allocated = facts.allocated.saturating_sub(db.free_bytes());

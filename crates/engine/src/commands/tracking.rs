@@ -36,7 +36,7 @@ fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<Tracking> {
             }
             let id = options.need_int()?;
             asked.redirect = u64::try_from(id).unwrap_or(0);
-            if cx.engine.clients.by_id(asked.redirect).is_none() {
+            if cx.engine.clients.receiver(asked.redirect).is_none() {
                 return Err(ReplyError::fixed(
                     "ERR The client ID you want redirect to does not exist",
                 ));

@@ -106,6 +106,12 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if cx.session.multi.is_some() {
         return Err(nested(cx, "watch", "ERR WATCH inside MULTI is not allowed"));
     }
+    // A busy script may keep the keys for ever, and may have changed them. So EXEC must fail.
+    if cx.engine.scripts.is_busy() {
+        cx.session.watch_flag.store(true, Ordering::Release);
+        cx.reply().ok();
+        return Ok(());
+    }
     let keys: Vec<Key<'_>> = args[1..].iter().map(|name| Key::new(name)).collect();
     let Some(mut locked) = admit::command(cx, Scope::Read(&keys)) else { return Ok(()) };
     let (engine, worker, session) = (cx.engine, &mut **cx.worker, &mut **cx.session);

@@ -1,7 +1,9 @@
 //! Eviction of keys while memory is above `maxmemory`.
 //!
-//! Memory that eviction cannot free does not count: see [`ochre_base::memory::Uncounted`].
+//! Only data counts: see [`ochre_base::memory`]. A value on its way to the lazy-free thread, and the
+//! part of an index that an evicted key leaves behind, no longer count.
 
+use ochre_base::memory::Working;
 use ochre_command::Key;
 use ochre_command::data::Class;
 use ochre_keyspace::admission::Refusal;
@@ -49,6 +51,8 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
     let patience = patience_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
     let room = loop {
+        // The span's end shows the freed memory, also inside the longer span of a connection's turn.
+        let working = Working::begin();
         let keeps = |name: &[u8]| engine.cluster.imports_key(name);
         let Victim { mut locked, db, name } =
             match worker.evictor.choose(&worker.runner, &order, &keeps) {
@@ -60,13 +64,17 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         worker.with_data(engine, &mut locked, Caller::server(db), |data| {
             data.remove(Key::new(&name), Class::Evicted, "evicted")
         });
+        if db == 0 {
+            let shard = engine.shards.of(Key::new(&name).hash);
+            engine.services.all().iter().for_each(|service| service.expect_removal(shard, &name));
+        }
         commit(engine, worker, &mut locked, db);
+        drop(working);
         evicted += 1;
         if ochre_base::memory::counted() <= limit {
             break Ok(Room::Enough);
         }
-        // Values queued for lazy freeing still count as used memory. After the time budget the
-        // command proceeds, as in Redis while eviction makes progress.
+        // After the time budget the command proceeds, as in Redis while eviction makes progress.
         if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > patience {
             break Ok(Room::Evicting);
         }

@@ -121,7 +121,7 @@ impl Walker {
     /// Scans a few buckets. Returns the next cursor, or `None` if keys are detached.
     fn scan(&mut self, shard: &Shard, mut cursor: u64) -> Option<u64> {
         let db = shard.db(self.db);
-        if shard.detached(self.db).next().is_some() {
+        if shard.view(self.db).lacks_values() {
             return None;
         }
         for _ in 0..BUCKETS {

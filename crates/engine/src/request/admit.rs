@@ -297,15 +297,22 @@ pub(crate) fn end_wait(cx: &mut Context<'_>) {
 }
 
 /// Holds a client's replies back until all commands older than `version` have ended (G5).
+///
+/// A busy script may never end, so it is not waited for. It began in the millisecond before the
+/// command: the gate keeps the command behind any older one.
 pub(crate) fn await_barrier(engine: &'static Engine, session: &mut Session, version: u64) {
-    match engine.shards.behind_barrier(version) {
-        None => (session.wait, session.ticket) = (None, None),
-        Some(obstacle) => {
-            session.wait = Some(Wait::Barrier(version));
-            let request = Request { need: Need::Nothing, obstacle, waker: waker(engine, session) };
-            engine.shards.wait(&mut session.ticket, request);
+    let busy = || Vec::from_iter(engine.scripts.busy_scripts().iter().map(|slow| slow.obstacle));
+    while let Some(obstacle) = engine.shards.behind_barrier_except(version, &busy()) {
+        session.wait = Some(Wait::Barrier(version));
+        let request = Request { need: Need::Nothing, obstacle, waker: waker(engine, session) };
+        engine.shards.wait(&mut session.ticket, request);
+        // The script may have become busy before the ticket was there to be woken.
+        if !busy().contains(&obstacle) {
+            return;
         }
     }
+    session.wait = None;
+    session.ticket = None;
 }
 
 /// A waker that resumes the client.

@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
+use ochre_base::token;
 use ochre_command::Key;
 use ochre_command::args::is;
 use ochre_command::ctx::{Block, OnTimeout};
@@ -33,6 +34,7 @@ use ochre_resp::{Protocol, Reply};
 use ochre_types::value::Type;
 
 use crate::actions::{acl, replication};
+use crate::cluster::route;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::commit;
@@ -210,6 +212,14 @@ fn serve_readers(
         {
             continue;
         }
+        if data.find(key).is_none()
+            && let Some(ask) = route::ask_of_waiter(engine, waiter.client, key.name)
+        {
+            let mut reply = Vec::new();
+            Reply::new(&mut reply, Protocol::Resp2).error(ask.as_bytes());
+            replies.push((waiter.event_loop, Message::reply(waiter.client, reply)));
+            continue;
+        }
         // A transaction may have written several of the waiter's streams. Their shards are locked,
         // so the reply has them all: a client that continues with `$` would never see what was
         // omitted.
@@ -241,7 +251,8 @@ fn serve_one(
             acl::still_allows(engine, waiter, row, args, data.env.compat)?;
         }
         let call = Call { row, args, keys: &[], may_block: false };
-        let result = call_handler(data, call, Reply::new(&mut reply, protocol));
+        // The writer's budget does not limit the waiter's reply.
+        let result = token::apart(|| call_handler(data, call, Reply::new(&mut reply, protocol)));
         result.map_err(|error| as_told_to_waiters(data, args, error))
     });
     if let Err(error) = result {

@@ -1,16 +1,17 @@
 //! Runs a handler. Clients, transactions, scripts and slow commands all come through here.
 
-use ochre_acl::Grant;
+use ochre_base::token;
 use ochre_command::ctx::Block;
 use ochre_command::data::Data;
 use ochre_command::keys::each_key;
+use ochre_command::outcome::OVER_BUDGET;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_command::{Ctx, Key, ReplyError, Result};
 use ochre_keyspace::lock::Locked;
 use ochre_resp::Reply;
 use smallvec::SmallVec;
 
-use crate::actions::{events, tracking};
+use crate::actions::{acl, events, tracking};
 use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
@@ -70,11 +71,10 @@ pub(crate) fn run_data(
     (worker, session): (&mut Worker, &Session),
     locked: &mut Locked<'static>,
     call: Call<'_>,
-    (reply, reply_max): (Reply<'_>, usize),
+    reply: Reply<'_>,
 ) -> Result<Option<Box<Block>>> {
-    let grant = |user| Grant { user, row: call.row.id, args: call.args };
-    let user = session.access.user.as_deref().map(grant);
-    let caller = Caller { db: session.db, no_touch: session.no_touch, reply_max, user };
+    let user = acl::grant(engine, worker, session, call.row, call.args);
+    let caller = Caller { db: session.db, no_touch: session.no_touch, user };
     let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
     if worker.follows && !worker.must_obey() && call.row.spec.flags.contains(Flags::WRITE) {
         worker.own_keys.remember(worker.role_version, locked, call.keys);
@@ -98,8 +98,21 @@ pub(crate) fn call_handler(
     let lent = Data { keys, ..data.lend(db) };
     let mut ctx =
         Ctx { args, spec: &row.spec, data: lent, reply: reply.lend(), may_block, block: None };
-    let result = (row.spec.handler)(&mut ctx).map(|()| ctx.block.take());
+    let handler = row.spec.handler;
+    let result = if row.spec.flags.contains(Flags::WRITE) {
+        handler(&mut ctx)
+    } else {
+        token::stoppable(|| handler(&mut ctx)).unwrap_or_else(|reason| Err(reason.into()))
+    };
+    let result = result.map(|()| ctx.block.take());
     drop(ctx);
+    debug_assert!(
+        !data.work.writes
+            || data.work.counts.dirty == before
+            || result.as_ref().err() != Some(&OVER_BUDGET),
+        "{} has run out of its budget after a change",
+        row.full_name
+    );
     data.finish(before, args);
     if result.is_err() {
         reply.truncate(start);
@@ -108,10 +121,18 @@ pub(crate) fn call_handler(
     result
 }
 
+/// A server command whose reply is longer has changed nothing, unless it runs other commands.
+const REPORT_BYTES: usize = 1024;
+
 /// Calls the handler of a session or server command. An error rolls the reply back.
 pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
     let start = cx.out.buffer().len();
     let result = table::handler(cx.engine.registry, row)(cx, args, row);
+    // A transaction can repeat a long report, such as INFO, until the memory is full.
+    let is_report = cx.out.buffer().len().saturating_sub(start) > REPORT_BYTES
+        && !row.spec.flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE);
+    let is_too_much = is_report && cx.held.is_some() && !token::has_room(0);
+    let result = if is_too_much { Err(OVER_BUDGET) } else { result };
     match result {
         Ok(()) => {
             cx.worker.needs_barrier |= row.spec.flags.contains(Flags::BARRIER);

@@ -28,3 +28,4 @@ pub mod replay;
 pub mod run;
 pub(crate) mod script;
 pub mod services;
+pub(crate) mod watch;

@@ -1,6 +1,8 @@
 //! Leads one command through its life cycle: gate, admission, handler, commit.
 
+use ochre_base::memory::{self, Working};
 use ochre_base::num::parse_i64;
+use ochre_base::token::Budget;
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::{Obstacle, Refusal};
@@ -13,7 +15,7 @@ use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
-use crate::request::{blocking, detach, obey, services};
+use crate::request::{blocking, detach, obey, services, watch};
 use crate::session::{Queued, ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
@@ -99,15 +101,27 @@ fn attempt<'a>(
     if is_monitored && !monitor::is_shown_late(row) {
         monitor::feed(cx, row, args);
     }
-    match row.run {
-        Run::Data => run_data(cx, row, args, keys)?,
-        Run::Server => run_session(cx, row, args, is_monitored)?,
-    }
+    with_own_memory(cx, |cx| match row.run {
+        Run::Data => run_data(cx, row, args, keys),
+        Run::Server => run_session(cx, row, args, is_monitored),
+    })?;
     if cx.session.tracking.is_some() {
         tracking::after_command(cx, row);
     }
     finish(cx, Some(row), start);
     Some(Step::Done)
+}
+
+/// Runs a command within its budget. Only the memory that outlives it counts towards `maxmemory`.
+#[inline(always)]
+fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> R) -> R {
+    let _budget = Budget::begin(cx.worker.budget(cx.engine));
+    let mut working = Working::begin();
+    let output_before = memory::occupied(cx.out.capacity());
+    let result = run(cx);
+    // The reply belongs to the connection, which declares it at the end of its turn.
+    working.pass_on(memory::occupied(cx.out.capacity()) as i64 - output_before as i64);
+    result
 }
 
 /// Handles a command that was put back. Returns false if its client waits now.
@@ -148,6 +162,8 @@ fn stop(cx: &mut Context<'_>, row: Option<&Row>, args: &[&[u8]], reason: Stop) -
             return Some(Step::Wait);
         }
         (Stop::PutBack(refusal), _) => return admit::put_back(cx, refusal, Scope::Read(&[])),
+        // With this need, further scripts yield to the command.
+        (Stop::Behind(script), _) => return admit::put_back(cx, script.into(), Scope::Exclusive),
         (Stop::Refuse(error), _) => refuse(cx, row, &error),
         (Stop::Queue, Some(row)) => queue(cx, row, args),
         (Stop::Close | Stop::Queue, _) => cx.session.close_after_reply = true,
@@ -278,9 +294,9 @@ pub(crate) fn run_for_client(
     call: Call<'_>,
 ) -> Option<Box<ochre_command::ctx::Block>> {
     let reply_max = reply_max(cx.worker, cx.session);
+    let _watched = watch::may_take_long(call.row).then(|| watch::for_client(cx));
     let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
-    let result =
-        handler::run_data(cx.engine, (cx.worker, cx.session), locked, call, (reply, reply_max));
+    let result = handler::run_data(cx.engine, (cx.worker, cx.session), locked, call, reply);
     if !cx.worker.work.blobs.is_empty() {
         for (at, blob) in cx.worker.work.blobs.drain(..) {
             cx.out.splice(at, blob);

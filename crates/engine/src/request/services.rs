@@ -6,6 +6,8 @@
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
+use ochre_base::memory::Working;
+use ochre_base::token::Budget;
 use ochre_command::Key;
 use ochre_command::module::Work;
 use ochre_command::spec::Flags;
@@ -93,7 +95,10 @@ fn work(engine: &'static Engine) {
     let services = &engine.services;
     let (mut woken_ns, mut worker) = (0, Worker::new(engine, 0, LazyFree::inline(), 0));
     while !engine.is_stopping() {
+        let budget = Budget::begin(engine.command_budget(&worker.runtime.settings));
+        let working = Working::begin();
         let work = services.all().iter().map(|service| service.work(&engine.shards)).max();
+        drop((working, budget));
         let is_behind = services.all().iter().any(|service| service.is_behind());
         let was_behind = services.is_behind.swap(is_behind, SeqCst);
         let now_ns = engine.host.ticks_ns();
@@ -119,7 +124,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
     let is_primary = || !engine.primary_link.is_on() && !engine.loading.is_on();
     let may_run =
         |worker: &Worker| is_primary() && !worker.keeps_expired(engine) && !engine.failover.is_on();
-    worker.read_clock(engine);
+    worker.begin_iteration(engine, engine.host.now());
     let asked_ms = worker.now.steady_ms;
     let expired = services.all().iter().filter(|it| it.has_expired(asked_ms, is_primary()));
     if !is_primary() {

@@ -68,6 +68,11 @@ impl Clients {
         self.map().get(&id).cloned()
     }
 
+    /// Looks up a client that can still receive messages.
+    pub fn receiver(&self, id: u64) -> Option<Arc<ClientInfo>> {
+        self.by_id(id).filter(|info| !info.has_flag(FLAG_CLOSING))
+    }
+
     /// All clients in the order of their ids.
     pub fn all(&self) -> Vec<Arc<ClientInfo>> {
         self.map().values().cloned().collect()
@@ -89,6 +94,8 @@ pub struct ClientInfo {
     pub fd: i32,
     /// The client uses the Unix socket.
     pub is_unix: bool,
+    /// The client runs on this machine. A browser behind a proxy does not, whatever `addr` says.
+    pub is_local: bool,
     /// Connection time, in steady seconds.
     pub created: i64,
     /// Time of the last input, in steady seconds.
@@ -223,6 +230,7 @@ impl ClientInfo {
             laddr: String::new(),
             fd: -1,
             is_unix: false,
+            is_local: false,
             created: 0,
             last_seen: AtomicI64::new(0),
             db: AtomicU16::new(0),

@@ -8,6 +8,8 @@ use smallvec::SmallVec;
 /// The counts of one shard, or their sum over all shards.
 #[derive(Debug, Default, Clone)]
 pub struct KeyCounts {
+    /// A shard was busy, so its last counts stand in.
+    pub is_stale: bool,
     /// The databases that have keys, in ascending order.
     pub dbs: SmallVec<[DbCounts; 1]>,
     /// Number of tracked keys, and of registrations on them.
@@ -49,11 +51,14 @@ impl KeyCounts {
         for (index, db) in shard.dbs() {
             counts.table_bytes += db.table().heap_bytes();
             counts.arena_free += db.free_bytes();
-            if !db.is_empty() {
-                let (keys, expires) = (db.len_without(hidden), db.expires());
+            let view = shard.view(index);
+            let all = view.len_without(None);
+            if all > 0 {
+                let keys = view.len_without(hidden);
+                let expires = view.expires();
                 let (ttl_sum_ms, ttl_samples) = sample_ttls(db, now_ms).unwrap_or_default();
                 let volatile_hashes = db.hashes_with_field_expiry();
-                counts.hidden += db.len() - keys;
+                counts.hidden += all - keys;
                 let db =
                     DbCounts { index, keys, expires, volatile_hashes, ttl_sum_ms, ttl_samples };
                 counts.dbs.push(db);
@@ -65,9 +70,11 @@ impl KeyCounts {
     /// Renews only the numbers of keys and TTLs, which is cheap. O(databases).
     pub(crate) fn renew(&mut self, shard: &Shard, hidden: Option<&SlotSet>) {
         let before = std::mem::take(&mut self.dbs);
-        self.dbs.extend(shard.dbs().filter(|(_, db)| !db.is_empty()).map(|(index, db)| {
+        self.dbs.extend(shard.views().filter(|view| view.len_without(None) > 0).map(|view| {
+            let index = view.index();
             let known = before.iter().find(|known| known.index == index).copied();
-            let (keys, expires) = (db.len_without(hidden), db.expires());
+            let keys = view.len_without(hidden);
+            let expires = view.expires();
             DbCounts { index, keys, expires, ..known.unwrap_or_default() }
         }));
     }

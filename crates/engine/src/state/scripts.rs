@@ -1,11 +1,13 @@
-//! The script cache, the function libraries, and the list of scripts that exceed
-//! `busy-reply-threshold`.
+//! The script cache, the function libraries, and the list of slow scripts.
+//!
+//! A script is *slow* after a millisecond, and *busy* after `busy-reply-threshold`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, ScriptArgument};
+use ochre_keyspace::admission::Obstacle;
 use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_script::shebang;
 use ochre_script::store::{Libraries, Scripts};
@@ -30,7 +32,7 @@ pub(crate) enum Kind {
     Function,
 }
 
-/// The shared state of a script that has exceeded `busy-reply-threshold`.
+/// The shared state of a script that is slow, or may become so.
 #[derive(Debug)]
 pub(crate) struct Slow {
     pub(crate) kind: Kind,
@@ -40,10 +42,32 @@ pub(crate) struct Slow {
     pub(crate) command: Vec<Vec<u8>>,
     /// Start time, in monotonic nanoseconds.
     pub(crate) since_ns: u64,
-    /// The script has written, so it cannot be killed.
-    pub(crate) wrote: AtomicBool,
-    /// A client asked to kill the script.
-    pub(crate) killed: AtomicBool,
+    /// The obstacle that a command waits for if it must follow the script.
+    pub(crate) obstacle: Obstacle,
+    /// The script is in the list of slow scripts.
+    pub(crate) is_listed: AtomicBool,
+    pub(crate) is_busy: AtomicBool,
+    /// Set by the first write, or by a kill before it. The other one then fails.
+    pub(crate) fate: OnceLock<Fate>,
+}
+
+/// The end that a slow script is bound for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// The script has written, or comes from a log. It cannot be killed.
+    Finishes,
+    Killed,
+}
+
+impl Slow {
+    /// Decides the script's fate, unless that is decided. Returns whether it is `fate` now.
+    pub(crate) fn decide(&self, fate: Fate) -> bool {
+        *self.fate.get_or_init(|| fate) == fate
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.fate.get() == Some(&Fate::Killed)
+    }
 }
 
 /// The scripting state shared by all event loops. The mutexes are leaves: nothing is locked while
@@ -56,7 +80,8 @@ pub struct ScriptEngine {
     epoch: AtomicU64,
     /// The libraries' epoch, readable without the lock.
     library_epoch: AtomicU64,
-    /// Length of `slow`, which the gate reads without the lock.
+    /// Numbers of the slow scripts and of the busy ones, which the gate reads without the lock.
+    slow_count: AtomicU32,
     busy: AtomicU32,
     slow: Mutex<Vec<Arc<Slow>>>,
     /// Memory used by each event loop's interpreter, in bytes.
@@ -76,6 +101,7 @@ impl ScriptEngine {
             libraries: Mutex::default(),
             epoch: AtomicU64::new(0),
             library_epoch: AtomicU64::new(0),
+            slow_count: AtomicU32::new(0),
             busy: AtomicU32::new(0),
             slow: Mutex::default(),
             memory: (0..loops).map(|_| AtomicUsize::new(0)).collect(),
@@ -137,32 +163,42 @@ impl ScriptEngine {
 
     #[cold]
     pub(crate) fn busy_text(&self) -> ReplyError {
-        match self.slow().first().map(|slow| slow.kind) {
+        match self.busy_scripts().first().map(|slow| slow.kind) {
             Some(Kind::Function) => BUSY_FUNCTION,
             _ => BUSY_SCRIPT,
         }
     }
 
-    /// Locks the list of scripts that have exceeded `busy-reply-threshold`.
-    pub(crate) fn slow(&self) -> MutexGuard<'_, Vec<Arc<Slow>>> {
-        self.slow.lock()
+    /// The scripts that have exceeded `busy-reply-threshold`.
+    pub(crate) fn busy_scripts(&self) -> Vec<Arc<Slow>> {
+        let all = self.slow.lock();
+        all.iter().filter(|slow| slow.is_busy.load(Ordering::SeqCst)).cloned().collect()
     }
 
-    pub(crate) fn add_slow(&self, slow: Arc<Slow>) {
-        let mut all = self.slow();
-        all.push(slow);
-        self.busy.store(all.len() as u32, Ordering::Release);
+    /// Whether any script is slow.
+    #[inline]
+    pub(crate) fn has_slow(&self) -> bool {
+        self.slow_count.load(Ordering::Relaxed) > 0
     }
 
-    pub(crate) fn remove_slow(&self, slow: &Arc<Slow>) {
-        let mut all = self.slow();
-        all.retain(|other| !Arc::ptr_eq(other, slow));
-        self.busy.store(all.len() as u32, Ordering::Release);
+    /// The oldest script that is slow, but not yet busy.
+    pub(crate) fn first_not_busy(&self) -> Option<Obstacle> {
+        let all = self.slow.lock();
+        all.iter().find(|slow| !slow.is_busy.load(Ordering::SeqCst)).map(|slow| slow.obstacle)
+    }
+
+    /// Changes the list of slow scripts, or the state of one of them.
+    pub(crate) fn change_slow(&self, change: impl FnOnce(&mut Vec<Arc<Slow>>)) {
+        let mut all = self.slow.lock();
+        change(&mut all);
+        let busy = all.iter().filter(|slow| slow.is_busy.load(Ordering::SeqCst)).count();
+        self.slow_count.store(all.len() as u32, Ordering::Release);
+        self.busy.store(busy as u32, Ordering::Release);
     }
 
     /// Requests termination of busy scripts, for SCRIPT KILL and FUNCTION KILL.
     pub(crate) fn kill(&self, kind: Kind) -> Result<(), ReplyError> {
-        let slow = self.slow();
+        let slow = self.busy_scripts();
         if slow.is_empty() {
             return Err(ReplyError::fixed("NOTBUSY No scripts in execution right now."));
         }
@@ -173,12 +209,7 @@ impl ScriptEngine {
                 Kind::Function => BUSY_SCRIPT,
             });
         }
-        let mut any = false;
-        for slow in mine.filter(|slow| !slow.wrote.load(Ordering::Acquire)) {
-            slow.killed.store(true, Ordering::Release);
-            any = true;
-        }
-        if any {
+        if mine.filter(|slow| slow.decide(Fate::Killed)).count() > 0 {
             return Ok(());
         }
         Err(ReplyError::fixed(
@@ -190,8 +221,8 @@ impl ScriptEngine {
 
     /// Requests termination of all busy scripts and functions that have not written.
     pub(crate) fn kill_harmless(&self) {
-        for slow in self.slow().iter().filter(|slow| !slow.wrote.load(Ordering::Acquire)) {
-            slow.killed.store(true, Ordering::Release);
+        for slow in self.busy_scripts() {
+            slow.decide(Fate::Killed);
         }
     }
 

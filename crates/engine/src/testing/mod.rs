@@ -118,7 +118,13 @@ impl Bench {
         self.clients.entry(id).or_insert_with(|| {
             let event_loop = (id % self.loops.len() as u64) as u16;
             let addr = format!("127.0.0.1:{id}");
-            let info = Arc::new(ClientInfo { id, event_loop, addr, ..ClientInfo::internal() });
+            let info = Arc::new(ClientInfo {
+                id,
+                event_loop,
+                addr,
+                is_local: true,
+                ..ClientInfo::internal()
+            });
             assert!(engine.clients.add(Arc::clone(&info), usize::MAX));
             let mut session = Session::new(info, false);
             acl::admit(engine, &mut session);

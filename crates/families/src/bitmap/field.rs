@@ -190,19 +190,19 @@ fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
     };
     ctx.reply.array(operations.len());
     let reply = &mut ctx.reply;
-    let mut changed = old_len < reach;
+    let mut changes = 0;
     lend_bytes(&mut ctx.data, key, entry_ref, reach, |bytes| {
         for operation in operations {
             let (answer, differs) = operation.run(bytes);
-            changed |= differs;
+            changes += usize::from(differs || old_len < reach);
             match answer {
                 Some(value) => reply.integer(value),
                 None => reply.null(),
             }
         }
     })?;
-    if changed {
-        ctx.data.changed(key, Class::String, "setbit");
+    if changes > 0 {
+        ctx.data.changed_by(changes, key, Class::String, "setbit");
     }
     Ok(())
 }

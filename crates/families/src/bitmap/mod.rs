@@ -12,6 +12,7 @@ use std::sync::Arc;
 use ochre_base::clock::Millis;
 use ochre_base::memory;
 use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
+use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Text};
@@ -62,6 +63,13 @@ pub(crate) fn lend_bytes<R>(
     len: usize,
     change: impl FnOnce(&mut [u8]) -> R,
 ) -> Result<R> {
+    let old_len = match entry_ref {
+        Some(entry_ref) => text_bytes(data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]).len(),
+        None => 0,
+    };
+    if len > old_len {
+        token::reserve(len - old_len)?;
+    }
     let Some(entry_ref) = entry_ref else {
         return Ok(make(data, key, None, &[], len, change));
     };

@@ -95,7 +95,7 @@ fn geoadd(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let (added, updated) = done.map_or((0, 0), |(tally, _)| tally);
     if added + updated > 0 {
-        ctx.data.changed(key, Class::Zset, "zadd");
+        ctx.data.changed_by((added + updated) as usize, key, Class::Zset, "zadd");
         log(ctx, options, &places);
     }
     ctx.reply.integer(added + if options.ch { updated } else { 0 });

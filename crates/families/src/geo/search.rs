@@ -479,7 +479,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     if is_polygon {
         log_result(ctx, target, &result);
     }
-    store(ctx, target, result, event);
+    store(ctx, target, result, event)?;
     Ok(())
 }
 

@@ -311,7 +311,7 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
     if is_past {
         removed_by_past_time(&mut ctx.data, key, left, &touched);
     } else {
-        ctx.data.changed(key, Class::Hash, "hexpire");
+        ctx.data.changed_by(touched.len(), key, Class::Hash, "hexpire");
         tell_fields(&mut ctx.data, key, "hexpire", &touched);
         log_expiry(&mut ctx.data, key, at, &touched);
     }
@@ -406,7 +406,7 @@ fn hpersist(ctx: &mut Ctx<'_>) -> Result {
     if edited.is_none() {
         write_all(ctx, fields.len(), -2);
     } else if !touched.is_empty() {
-        ctx.data.changed(key, Class::Hash, "hpersist");
+        ctx.data.changed_by(touched.len(), key, Class::Hash, "hpersist");
         tell_fields(&mut ctx.data, key, "hpersist", &touched);
         log_persist(&mut ctx.data, key, &touched);
     }

@@ -5,6 +5,7 @@
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
+use ochre_base::token;
 use ochre_command::args::Cursor;
 use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, Result};
@@ -171,10 +172,13 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
     let (key, now) = (ctx.key(1), now_ms(ctx));
     if options.expiry == Expiry::Unsaid {
         let hash = read_hash(&mut ctx.data, key)?;
-        write_values(&mut ctx.reply, hash, fields, now);
-        return Ok(());
+        return Ok(token::stoppable(|| write_values(&mut ctx.reply, hash, fields, now))?);
     }
-    ctx.data.peek(key).map(hash_view).transpose()?;
+    if let Some(hash) = ctx.data.peek(key).map(hash_view).transpose()? {
+        // A field may be named many times.
+        let values = fields.iter().filter_map(|field| hash.value(field, now));
+        token::reserve(values.map(|value| value.text(&mut [0; 20]).len()).sum())?;
+    }
     let at = options.time(ctx)?;
     let is_past = at.is_some_and(|at| at <= ctx.expiry_now());
 
@@ -214,12 +218,12 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
             removed_by_past_time(&mut ctx.data, key, left, &touched);
         }
         Some(at) => {
-            ctx.data.changed(key, Class::Hash, "hexpire");
+            ctx.data.changed_by(touched.len(), key, Class::Hash, "hexpire");
             tell_fields(&mut ctx.data, key, "hexpire", &touched);
             log_expiry(&mut ctx.data, key, at, &touched);
         }
         None => {
-            ctx.data.changed(key, Class::Hash, "hpersist");
+            ctx.data.changed_by(touched.len(), key, Class::Hash, "hpersist");
             tell_fields(&mut ctx.data, key, "hpersist", &touched);
             log_persist(&mut ctx.data, key, &touched);
         }
@@ -321,7 +325,7 @@ fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: Millis) -> Re
         }
         Ok(())
     })?;
-    ctx.data.changed(key, Class::Hash, "hset");
+    ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
     tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     ctx.data.tell(key, Class::Hash, "hexpire");
     tell_fields(&mut ctx.data, key, "hexpire", &names(pairs));
@@ -340,7 +344,7 @@ fn set_for_good(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         }
         Ok(())
     })?;
-    ctx.data.changed(key, Class::Hash, "hset");
+    ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
     tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     log_values(&mut ctx.data, key, pairs);
     Ok(())
@@ -363,7 +367,7 @@ fn set_keeping(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         }
         Ok(())
     })?;
-    ctx.data.changed(key, Class::Hash, "hset");
+    ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
     tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     if !any_expires {
         log_values(&mut ctx.data, key, pairs);
@@ -416,7 +420,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
     }
     let mut left = left;
     if gone.len() > expired.len() {
-        collection::changed(&mut ctx.data, key, left, Class::Hash, "hdel");
+        collection::changed(&mut ctx.data, key, left, gone.len(), Class::Hash, "hdel");
         let deleted = gone.iter().copied().filter(|field| !expired.contains(field));
         ctx.data.tell_parts(key, Class::Hash, "hdel", deleted);
         left = Left::Changed;

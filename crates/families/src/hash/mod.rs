@@ -140,7 +140,7 @@ fn past_time_event(data: &mut Data<'_>, fields: usize) -> &'static str {
 /// Reports and logs the removal of fields that got a time in the past.
 fn removed_by_past_time(data: &mut Data<'_>, key: Key<'_>, left: Left, fields: &[&[u8]]) {
     let event = past_time_event(data, fields.len());
-    crate::collection::changed(data, key, left, Class::Hash, event);
+    crate::collection::changed(data, key, left, fields.len(), Class::Hash, event);
     tell_fields(data, key, event, fields);
     log_removal(data, key, fields);
 }

@@ -242,7 +242,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
     // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
-    let reply_max = ctx.data.env.reply_max;
+    let room = ctx.reply.room();
     let hash = read_hash(&mut ctx.data, key)?;
     let reply = &mut ctx.reply;
     let Some(sample) = sample else {
@@ -260,7 +260,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         reply.empty_array();
         return Ok(());
     };
-    let sample = sample.within(reply_max)?;
+    let sample = sample.within(room)?;
     let mark = reply.deferred();
     let mut count = 0;
     let pairs_apart = with_values && reply.is_resp3();

@@ -595,7 +595,6 @@ fn expired_fields_are_dropped_in_portions() {
             lazy_user_del: false,
             lazy_user_flush: false,
             compat: ochre_base::compat::Compat::Redis72,
-            reply_max: usize::MAX,
             compress: true,
             save_format: None,
             hidden: None,

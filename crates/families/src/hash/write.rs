@@ -91,7 +91,7 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
     if !expired.is_empty() {
         note_expired(&mut ctx.data, key, Left::Changed, &expired);
     }
-    ctx.data.changed(key, Class::Hash, "hset");
+    ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
     ctx.data.tell_parts(key, Class::Hash, "hset", pairs.iter().copied().step_by(2));
     Ok(edited.map_or(0, |(added, _)| added))
 }
@@ -144,7 +144,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
     if let Some(((), left)) = edited {
         if !deleted.is_empty() {
             ctx.data.work.counts.expired_fields += expired.len() as u64;
-            collection::changed(&mut ctx.data, key, left, Class::Hash, "hdel");
+            collection::changed(&mut ctx.data, key, left, deleted.len(), Class::Hash, "hdel");
             tell_fields(&mut ctx.data, key, "hdel", &deleted);
         } else if !expired.is_empty() {
             ctx.data.effect(ctx.args.iter());

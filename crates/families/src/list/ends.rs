@@ -114,7 +114,7 @@ fn push(ctx: &mut Ctx<'_>, end: End, create: Option<fn() -> Value>) -> Result {
         ctx.reply.integer(0);
         return Ok(());
     };
-    ctx.data.changed(key, Class::List, push_event(end));
+    ctx.data.changed_by(elements.len(), key, Class::List, push_event(end));
     ctx.reply.integer(len as i64);
     Ok(())
 }
@@ -174,7 +174,7 @@ pub(super) fn pop_one(
     let Some(((), left)) = edited else {
         return Ok(false);
     };
-    collection::changed(data, key, left, Class::List, pop_names(end).1);
+    collection::changed(data, key, left, 1, Class::List, pop_names(end).1);
     Ok(true)
 }
 
@@ -200,7 +200,7 @@ pub(super) fn pop_many(
     let Some((popped, left)) = edited else {
         return Ok(None);
     };
-    collection::changed(data, key, left, Class::List, pop_names(end).1);
+    collection::changed(data, key, left, popped, Class::List, pop_names(end).1);
     Ok(Some(popped))
 }
 

@@ -105,7 +105,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     }
     // A move counts as one change.
     ctx.data.tell(target, Class::List, push_event(to));
-    collection::changed(&mut ctx.data, source, left, Class::List, pop_names(from).1);
+    collection::changed(&mut ctx.data, source, left, 1, Class::List, pop_names(from).1);
     ctx.reply.bulk(&element);
     Ok(true)
 }
@@ -247,7 +247,14 @@ fn move_block(
         })?;
         ctx.data.changed(target, Class::List, push_event(several.to));
     }
-    collection::changed(&mut ctx.data, source, left, Class::List, pop_names(several.from).1);
+    collection::changed(
+        &mut ctx.data,
+        source,
+        left,
+        block.len(),
+        Class::List,
+        pop_names(several.from).1,
+    );
     if same {
         log_within(ctx, source, several, &block);
     } else {

@@ -266,7 +266,7 @@ fn lrem(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let removed = match edited {
         Some((removed, left)) if removed > 0 => {
-            collection::changed(&mut ctx.data, key, left, Class::List, "lrem");
+            collection::changed(&mut ctx.data, key, left, removed, Class::List, "lrem");
             removed
         }
         _ => 0,
@@ -295,8 +295,8 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
             ctx.data.announce(key, Class::List, "ltrim");
         }
         Some((0, _)) => ctx.data.tell(key, Class::List, "ltrim"),
-        Some((_, left)) => {
-            collection::changed(&mut ctx.data, key, left, Class::List, "ltrim");
+        Some((removed, left)) => {
+            collection::changed(&mut ctx.data, key, left, removed, Class::List, "ltrim");
         }
     }
     ctx.reply.ok();

@@ -15,6 +15,7 @@
 
 use std::ops::ControlFlow;
 
+use ochre_base::token;
 use ochre_command::args::{self, Cursor};
 use ochre_command::data::{Class, Data};
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -288,6 +289,7 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
         result
     };
     drop(sets);
+    token::check()?;
 
     let len = result.len();
     if len > 0 {

@@ -95,7 +95,7 @@ fn sadd(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let added = edited.map_or(0, |(added, _)| added);
     if added > 0 {
-        ctx.data.changed(key, Class::Set, "sadd");
+        ctx.data.changed_by(added, key, Class::Set, "sadd");
     }
     ctx.reply.integer(added as i64);
     Ok(())
@@ -109,7 +109,7 @@ fn srem(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let removed = match edited {
         Some((removed, left)) if removed > 0 => {
-            collection::changed(&mut ctx.data, key, left, Class::Set, "srem");
+            collection::changed(&mut ctx.data, key, left, removed, Class::Set, "srem");
             removed
         }
         _ => 0,
@@ -132,7 +132,7 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
         let edited =
             ctx.data.edit(source, None, |value, _, _| Ok(set_mut(value)?.remove(member)))?;
         if let Some((_, left)) = edited {
-            collection::changed(&mut ctx.data, source, left, Class::Set, "srem");
+            collection::changed(&mut ctx.data, source, left, 1, Class::Set, "srem");
         }
         let edited = ctx.data.edit(target, Some(new_set), |value, limits, _| {
             let set = set_mut(value)?;

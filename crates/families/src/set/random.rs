@@ -72,7 +72,7 @@ fn pop_one(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.null();
         return Ok(());
     };
-    collection::changed(&mut ctx.data, key, left, Class::Set, "spop");
+    collection::changed(&mut ctx.data, key, left, 1, Class::Set, "spop");
     ctx.data.effect([b"SREM", key.name, &member].iter());
     Ok(())
 }
@@ -93,7 +93,7 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
         ctx.reply.set(len);
         set.iter().for_each(|entry| write_entry(&mut ctx.reply, entry));
         ctx.data.delete(key);
-        collection::changed(&mut ctx.data, key, Left::Nothing, Class::Set, "spop");
+        collection::changed(&mut ctx.data, key, Left::Nothing, len, Class::Set, "spop");
         ctx.data.effect([ctx.data.env.log.deletion(), key.name].into_iter());
         return Ok(());
     }
@@ -119,7 +119,7 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
         }
         Ok(())
     })?;
-    ctx.data.changed(key, Class::Set, "spop");
+    ctx.data.changed_by(count, key, Class::Set, "spop");
     ctx.data.no_effect();
     let mut start = 0;
     for portion in ends.chunks(LOGGED_MEMBERS_MAX) {
@@ -142,7 +142,7 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
     // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
-    let reply_max = ctx.data.env.reply_max;
+    let room = ctx.reply.room();
     let reply = &mut ctx.reply;
     let stored = ctx.data.stored(ctx.data.key(ctx.args[1]));
     let set = stored.map(set_view).transpose()?;
@@ -157,7 +157,7 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
         reply.empty_array();
         return Ok(());
     };
-    let sample = sample.within(reply_max)?;
+    let sample = sample.within(room)?;
     match sample {
         Sample::Repeating(n) => {
             reply.array(n);

@@ -165,7 +165,7 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
         return Err(ITEM_EXISTS);
     }
     let bloom = make(Options { error, capacity, expansion, ..Options::default() })?;
-    put(&mut ctx.data, key, bloom, "bf.reserve");
+    put(&mut ctx.data, key, bloom, "bf.reserve")?;
     ctx.reply.ok();
     Ok(())
 }
@@ -201,7 +201,7 @@ fn add_to(
     }
     let mut bloom = make(options.ok_or(NOT_FOUND)?)?;
     let added = add_all(&mut bloom, items);
-    put(&mut ctx.data, key, bloom, "bf.add");
+    put(&mut ctx.data, key, bloom, "bf.add")?;
     Ok(added)
 }
 
@@ -421,7 +421,7 @@ fn loadchunk(ctx: &mut Ctx<'_>) -> Result {
         0 => return Err(BAD_DATA),
         1 => {
             let bloom = Bloom::from_header(chunk).map_err(|_| BAD_DATA)?;
-            put(&mut ctx.data, key, bloom, "bf.loadchunk");
+            put(&mut ctx.data, key, bloom, "bf.loadchunk")?;
         }
         _ if !there => return Err(NOT_FOUND),
         _ => {

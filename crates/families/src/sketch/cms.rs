@@ -15,7 +15,7 @@ use ochre_types::sketch::cms::{Overflow, dimensions};
 use ochre_types::sketch::{Cms, TooLarge};
 
 use super::{
-    GROWS, GROWS_FAST, KEY_INSERT, KEY_READ, KEY_UPDATE, KEYS_MERGE, READS_FAST, edit, put, read,
+    GROWS, GROWS_FAST, KEY_EXCHANGE, KEY_INSERT, KEY_READ, KEYS_MERGE, READS_FAST, edit, put, read,
     row, view,
 };
 
@@ -33,7 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key error probability",
     ),
-    row("cms.incrby", -4, GROWS, incrby).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
+    row("cms.incrby", -4, GROWS, incrby).keys(KEY_EXCHANGE).extent(Extent::Arguments).docs(
         "2.0.0",
         "Adds to the counts of items.",
         "O(n) where n is the number of items",
@@ -82,7 +82,7 @@ fn make(ctx: &mut Ctx<'_>, width: u64, depth: u64) -> Result {
         return Err(KEY_EXISTS);
     }
     let cms = Cms::new(width, depth).map_err(|TooLarge| NO_MEMORY)?;
-    put(&mut ctx.data, key, cms, "cms.init");
+    put(&mut ctx.data, key, cms, "cms.init")?;
     ctx.reply.ok();
     Ok(())
 }
@@ -168,7 +168,7 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.look(*key);
     }
     let merged = merged(&ctx.data, to, &keys)?;
-    put(&mut ctx.data, to, merged, "cms.merge");
+    put(&mut ctx.data, to, merged, "cms.merge")?;
     ctx.reply.ok();
     Ok(())
 }

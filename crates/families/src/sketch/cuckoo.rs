@@ -172,7 +172,7 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
     if is_there::<Cuckoo>(&mut ctx.data, key)? {
         return Err(ITEM_EXISTS);
     }
-    put(&mut ctx.data, key, make(options)?, "cf.reserve");
+    put(&mut ctx.data, key, make(options)?, "cf.reserve")?;
     ctx.reply.ok();
     Ok(())
 }
@@ -207,7 +207,7 @@ fn add_to(
     }
     let mut cuckoo = make(options.ok_or(NOT_FOUND)?)?;
     let added = add_all(&mut cuckoo, items, repeat);
-    put(&mut ctx.data, key, cuckoo, "cf.add");
+    put(&mut ctx.data, key, cuckoo, "cf.add")?;
     Ok(added)
 }
 
@@ -364,7 +364,7 @@ fn loadchunk(ctx: &mut Ctx<'_>) -> Result {
         0 => return Err(BAD_DATA),
         1 => {
             let cuckoo = Cuckoo::from_header(chunk).map_err(|_| BAD_DATA)?;
-            put(&mut ctx.data, key, cuckoo, "cf.loadchunk");
+            put(&mut ctx.data, key, cuckoo, "cf.loadchunk")?;
         }
         _ if !there => return Err(NOT_FOUND),
         _ => {

@@ -7,6 +7,7 @@
 //! 1.0), down to the texts that clients' tests rely on. Several of these errors carry no error code
 //! in those servers, and Ochre matches that.
 
+use ochre_base::token;
 use ochre_command::data::Class;
 use ochre_command::module::value_as;
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
@@ -32,6 +33,8 @@ const GROWS_FAST: Flags = GROWS.union(Flags::FAST);
 
 const KEY_READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))];
 const KEY_INSERT: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))];
+const KEY_EXCHANGE: &[KeySpec] =
+    &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE).union(KeyFlags::REVEALS))];
 const KEY_UPDATE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))];
 const KEY_DELETE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))];
 /// Key specs of the merge commands: a destination and a counted list of sources.
@@ -117,9 +120,11 @@ fn edit<K: Kind, R>(
 }
 
 /// Stores a sketch under a key, keeping its TTL, and reports the change.
-fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) {
+fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) -> Result {
+    token::check()?;
     data.put_module(key, sketch.whole());
     data.changed(key, Class::Module, event);
+    Ok(())
 }
 
 /// Whether `key` holds this kind of sketch. Fails with WRONGTYPE for another type.

@@ -160,7 +160,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
         return Err(KEY_EXISTS);
     }
     let digest = TDigest::new(given).map_err(|TooLarge| NO_MEMORY)?;
-    put(&mut ctx.data, key, digest, "tdigest.create");
+    put(&mut ctx.data, key, digest, "tdigest.create")?;
     ctx.reply.ok();
     Ok(())
 }
@@ -214,7 +214,7 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.look(*key);
     }
     let merged = merged(&ctx.data, to, &keys, given, replaces)?;
-    put(&mut ctx.data, to, merged, "tdigest.merge");
+    put(&mut ctx.data, to, merged, "tdigest.merge")?;
     ctx.reply.ok();
     Ok(())
 }

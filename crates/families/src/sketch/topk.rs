@@ -15,7 +15,7 @@ use ochre_command::{Ctx, Key};
 use ochre_types::sketch::{TooLarge, TopK};
 
 use super::{
-    GROWS, GROWS_FAST, KEY_INSERT, KEY_READ, KEY_UPDATE, READS, READS_FAST, edit, put, read, row,
+    GROWS, GROWS_FAST, KEY_EXCHANGE, KEY_INSERT, KEY_READ, READS, READS_FAST, edit, put, read, row,
 };
 
 /// Specs of the commands in this file.
@@ -26,13 +26,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key topk [width depth decay]",
     ),
-    row("topk.add", -3, GROWS, add).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
+    row("topk.add", -3, GROWS, add).keys(KEY_EXCHANGE).extent(Extent::Arguments).docs(
         "2.0.0",
         "Counts items once each, and tells which left the list for them.",
         "O(n * k) where n is the number of items and k is the depth",
         "key item [item ...]",
     ),
-    row("topk.incrby", -4, GROWS, incrby).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
+    row("topk.incrby", -4, GROWS, incrby).keys(KEY_EXCHANGE).extent(Extent::Arguments).docs(
         "2.0.0",
         "Adds to the counts of items, and tells which left the list for them.",
         "O(n * k * incr) where n is the number of items, k is the depth and incr is the increment",
@@ -107,7 +107,7 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
         decay = parse_f64(given_decay).filter(|x| *x > 0.0 && *x <= 1.0).ok_or(BAD_DECAY)?;
     }
     let topk = TopK::new(k, width, depth, decay).map_err(|TooLarge| NO_MEMORY)?;
-    put(&mut ctx.data, key, topk, "topk.reserve");
+    put(&mut ctx.data, key, topk, "topk.reserve")?;
     ctx.reply.ok();
     Ok(())
 }

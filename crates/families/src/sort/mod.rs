@@ -15,6 +15,7 @@
 //!
 //! Source: documentation of SORT of Redis 7.2; texts and order of checks as redis-server 7.0.15.
 
+use ochre_base::token;
 use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result, WRONG_TYPE};
@@ -169,6 +170,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     if is_set && query.keeps_order && (query.target.is_some() || !ctx.may_block) {
         (query.by, query.alpha, query.keeps_order) = (None, true, false);
     }
+    token::check()?;
     let range = part(elements.len(), query.limit);
     let chosen = if query.keeps_order {
         range.map(|at| at as u32).collect()
@@ -183,13 +185,14 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
             (Some(by), true) => {
                 let texts = order::Texts::load(&elements, |element, out| {
                     by.append(&mut ctx.data, element, out)
-                });
+                })?;
                 elements.by_texts(&texts, range, order)
             }
             (Some(by), false) => {
                 let mut text = Vec::new();
                 let mut weights = Vec::with_capacity(elements.len());
                 for element in elements.iter() {
+                    token::check()?;
                     text.clear();
                     let found = by.append(&mut ctx.data, element, &mut text);
                     let weight = if found { order::weight(&text) } else { Some(0.0) };
@@ -201,9 +204,9 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     };
     match query.target {
         Some(target) => store(ctx, &query, &elements, &chosen, target),
-        None => answer(ctx, &query, &elements, &chosen),
+        // The row of SORT says that it writes, but this call does not.
+        None => Ok(token::stoppable(|| answer(ctx, &query, &elements, &chosen))?),
     }
-    Ok(())
 }
 
 /// Copies the collection's elements. Also returns whether the collection is a set.
@@ -243,6 +246,9 @@ fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u
             ctx.reply.bulk(element);
         }
         for get in &query.gets {
+            if ctx.reply.is_full() {
+                return;
+            }
             value.clear();
             if get.append(&mut ctx.data, element, &mut value) {
                 ctx.reply.bulk(&value);
@@ -254,7 +260,13 @@ fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u
 }
 
 /// Stores the result at `target` and replies with its length. Missing values become empty strings.
-fn store(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u32], target: &[u8]) {
+fn store(
+    ctx: &mut Ctx<'_>,
+    query: &Query<'_>,
+    elements: &Elements,
+    chosen: &[u32],
+    target: &[u8],
+) -> Result {
     let page = ctx.data.env.limits.list_page();
     let (mut list, mut value) = (List::new(), Vec::new());
     for &at in chosen {
@@ -263,22 +275,25 @@ fn store(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u3
             list.push_back(page, element);
         }
         for get in &query.gets {
+            token::check()?;
             value.clear();
             get.append(&mut ctx.data, element, &mut value);
             list.push_back(page, &value);
         }
     }
+    token::check()?;
     let (target, len) = (Key::new(target), list.len());
     let entry_ref = ctx.data.find(target);
     if len > 0 {
         log(ctx, target, entry_ref.is_some(), &list);
         ctx.data.put(target, entry_ref, NewValue::Whole(Value::List(list)), None);
-        ctx.data.changed(target, Class::List, "sortstore");
+        ctx.data.changed_by(len, target, Class::List, "sortstore");
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");
         ctx.data.effect([b"DEL", target.name].into_iter());
     }
     ctx.reply.integer(len as i64);
+    Ok(())
 }
 
 fn log(ctx: &mut Ctx<'_>, target: Key<'_>, exists: bool, list: &List) {

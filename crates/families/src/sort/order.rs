@@ -11,6 +11,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use ochre_base::num::parse_f64;
+use ochre_base::token::{self, Stop};
 use ochre_types::zset::Order;
 
 /// A list of byte strings stored in one buffer.
@@ -101,14 +102,15 @@ impl Texts {
     pub(super) fn load(
         elements: &Elements,
         mut append: impl FnMut(&[u8], &mut Vec<u8>) -> bool,
-    ) -> Self {
+    ) -> Result<Self, Stop> {
         let mut all = Self::default();
         for element in elements.iter() {
+            token::check()?;
             let found = append(element, &mut all.texts.bytes);
             all.texts.ends.push(all.texts.bytes.len());
             all.found.push(found);
         }
-        all
+        Ok(all)
     }
 
     /// Returns the sort key of element `at`. A missing key is `None` and sorts first.

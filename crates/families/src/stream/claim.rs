@@ -3,17 +3,20 @@
 //! A pending entry that was deleted from the stream is dropped when encountered, and logged as
 //! XACK.
 
+use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family};
+use ochre_command::spec::{KeyFlags, KeySpec};
 use ochre_command::{Data, Key, Reply};
+use ochre_resp::Protocol;
 use ochre_types::stream::{ConsumerId, Pending, Stream, StreamId};
 
 use super::effects::{self, Claimed};
 use super::{
-    DELETE, UPDATE, edit_group, id, interval_start, no_group, peek, write_entry, write_id,
+    DELETES, UPDATES, edit_group, id, interval_start, no_group, peek, write_entry, write_id,
 };
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
@@ -21,15 +24,18 @@ const VARIES: &[&str] = &["nondeterministic_output"];
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("xclaim", -6, FAST, Family::Stream, xclaim).keys(&[UPDATE]).tips(VARIES).docs(
-        "5.0.0",
-        "Takes over pending entries of a group for a consumer.",
-        "O(log N) with N being the number of messages in the PEL of the consumer group.",
-        "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] \
+    CommandSpec::new("xclaim", -6, FAST, Family::Stream, xclaim)
+        .keys(&[KeySpec::one(1, UPDATES.union(KeyFlags::REVEALS))])
+        .tips(VARIES)
+        .docs(
+            "5.0.0",
+            "Takes over pending entries of a group for a consumer.",
+            "O(log N) with N being the number of messages in the PEL of the consumer group.",
+            "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] \
              [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
-    ),
+        ),
     CommandSpec::new("xautoclaim", -6, FAST, Family::Stream, xautoclaim)
-        .keys(&[DELETE])
+        .keys(&[KeySpec::one(1, DELETES.union(KeyFlags::REVEALS))])
         .tips(VARIES)
         .extent(Extent::CountOption)
         .docs(
@@ -143,6 +149,23 @@ impl Claimer<'_> {
     }
 }
 
+/// Fails if the IDs that are named more than once would make the reply exceed the command's budget.
+fn reserve_for_repeats(stream: &Stream, ids: &[StreamId]) -> Result {
+    let mut ids = ids.to_vec();
+    ids.sort_unstable();
+    let mut bytes = 0;
+    for same in ids.chunk_by(|a, b| a == b).filter(|same| same.len() > 1) {
+        let Some(entry) = stream.entry(same[0]) else { continue };
+        let mut text = Vec::new();
+        write_entry(&mut Reply::new(&mut text, Protocol::Resp2), &entry);
+        bytes += text.len() * same.len();
+    }
+    if bytes > 0 {
+        token::reserve(bytes)?;
+    }
+    Ok(())
+}
+
 /// The options of XCLAIM.
 #[derive(Debug, Default)]
 struct Options {
@@ -210,6 +233,11 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     let options = Options::parse(ctx.args, 5 + ids.len(), now_ms)?;
     if ctx.args[3..5] == effects::NOBODY && ctx.data.env.is_replay() {
         return super::acknowledge::give_back_logged(ctx, ids, options.retries);
+    }
+    if !options.just_id
+        && let Some(stream) = peek(&mut ctx.data, key)?
+    {
+        reserve_for_repeats(stream, &ids)?;
     }
     let mark = ctx.reply.deferred();
     let Ctx { data, reply, .. } = ctx;

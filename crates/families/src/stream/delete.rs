@@ -61,7 +61,7 @@ fn xdel(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let count = done.map_or(0, |(count, _)| count);
     if count > 0 {
-        ctx.data.changed(key, Class::Stream, "xdel");
+        ctx.data.changed_by(count, key, Class::Stream, "xdel");
     }
     ctx.reply.integer(count as i64);
     Ok(())
@@ -116,7 +116,7 @@ pub(super) fn report_deletions(
     let gone = ids.iter().zip(codes).filter(|(_, code)| **code == Deleted::Gone);
     let gone = Vec::from_iter(gone.map(|(id, _)| *id));
     if !gone.is_empty() {
-        ctx.data.changed(key, Class::Stream, "xdel");
+        ctx.data.changed_by(gone.len(), key, Class::Stream, "xdel");
     } else if !released.is_empty() {
         ctx.data.changed_quietly(key, 1);
     }
@@ -137,7 +137,7 @@ fn xtrim(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
     if trimmed.count > 0 {
-        ctx.data.changed(key, Class::Stream, "xtrim");
+        ctx.data.changed_by(trimmed.count as usize, key, Class::Stream, "xtrim");
         effects::trimmed(&mut ctx.data, key, &trimmed, len);
     }
     ctx.reply.integer(trimmed.count as i64);

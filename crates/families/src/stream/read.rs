@@ -6,6 +6,7 @@
 //! [`waiting`](super::waiting).
 
 use ochre_base::compat::Compat;
+use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, int_or};
 use ochre_command::ctx::{Block, OnTimeout};
@@ -17,6 +18,7 @@ use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group as Fami
 use ochre_command::{Key, Reply};
 use ochre_types::stream::{ConsumerId, Order, Pending, Stream, StreamId};
 use ochre_types::value::Type;
+use smallvec::SmallVec;
 
 use super::effects::{self, Claimed};
 use super::{Absent, READS, edit, id, no_group, peek, read, write_entry, write_fields, write_id};
@@ -275,6 +277,7 @@ fn xread(ctx: &mut Ctx<'_>) -> Result {
     }
     let mut served = Served::begin(&mut ctx.reply);
     for (&name, &after) in request.keys.iter().zip(&from) {
+        token::check()?;
         let key = Key::new(name);
         let Some(stream) = read(&mut ctx.data, key)? else { continue };
         let Some(start) = after.next() else { continue };
@@ -328,11 +331,27 @@ fn xreadgroup(ctx: &mut Ctx<'_>) -> Result {
         }
         from.push(group_position(arg)?);
     }
+    reserve_for_repeats(ctx, request.keys)?;
     let mut served = Served::begin(&mut ctx.reply);
     for (&name, &from) in request.keys.iter().zip(&from) {
         deliver(ctx, &request, name, from, &mut served)?;
     }
     if served.finish(&mut ctx.reply) { Ok(()) } else { wait(ctx, &request, &from) }
+}
+
+/// Fails if the streams that are named more than once could make the reply exceed the command's budget.
+fn reserve_for_repeats(ctx: &mut Ctx<'_>, names: &[&[u8]]) -> Result {
+    let mut names = SmallVec::<[&[u8]; 8]>::from_slice(names);
+    names.sort_unstable();
+    let mut bytes = 0;
+    for same in names.chunk_by(|a, b| a == b).filter(|same| same.len() > 1) {
+        let stream = peek(&mut ctx.data, Key::new(same[0]))?;
+        bytes += same.len() * stream.map_or(0, Stream::heap_bytes);
+    }
+    if bytes > 0 {
+        token::reserve(bytes)?;
+    }
+    Ok(())
 }
 
 /// The result of XREADGROUP on one stream.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ochre_base::memory;
 use ochre_base::num::I64_TEXT_MAX;
+use ochre_base::token;
 use ochre_command::args::int;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -85,6 +86,9 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
     let end = within_limit(ctx, offset, part.len())?;
+    if offset > len {
+        token::reserve(end - len)?;
+    }
     match entry_ref {
         Some(entry_ref) => overwrite(ctx, key, entry_ref, offset, part)?,
         None => {

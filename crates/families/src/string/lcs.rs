@@ -5,6 +5,7 @@
 //! `proto-max-bulk-len` is rejected.
 
 use ochre_base::num::I64_TEXT_MAX;
+use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -69,7 +70,7 @@ fn lcs(ctx: &mut Ctx<'_>) -> Result {
     let a = operand(ctx, 1)?;
     let b = operand(ctx, 2)?;
     let options = Options::parse(ctx.args)?;
-    let table = Table::new(&a, &b, ctx.data.env.string_max).ok_or(TOO_LARGE)?;
+    let table = Table::new(&a, &b, ctx.data.env.string_max)?;
     if options.len {
         ctx.reply.integer(i64::from(table.at(a.len(), b.len())));
         return Ok(());
@@ -132,14 +133,17 @@ struct Table {
 
 impl Table {
     /// Builds the LCS table for two strings; `None` when it would take more than `bytes_max` bytes.
-    fn new(a: &[u8], b: &[u8], bytes_max: usize) -> Option<Self> {
+    fn new(a: &[u8], b: &[u8], bytes_max: usize) -> Result<Self> {
         let width = b.len() + 1;
-        let cells = (a.len() + 1).checked_mul(width)?;
-        if cells.checked_mul(size_of::<u32>())? > bytes_max {
-            return None;
+        let cells = (a.len() + 1).saturating_mul(width);
+        let bytes = cells.saturating_mul(size_of::<u32>());
+        if bytes > bytes_max {
+            return Err(TOO_LARGE);
         }
+        token::reserve(bytes)?;
         let mut lengths = vec![0u32; cells];
         for (row, &x) in (1..).zip(a) {
+            token::spend(width / 8)?;
             let (before, here) = lengths.split_at_mut(row * width);
             let above = &before[(row - 1) * width..];
             for (column, &y) in (1..).zip(b) {
@@ -150,7 +154,7 @@ impl Table {
                 };
             }
         }
-        Some(Self { lengths, width })
+        Ok(Self { lengths, width })
     }
 
     fn at(&self, a: usize, b: usize) -> u32 {

@@ -7,7 +7,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, float};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_types::limits::Limits;
 use ochre_types::zset::{Change, Zset};
 use smallvec::SmallVec;
@@ -20,6 +20,7 @@ const WRITE_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zadd", -4, WRITE_FAST, Group::SortedSet, zadd)
         .element(3)
+        .find_keys(key_of_zadd)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))])
         .extent(Extent::Arguments)
         .docs(
@@ -91,6 +92,13 @@ impl Options {
     }
 }
 
+/// ZADD returns a score with the option INCR.
+fn key_of_zadd(args: &[&[u8]]) -> FoundKeys {
+    let reveals = args.len() > 4 && Options::take(&mut Cursor::new(args, 2)).incr;
+    let flags = KeyFlags::RW | KeyFlags::UPDATE;
+    FoundKeys::new(1..2, if reveals { flags | KeyFlags::REVEALS } else { flags })
+}
+
 fn zadd(ctx: &mut Ctx<'_>) -> Result {
     let mut cursor = Cursor::new(ctx.args, 2);
     let options = Options::take(&mut cursor);
@@ -128,7 +136,7 @@ fn add(ctx: &mut Ctx<'_>, options: Options, pairs: &[[&[u8]; 2]]) -> Result {
     let tally = done.map_or_else(Tally::default, |(tally, _)| tally);
     if tally.added + tally.updated > 0 {
         let event = if options.incr { "zincr" } else { "zadd" };
-        ctx.data.changed(key, Class::Zset, event);
+        ctx.data.changed_by((tally.added + tally.updated) as usize, key, Class::Zset, event);
     }
     if !options.incr {
         let updated = if options.ch { tally.updated } else { 0 };

@@ -178,7 +178,7 @@ fn keep(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result 
     if options.aggregate == Aggregate::Count {
         super::store::log_result(ctx, target, &result);
     }
-    store(ctx, target, result, event);
+    store(ctx, target, result, event)?;
     Ok(())
 }
 

@@ -61,11 +61,8 @@ fn edit<R>(
 }
 
 /// Reports a removal of members, and the key's deletion if the set became empty.
-fn removed(data: &mut Data<'_>, key: Key<'_>, event: &'static str, left: Left) {
-    data.changed(key, Class::Zset, event);
-    if left == Left::Nothing {
-        data.tell(key, Class::Generic, "del");
-    }
+fn removed(data: &mut Data<'_>, key: Key<'_>, count: usize, event: &'static str, left: Left) {
+    crate::collection::changed(data, key, left, count, Class::Zset, event);
 }
 
 /// Whether the reply includes scores.

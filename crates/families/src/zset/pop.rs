@@ -189,7 +189,7 @@ fn pop(ctx: &mut Ctx<'_>, key: Key<'_>, end: End, count: usize, form: Form) -> R
         Ok(())
     })?;
     if let Some(((), left)) = done {
-        removed(&mut ctx.data, key, end.event(), left);
+        removed(&mut ctx.data, key, count, end.event(), left);
     }
     Ok(())
 }

@@ -50,14 +50,14 @@ fn zrandmember(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
     let (count, scores) = random_options(ctx.args)?;
-    let reply_max = ctx.data.env.reply_max;
+    let room = ctx.reply.room();
     let Some(set) = read(&mut ctx.data, key)? else {
         ctx.reply.empty_array();
         return Ok(());
     };
     let mut wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0
-        && let Sample::Repeating(n) = Sample::Repeating(wanted).within(reply_max)?
+        && let Sample::Repeating(n) = Sample::Repeating(wanted).within(room)?
     {
         wanted = n;
     }

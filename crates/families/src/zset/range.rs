@@ -162,7 +162,7 @@ fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
         None => Zset::new(),
         Some(set) => Zset::from_sorted(set.iter_span(query.span(set), Order::Ascending), 0, limits),
     };
-    store(ctx, target, result, "zrangestore");
+    store(ctx, target, result, "zrangestore")?;
     Ok(())
 }
 

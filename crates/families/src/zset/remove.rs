@@ -50,7 +50,7 @@ fn zrem(ctx: &mut Ctx<'_>) -> Result {
         Ok(members.iter().filter(|member| zset.remove(member).is_some()).count())
     })?;
     if let Some((count @ 1.., left)) = done {
-        removed(&mut ctx.data, key, "zrem", left);
+        removed(&mut ctx.data, key, count, "zrem", left);
         ctx.reply.integer(count as i64);
     } else {
         ctx.reply.integer(0);
@@ -80,7 +80,7 @@ fn remove_range(ctx: &mut Ctx<'_>, bounds: Bounds<'_>, event: &'static str) -> R
         Ok(zset.remove_span(span))
     })?;
     if let Some((count @ 1.., left)) = done {
-        removed(&mut ctx.data, key, event, left);
+        removed(&mut ctx.data, key, count, event, left);
         ctx.reply.integer(count as i64);
     } else {
         ctx.reply.integer(0);

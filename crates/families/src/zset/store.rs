@@ -1,6 +1,8 @@
 //! Result storage shared by ZRANGESTORE, ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE and the area searches.
 
 use ochre_base::num::{F64_TEXT_MAX, format_f64};
+use ochre_base::token;
+use ochre_command::Result;
 use ochre_command::data::Class;
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
@@ -9,16 +11,25 @@ use ochre_types::zset::Zset;
 
 /// Stores `result` at `target`, replacing any value, and replies with its size. An empty result
 /// deletes the key.
-pub(crate) fn store(ctx: &mut Ctx<'_>, target: Key<'_>, result: Zset, event: &'static str) {
+pub(crate) fn store(
+    ctx: &mut Ctx<'_>,
+    target: Key<'_>,
+    result: Zset,
+    event: &'static str,
+) -> Result {
+    token::check()?;
     let len = result.len();
     if len > 0 {
         let entry_ref = ctx.data.find(target);
         ctx.data.put(target, entry_ref, NewValue::Whole(Value::Zset(result)), None);
-        ctx.data.changed(target, Class::Zset, event);
+        // As in Redis, a geo search counts its members, and other results count once.
+        let changes = if event.starts_with("geo") { len } else { 1 };
+        ctx.data.changed_by(changes, target, Class::Zset, event);
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");
     }
     ctx.reply.integer(len as i64);
+    Ok(())
 }
 
 /// Members in one logged ZADD.

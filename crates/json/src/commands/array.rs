@@ -6,8 +6,8 @@ use ochre_command::outcome::{Reply, ReplyError, Result, wrong_arity};
 use ochre_command::spec::CommandSpec;
 
 use super::{
-    LINEAR, REPLY_TOO_LONG, SINCE, change_each, changes, grows, integer, missing, missing_as_given,
-    operand, path_text, read, reads, reply_all, reply_changes, value, write_count, wrong_type,
+    LINEAR, SINCE, change_each, changes, grows, integer, missing, missing_as_given, operand,
+    path_text, read, reads, reply_all, reply_changes, value, write_count, wrong_type,
 };
 use crate::document::Edits;
 use crate::node::{HEADER, Kind, Node};
@@ -104,13 +104,12 @@ fn add(
 
 fn pop(ctx: &mut Ctx<'_>) -> Result {
     let text = path_text(ctx, 2);
-    let (path, mut room) = (Path::parse(text)?, ctx.data.env.string_max);
+    let path = Path::parse(text)?;
     let index = ctx.args.get(3).and_then(|arg| parse_i64(arg)).unwrap_or(-1);
     let results = change_each(ctx, (&path, "json.arrpop"), |array, edits| {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         let index = from_start(index, len).min(len.saturating_sub(1));
         let Some(element) = array.children().nth(index) else { return Ok(Some(None)) };
-        room = room.checked_sub(element.bytes().len()).ok_or(REPLY_TOO_LONG)?;
         edits.remove(element).map(|()| Some(Some(print::text(element))))
     })?;
     let write = |reply: &mut Reply<'_>, popped: Option<Vec<u8>>| match popped {

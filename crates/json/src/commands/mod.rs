@@ -12,6 +12,7 @@ pub(crate) mod scalar;
 pub(crate) mod set;
 
 use ochre_base::num::parse_i64;
+use ochre_base::token;
 use ochre_command::data::Class;
 use ochre_command::outcome::{Reply, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, Handler, KeyFlags, KeySpec};
@@ -115,8 +116,12 @@ fn change_each<'e, T>(
     let (key, max) = (ctx.key(1), ctx.data.env.string_max);
     let json = peek(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     let mut edits = Edits::new(json, max);
-    let nodes = path.select(json.root())?.into_iter();
-    let results = nodes.map(|node| change(node, &mut edits)).collect::<Result<_>>()?;
+    let nodes = path.select(json.root())?;
+    let mut results = Vec::new();
+    for node in nodes {
+        token::check()?;
+        results.push(change(node, &mut edits)?);
+    }
     commit(&mut ctx.data, key, edits, event)?;
     Ok(results)
 }
@@ -143,6 +148,9 @@ fn reply_all<T>(
 ) {
     reply.array(results.len());
     for result in results {
+        if !token::goes_on(1) {
+            return;
+        }
         match result {
             Some(result) => write(reply, result),
             None => reply.null(),
@@ -153,12 +161,3 @@ fn reply_all<T>(
 fn write_count(reply: &mut Reply<'_>, count: usize) {
     reply.integer(count as i64);
 }
-
-/// Fails if a reply that contains these nodes would be longer than a string may be.
-fn check_size(nodes: &[Node<'_>], max: usize) -> Result {
-    let bytes: usize = nodes.iter().map(|node| node.bytes().len()).sum();
-    if nodes.len() > 1 && bytes > max { Err(REPLY_TOO_LONG) } else { Ok(()) }
-}
-
-const REPLY_TOO_LONG: ReplyError =
-    ReplyError::fixed("ERR reply exceeds maximum allowed size (proto-max-bulk-len)");

@@ -6,8 +6,8 @@ use ochre_command::spec::{CommandSpec, FoundKeys, KeySpec};
 use ochre_command::{Ctx, Cursor, Key};
 
 use super::{
-    LINEAR, NO_KEY, READ, REPLY_TOO_LONG, SINCE, check_size, missing, missing_as_given, path_text,
-    read, reads, reply_all, write_count, wrong_type,
+    LINEAR, NO_KEY, READ, SINCE, missing, missing_as_given, path_text, read, reads, reply_all,
+    write_count, wrong_type,
 };
 use crate::node::{Kind, Node, Number};
 use crate::path::Path;
@@ -78,7 +78,7 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     texts.extend(texts.is_empty().then_some(&b"."[..]));
-    let (key, max) = (ctx.key(1), ctx.data.env.string_max);
+    let key = ctx.key(1);
     let Some(json) = read(&mut ctx.data, key)? else {
         ctx.reply.null();
         return Ok(());
@@ -89,7 +89,7 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
         Some(first) if is_legacy => printer.value(*first),
         _ => printer.array(nodes.iter().copied()),
     };
-    let mut printer = Printer::new(style, longest_text(json.root(), max));
+    let mut printer = Printer::new(style);
     if let [path] = &paths[..] {
         let nodes = path.select(json.root())?;
         if is_legacy && nodes.is_empty() {
@@ -109,28 +109,23 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
         printer.object(members, |printer, nodes| print(printer, &nodes));
         failure.map_or(Ok(()), Err)?;
     }
-    ctx.reply.bulk(printer.finish().ok_or(REPLY_TOO_LONG)?);
+    ctx.reply.bulk(printer.finish());
     Ok(())
 }
 
-/// The limit of a reply's text. A whole document always fits: no byte becomes more than eight.
-fn longest_text(root: Node<'_>, string_max: usize) -> usize {
-    string_max.max(8 * root.bytes().len())
-}
-
 fn mget(ctx: &mut Ctx<'_>) -> Result {
-    let (keys, max) = (&ctx.args[1..ctx.args.len() - 1], ctx.data.env.string_max);
+    let keys = &ctx.args[1..ctx.args.len() - 1];
     let path = Path::parse(ctx.args[ctx.args.len() - 1])?;
     ctx.reply.array(keys.len());
     for name in keys {
-        if ctx.reply.len() > ctx.data.env.reply_max {
+        if ctx.reply.is_full() {
             break;
         }
         let Ok(Some(json)) = read(&mut ctx.data, Key::new(name)) else {
             ctx.reply.null();
             continue;
         };
-        let mut printer = Printer::new(Style::default(), longest_text(json.root(), max));
+        let mut printer = Printer::new(Style::default());
         match (path.select(json.root())?, path.is_legacy()) {
             (nodes, false) => printer.array(nodes.into_iter()),
             (nodes, true) if !nodes.is_empty() => printer.value(nodes[0]),
@@ -139,7 +134,7 @@ fn mget(ctx: &mut Ctx<'_>) -> Result {
                 continue;
             }
         }
-        ctx.reply.bulk(printer.finish().ok_or(REPLY_TOO_LONG)?);
+        ctx.reply.bulk(printer.finish());
     }
     Ok(())
 }
@@ -179,14 +174,14 @@ fn look(
     write: fn(&mut Reply<'_>, Node<'_>),
     failures: &Failures,
 ) -> Result {
-    let (key, text, max) = (ctx.key(1), path_text(ctx, 2), ctx.data.env.string_max);
+    let key = ctx.key(1);
+    let text = path_text(ctx, 2);
     let path = Path::parse(text)?;
     let json = read(&mut ctx.data, key)?;
     match json.map(|json| path.select(json.root())).transpose()?.as_deref() {
         None if path.is_legacy() => ctx.reply.null(),
         None => return Err((failures.no_key)(text)),
         Some(nodes) if !path.is_legacy() => {
-            check_size(nodes, max)?;
             let results = nodes.iter().map(|node| accepts(node.kind()).then_some(*node));
             reply_all(&mut ctx.reply, results, write);
         }
@@ -251,14 +246,14 @@ fn objkeys(ctx: &mut Ctx<'_>) -> Result {
 /// Replies about the matches of argument `at + 1`, whatever their type. Returns false without a
 /// reply if the key is absent.
 fn show(ctx: &mut Ctx<'_>, at: usize, write: fn(&mut Reply<'_>, Node<'_>)) -> Result<bool> {
-    let (key, text, max) = (ctx.key(at), path_text(ctx, at + 1), ctx.data.env.string_max);
+    let key = ctx.key(at);
+    let text = path_text(ctx, at + 1);
     let path = Path::parse(text)?;
     let Some(json) = read(&mut ctx.data, key)? else { return Ok(false) };
     let nodes = path.select(json.root())?;
     if path.is_legacy() {
         write(&mut ctx.reply, *nodes.first().ok_or_else(|| missing(text, ""))?);
     } else {
-        check_size(&nodes, max)?;
         reply_all(&mut ctx.reply, nodes.into_iter().map(Some), write);
     }
     Ok(true)
@@ -272,6 +267,9 @@ fn resp(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn write_nested(reply: &mut Reply<'_>, node: Node<'_>) {
+    if reply.is_full() {
+        return;
+    }
     match node.kind() {
         Kind::Null => reply.null(),
         Kind::Bool(value) => reply.status(if value { "true" } else { "false" }),

@@ -11,6 +11,7 @@ mod select;
 
 use std::cmp::Ordering;
 
+use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 
 use crate::node::Node;
@@ -131,9 +132,14 @@ pub(crate) fn modern(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Compiles a regular expression. Its program is small, so a match takes linear time.
-fn compile(pattern: &[u8]) -> Option<regex::bytes::Regex> {
+/// Compiles a regular expression; `None` if it is invalid. Its program is small, so a match takes
+/// linear time. Fails if the command must stop.
+fn compile(pattern: &[u8]) -> Result<Option<regex::bytes::Regex>> {
     const PROGRAM_MAX: usize = 256 << 10;
-    let mut builder = regex::bytes::RegexBuilder::new(std::str::from_utf8(pattern).ok()?);
-    builder.size_limit(PROGRAM_MAX).dfa_size_limit(PROGRAM_MAX).build().ok()
+    // Compiling may take milliseconds.
+    token::look()?;
+    token::check()?;
+    let Ok(pattern) = std::str::from_utf8(pattern) else { return Ok(None) };
+    let mut builder = regex::bytes::RegexBuilder::new(pattern);
+    Ok(builder.size_limit(PROGRAM_MAX).dfa_size_limit(PROGRAM_MAX).build().ok())
 }

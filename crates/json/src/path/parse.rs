@@ -210,7 +210,7 @@ impl<'a> Parser<'a> {
             }
             return Ok(match self.term()? {
                 Term::Literal(packed) => match Node::root(&packed).kind() {
-                    Kind::String(pattern) => Test::Matches(left, compile(pattern)),
+                    Kind::String(pattern) => Test::Matches(left, compile(pattern)?),
                     _ => Test::Matches(left, None),
                 },
                 path => Test::MatchesTerm(left, path),

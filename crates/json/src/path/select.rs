@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 
+use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 
 use super::{Step, Term, Test, compile};
@@ -32,7 +33,7 @@ struct Selection<'a> {
 impl<'a> Selection<'a> {
     fn spend(&mut self, visits: usize) -> Result {
         self.budget = self.budget.checked_sub(visits).ok_or(TOO_MANY)?;
-        Ok(())
+        Ok(token::spend(visits)?)
     }
 
     fn run(&mut self, steps: &[Step], from: Node<'a>) -> Result<Vec<Node<'a>>> {
@@ -122,13 +123,15 @@ impl<'a> Selection<'a> {
             Test::Matches(term, pattern) => {
                 let text = text(self.one(term, node)?);
                 self.spend(text.map_or(0, |text| text.len() / 16))?;
+                // A match may build a part of its automaton.
+                token::spend(PATTERN_VISITS)?;
                 text.zip(pattern.as_ref()).is_some_and(|(text, pattern)| pattern.is_match(text))
             }
             Test::MatchesTerm(term, pattern) => {
                 let (text, pattern) = (text(self.one(term, node)?), text(self.one(pattern, node)?));
                 let Some((text, pattern)) = text.zip(pattern) else { return Ok(false) };
                 self.spend(PATTERN_VISITS + text.len() / 16 + pattern.len())?;
-                compile(pattern).is_some_and(|pattern| pattern.is_match(text))
+                compile(pattern)?.is_some_and(|pattern| pattern.is_match(text))
             }
         })
     }

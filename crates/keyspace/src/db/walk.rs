@@ -190,6 +190,16 @@ impl Db {
         self.table.heap_bytes() + self.live_bytes() + values
     }
 
+    /// Like [`Db::total_bytes`], but from a sample of the large values. O(1).
+    pub(crate) fn estimated_bytes(&self) -> usize {
+        const SAMPLES: usize = 32;
+        let end = self.objects.end();
+        let stride = end.div_ceil(SAMPLES).max(1);
+        let values = (0..end as u32).step_by(stride).filter_map(|index| self.objects.get(index));
+        let values: usize = values.map(|value| size_of::<Value>() + value.heap_bytes()).sum();
+        self.table.heap_bytes() + self.live_bytes() + values * stride
+    }
+
     pub(super) fn forget_opens(&mut self) {
         if self.opens.as_ref().is_some_and(|opens| opens.is_empty()) {
             self.opens = None;

@@ -84,7 +84,7 @@ impl Decoder<'_> {
     }
 
     fn value(&mut self, (token, start): (Token, usize), depth: i32) -> Native<Value> {
-        self.work.step(b"")?;
+        self.work.step()?;
         match token {
             Token::Text(text) => Ok(Value::String(self.lua.create_string(text).map_err(broken)?)),
             Token::Number(n) => Ok(Value::Number(n)),

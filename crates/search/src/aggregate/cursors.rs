@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
+use ochre_base::memory::Uncounted;
+use ochre_base::token;
 use ochre_command::outcome::Result;
 use ochre_os::sync::Mutex;
 
@@ -14,8 +16,6 @@ use crate::words::error;
 
 /// Most cursors of one index.
 pub(crate) const CURSORS_MAX: usize = 128;
-/// Most memory in all cursors, in bytes.
-const BYTES_MAX: usize = 1 << 30;
 
 #[derive(Debug)]
 pub(crate) struct Waiting {
@@ -23,6 +23,8 @@ pub(crate) struct Waiting {
     pub(crate) paging: Paging,
     /// The steady time of the last read.
     pub(crate) used_ms: Millis,
+    /// The pipeline's memory, which eviction cannot free.
+    pub(crate) size: Uncounted,
 }
 
 /// The cursors by the name of their index and their id.
@@ -30,11 +32,11 @@ pub(crate) struct Waiting {
 pub(crate) struct Cursors(Mutex<BTreeMap<(Vec<u8>, u64), Waiting>>);
 
 impl Cursors {
-    /// Keeps a cursor, unless there are too many.
+    /// Keeps a cursor, unless there are too many. All cursors together have the budget of one command.
     pub(crate) fn put(&self, id: u64, cursor: Waiting) -> Result {
         let (name, mut all) = (cursor.pipeline.request.index.name.clone(), self.0.lock());
-        let bytes: usize = all.values().chain([&cursor]).map(|it| it.pipeline.weight()).sum();
-        if bytes > BYTES_MAX
+        let bytes: usize = all.values().map(|it| it.size.bytes()).sum();
+        if !token::has_room(bytes)
             || all.keys().filter(|(index, _)| *index == name).count() >= CURSORS_MAX
         {
             return Err(error!("Too many cursors allocated for index"));

@@ -8,6 +8,7 @@
 //! Arithmetic on an absent value gives null. An absent value equals only another one, and has no order.
 
 use ochre_base::num::parse_f64;
+use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 
 use super::functions::Function;
@@ -92,7 +93,11 @@ impl Expression {
     pub(crate) fn evaluate(&self, row: &[Value]) -> Result<Value> {
         match self {
             Self::Literal(value) => Ok(value.clone()),
-            Self::Column(at) => Ok(row.get(*at).cloned().unwrap_or_default()),
+            Self::Column(at) => {
+                let value = row.get(*at).cloned().unwrap_or_default();
+                token::spend(value.weight() / token::STEP_BYTES)?;
+                Ok(value)
+            }
             Self::Not(inner) => Ok(truth(!inner.evaluate(row)?.is_true())),
             Self::Chain(first, others) => {
                 others.iter().try_fold(first.evaluate(row)?, |left, (operator, right)| {
@@ -102,7 +107,11 @@ impl Expression {
                     }
                 })
             }
-            Self::Call(function, arguments) => function.call(arguments, row),
+            Self::Call(function, arguments) => {
+                let value = function.call(arguments, row)?;
+                token::spend(10 + value.weight() / token::STEP_BYTES)?;
+                Ok(value)
+            }
         }
     }
 }

@@ -3,7 +3,8 @@
 //! Rows are pushed through the steps in chunks, so only sorting and grouping hold many. A pipeline can
 //! stop between two chunks, and a cursor is such a pipeline. No lock is held while steps run.
 //!
-//! All rows and groups that a pipeline holds count against [`BYTES_MAX`].
+//! The command's budget limits the rows and groups. The query's time limit applies once more to the
+//! steps. A cursor that reaches it returns a short page and goes on; any other pipeline ends there.
 
 pub(crate) mod cursors;
 pub(crate) mod expression;
@@ -13,24 +14,20 @@ mod reduce;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ochre_command::outcome::{ReplyError, Result};
+use ochre_base::token::{self, Deadline};
+use ochre_command::outcome::Result;
 use ochre_command::{Data, Reply};
 
 use self::expression::Expression;
 use self::reduce::{Reducer, State};
+use crate::commands::options::allow_timeout;
 use crate::commands::results;
 use crate::hits::{CHUNK, Request};
+use crate::query::run::TIMED_OUT;
 use crate::query::run::{Found, Hit};
 use crate::schema::Place;
 use crate::source::{Extra, Source};
 use crate::value::Value;
-
-/// Most memory in the rows and groups of one pipeline, in bytes.
-const BYTES_MAX: usize = 512 << 20;
-
-const TOO_LARGE: ReplyError = ReplyError::fixed(
-    "The aggregation needs more than 512 MB. Use LIMIT, SORTBY with MAX, or WITHCURSOR.",
-);
 
 /// Values by column.
 #[derive(Debug, Default)]
@@ -41,12 +38,6 @@ struct Row {
 }
 
 impl Row {
-    fn weight(&self) -> usize {
-        let rest =
-            self.rest.iter().map(|(name, value)| name.len() + size_of_val(name) + value.weight());
-        size_of::<Self>() + self.values.iter().map(Value::weight).chain(rest).sum::<usize>()
-    }
-
     fn set(&mut self, column: usize, value: Value) {
         self.values.resize(self.values.len().max(column + 1), Value::Missing);
         self.values[column] = value;
@@ -94,67 +85,50 @@ struct Group {
     groups: BTreeMap<Vec<Value>, Vec<State>>,
 }
 
-/// The memory that a pipeline holds.
-#[derive(Debug, Default)]
-struct Budget(usize);
-
-impl Budget {
-    fn spend(&mut self, bytes: usize) -> Result {
-        self.0 += bytes;
-        if self.0 > BYTES_MAX { Err(TOO_LARGE) } else { Ok(()) }
-    }
-
-    fn release(&mut self, row: &Row) {
-        self.0 = self.0.saturating_sub(row.weight());
-    }
-}
-
 impl Arrange {
     fn end(&self) -> usize {
         self.skipped.saturating_add(self.count.unwrap_or(10))
     }
 
     /// Sorts the rows, and drops those after the page.
-    fn trim(&mut self, budget: &mut Budget) {
+    fn trim(&mut self) {
         self.rows.sort_by(|a, b| {
             let mut orders =
                 self.keys.iter().map(|(at, down)| a.get(*at).sort_order(b.get(*at), *down));
             orders.find(|order| order.is_ne()).unwrap_or(std::cmp::Ordering::Equal)
         });
-        let end = self.end().min(self.rows.len());
-        self.rows.drain(end..).for_each(|row| budget.release(&row));
+        self.rows.truncate(self.end());
     }
 }
 
 impl Group {
     /// Adds a row to its group. A key that is an array puts it into a group for each element.
-    fn add(&mut self, row: &Row, key: &mut Vec<Value>, budget: &mut Budget) -> Result {
+    fn add(&mut self, row: &Row, key: &mut Vec<Value>) -> Result {
+        // Several arrays multiply the work.
+        token::spend(10 + self.reducers.len())?;
         if let Some(column) = self.keys.get(key.len()) {
             let choices = match row.get(*column) {
                 Value::Array(items) if !items.is_empty() => &items[..],
                 Value::Array(_) | Value::Missing => &[Value::Null],
                 one => std::slice::from_ref(one),
             };
-            // Several arrays multiply the work, also where the groups exist.
-            budget.spend(choices.len() - 1)?;
             for choice in choices {
                 key.push(choice.clone());
-                self.add(row, key, budget)?;
+                self.add(row, key)?;
                 key.pop();
             }
             return Ok(());
         }
-        let add = |states: &mut [State], budget: &mut Budget| {
-            let mut pairs = self.reducers.iter().zip(states);
-            pairs.try_for_each(|(reducer, state)| budget.spend(reducer.add(state, row)))
+        let add = |states: &mut [State]| {
+            self.reducers.iter().zip(states).for_each(|(reducer, state)| reducer.add(state, row));
         };
         if let Some(states) = self.groups.get_mut(key) {
-            return add(states, budget);
+            add(states);
+        } else {
+            let states = Vec::from_iter(self.reducers.iter().map(|_| State::default()));
+            add(self.groups.entry(key.clone()).or_insert(states));
         }
-        let states = Vec::from_iter(self.reducers.iter().map(|_| State::default()));
-        budget
-            .spend(64 + size_of_val(&states[..]) + key.iter().map(Value::weight).sum::<usize>())?;
-        add(self.groups.entry(key.clone()).or_insert(states), budget)
+        Ok(())
     }
 }
 
@@ -173,10 +147,9 @@ pub(crate) struct Pipeline {
     /// The results that have not entered the steps; `None` once the steps have ended.
     hits: Option<std::vec::IntoIter<Hit>>,
     output: VecDeque<Row>,
-    budget: Budget,
     /// The number of results, or of the last step's groups.
     total: usize,
-    warning: Option<&'static str>,
+    pub(crate) warning: Option<&'static str>,
 }
 
 impl Pipeline {
@@ -191,34 +164,55 @@ impl Pipeline {
         self.hits.is_none() && self.output.is_empty()
     }
 
-    /// Bytes of memory, about.
-    fn weight(&self) -> usize {
-        self.budget.0 + self.hits.as_ref().map_or(0, |hits| hits.len() * 2 * size_of::<Hit>())
+    /// Runs to the end, or until the time is over. Only the rows that are ready by then are kept.
+    pub(crate) fn run(&mut self, data: &mut Data<'_>) -> Result {
+        let deadline = Deadline::after_ms(self.request.timeout_ms);
+        let mut outcome = Ok(());
+        while outcome.is_ok() && self.hits.is_some() {
+            outcome = self.step(data);
+        }
+        if !deadline.end() {
+            return outcome;
+        }
+        allow_timeout(data)?;
+        self.warning = Some(TIMED_OUT);
+        self.hits = None;
+        Ok(())
     }
 
-    /// Runs until more than `count` rows are ready, or to the end.
+    /// Runs until more than `count` rows are ready, or to the end, or until the time is over.
     pub(crate) fn advance(&mut self, data: &mut Data<'_>, count: usize) -> Result {
-        while self.output.len() <= count {
-            let room = self.steps.iter().find(|step| !matches!(step, Step::Apply(..)));
-            let room = match room {
-                Some(Step::Arrange(it)) if it.keys.is_empty() => it.end().saturating_sub(it.seen),
-                _ => CHUNK,
-            };
-            let Some(hits) = &mut self.hits else { break };
-            let hits = Vec::from_iter(hits.take(room.min(CHUNK)));
-            if hits.is_empty() {
-                self.hits = None;
-                return self.finish();
-            } else if self.loaded.is_empty() && !self.loads_all {
-                hits.into_iter().try_for_each(|hit| self.push(0, self.row(hit, None)?))?;
-            } else {
-                let extra = if self.loads_all { Extra::All } else { Extra::These(&self.loaded) };
-                for (hit, source) in self.request.read(data, hits, extra) {
-                    self.push(0, self.row(hit, Some(&source))?)?;
-                }
+        let began_ns = data.env.server.ticks_ns();
+        while self.output.len() <= count && self.hits.is_some() {
+            self.step(data)?;
+            let elapsed_ms = (data.env.server.ticks_ns() - began_ns) / 1_000_000;
+            if (1..elapsed_ms).contains(&self.request.timeout_ms) && self.hits.is_some() {
+                return allow_timeout(data);
             }
         }
         Ok(())
+    }
+
+    /// Passes the next chunk of results through the steps. After the last one, ends the steps.
+    fn step(&mut self, data: &mut Data<'_>) -> Result {
+        let room = self.steps.iter().find(|step| !matches!(step, Step::Apply(..)));
+        let room = match room {
+            Some(Step::Arrange(it)) if it.keys.is_empty() => it.end().saturating_sub(it.seen),
+            _ => CHUNK,
+        };
+        let hits = Vec::from_iter(self.hits.iter_mut().flatten().take(room.min(CHUNK)));
+        if hits.is_empty() {
+            self.hits = None;
+            self.finish()?;
+        } else if self.loaded.is_empty() && !self.loads_all {
+            hits.into_iter().try_for_each(|hit| self.push(0, self.row(hit, None)?))?;
+        } else {
+            let extra = if self.loads_all { Extra::All } else { Extra::These(&self.loaded) };
+            for (hit, source) in self.request.read(data, hits, extra) {
+                self.push(0, self.row(hit, Some(&source))?)?;
+            }
+        }
+        Ok(token::check()?)
     }
 
     fn row(&self, mut hit: Hit, source: Option<&Source>) -> Result<Row> {
@@ -242,6 +236,7 @@ impl Pipeline {
     /// Passes a row through the steps from `first` on, until one keeps or drops it.
     fn push(&mut self, first: usize, mut row: Row) -> Result {
         for step in &mut self.steps[first..] {
+            token::spend(10)?;
             match step {
                 Step::Apply(expression, column) => {
                     row.set(*column, expression.evaluate(&row.values)?);
@@ -258,17 +253,16 @@ impl Pipeline {
                     }
                 }
                 Step::Arrange(sort) => {
-                    self.budget.spend(row.weight())?;
                     sort.rows.push(row);
                     if sort.rows.len() >= sort.end().saturating_mul(2).max(CHUNK) {
-                        sort.trim(&mut self.budget);
+                        sort.trim();
                     }
                     return Ok(());
                 }
-                Step::Group(group) => return group.add(&row, &mut Vec::new(), &mut self.budget),
+                Step::Group(group) => return group.add(&row, &mut Vec::new()),
             }
         }
-        self.budget.spend(row.weight())?;
+        token::check()?;
         self.output.push_back(row);
         Ok(())
     }
@@ -279,12 +273,13 @@ impl Pipeline {
             let mut rows = Vec::new();
             match &mut self.steps[at] {
                 Step::Arrange(sort) => {
-                    sort.trim(&mut self.budget);
+                    sort.trim();
                     rows.extend(std::mem::take(&mut sort.rows).into_iter().skip(sort.skipped));
                 }
                 Step::Group(Group { reducers, groups, .. }) => {
                     self.total = groups.len();
                     for (mut values, states) in std::mem::take(groups) {
+                        token::spend(10 * reducers.len())?;
                         values.extend(
                             reducers.iter().zip(states).map(|(it, state)| it.finish(state)),
                         );
@@ -294,7 +289,6 @@ impl Pipeline {
                 Step::Apply(..) | Step::Filter(_) => {}
             }
             for row in rows {
-                self.budget.release(&row);
                 self.push(at + 1, row)?;
             }
         }
@@ -326,7 +320,6 @@ impl Pipeline {
                 self.names.iter().zip(&row.values).filter(|(_, it)| !matches!(it, Value::Missing));
             let rest = row.rest.iter().filter(|(name, _)| !self.names.contains(name));
             each(&Vec::from_iter(named.chain(rest.map(|(name, value)| (name, value)))));
-            self.budget.release(&row);
         }
     }
 }

@@ -118,7 +118,6 @@ impl<'a> Steps<'a> {
         self.written.into_iter().try_for_each(|step| builder.add(step))?;
         let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
         let request = options.request(index, query, stored.contains(&Stored::Score), stored);
-        let (hits, output, budget, total, warning) = Default::default();
         let dialect = options.dialect;
         Ok(Pipeline {
             request,
@@ -128,11 +127,10 @@ impl<'a> Steps<'a> {
             loads_all,
             steps,
             names,
-            hits,
-            output,
-            budget,
-            total,
-            warning,
+            hits: None,
+            output: Default::default(),
+            total: 0,
+            warning: None,
         })
     }
 }

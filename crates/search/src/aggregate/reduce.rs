@@ -91,8 +91,8 @@ impl Reducer {
         Ok(Self(kind, column(words[0])?))
     }
 
-    /// Adds a row. Returns the bytes by which the state has grown.
-    pub(super) fn add(&self, state: &mut State, row: &Row) -> usize {
+    /// Adds a row.
+    pub(super) fn add(&self, state: &mut State, row: &Row) {
         let value = row.get(self.1);
         let items = match value {
             Value::Array(items) => &items[..],
@@ -128,7 +128,6 @@ impl Reducer {
             }
             _ => items.iter().filter_map(Value::number).for_each(|x| self.add_number(state, x)),
         }
-        state.values[held..].iter().map(|value| 2 * value.weight()).sum()
     }
 
     fn add_number(&self, state: &mut State, x: f64) {

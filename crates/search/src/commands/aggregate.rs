@@ -1,6 +1,8 @@
 //! FT.AGGREGATE and FT.CURSOR.
 
+use ochre_base::memory::{self, Uncounted, occupied};
 use ochre_base::num::parse_u64;
+use ochre_base::token;
 use ochre_command::outcome::Result;
 use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Cursor};
@@ -52,11 +54,13 @@ fn begin(
 }
 
 fn aggregate(ctx: &mut Ctx<'_>) -> Result {
+    let before = memory::of_thread();
     let (mut pipeline, paging) = begin(ctx, 2, &mut None)?;
     let Some(paging) = paging else { return write_all(ctx, &mut pipeline, 0) };
     // The id is random, so that a client finds no other's cursor by accident. Scripts have 53 bits.
     let id = ctx.data.work.rng.next_u64() >> 12 | 1;
-    write_page(ctx, id, Waiting { pipeline, paging, used_ms: 0 })
+    let size = Uncounted::new((memory::of_thread() - before).max(0) as usize);
+    write_page(ctx, id, Waiting { pipeline, paging, used_ms: 0, size })
 }
 
 /// Runs FT.AGGREGATE for FT.PROFILE, with the query in argument `at`.
@@ -68,15 +72,20 @@ pub(super) fn profiled(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profil
 }
 
 fn write_all(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, more: usize) -> Result {
-    pipeline.advance(&mut ctx.data, usize::MAX)?;
+    pipeline.run(&mut ctx.data)?;
     pipeline.write(&mut ctx.reply, usize::MAX, more);
     Ok(())
 }
 
 fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
+    let held =
+        |ctx: &mut Ctx<'_>| memory::of_thread() - occupied(ctx.reply.buffer().capacity()) as i64;
+    let before = held(ctx);
     cursor.pipeline.advance(&mut ctx.data, cursor.paging.count)?;
     ctx.reply.array(2);
     cursor.pipeline.write(&mut ctx.reply, cursor.paging.count, 0);
+    token::check()?;
+    cursor.size.set(cursor.size.bytes().saturating_add_signed((held(ctx) - before) as isize));
     if cursor.pipeline.is_done() {
         ctx.reply.integer(0);
         return Ok(());

@@ -162,6 +162,9 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let (name, catalog) = (ctx.arg(1), service(ctx)?.catalog());
     if ctx.db() != 0 {
         return Err(error!("Cannot create index on db != 0"));
+    } else if catalog.aliases.contains_key(name) && !ctx.data.env.is_obeyed {
+        // The new index would get the queries that are meant for the alias.
+        return Err(error!("Index name conflicts with an existing alias"));
     } else if catalog.indexes.contains_key(name) {
         return repeated.reply(ctx, error!("Index already exists"));
     } else if catalog.indexes.len() >= INDEXES_MAX && !ctx.data.env.is_obeyed {

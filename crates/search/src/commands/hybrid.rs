@@ -302,7 +302,8 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     }
     let hits = fusion.fuse(lists, &stored);
     pipeline.begin(Found { total: hits.len(), hits, warning: None });
-    pipeline.advance(&mut ctx.data, usize::MAX)?;
+    pipeline.run(&mut ctx.data)?;
+    warnings.extend(pipeline.warning.map(str::to_owned));
 
     let (reply, (total, count)) = (&mut ctx.reply, pipeline.counts());
     reply.map(4);

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use ochre_base::compat::Compat;
 use ochre_base::module_settings::ModuleSettings;
+use ochre_base::token;
+use ochre_command::Data;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::{Ctx, Cursor};
 
@@ -157,8 +159,20 @@ pub(super) fn find(
     profile: &mut Option<Profile>,
 ) -> Result<Found> {
     let found = request.find(service(ctx)?, &mut ctx.data, profile.as_mut());
-    let fails = found.warning == Some(TIMED_OUT) && ctx.data.env.limits.modules.fails_on_timeout;
-    if fails { Err(ReplyError::fixed(TIMED_OUT)) } else { Ok(found) }
+    token::check()?;
+    if found.warning == Some(TIMED_OUT) {
+        allow_timeout(&ctx.data)?;
+    }
+    Ok(found)
+}
+
+/// Fails if the server is set to answer a late query with an error, in place of some results.
+pub(crate) fn allow_timeout(data: &Data<'_>) -> Result {
+    if data.env.limits.modules.fails_on_timeout {
+        Err(ReplyError::fixed(TIMED_OUT))
+    } else {
+        Ok(())
+    }
 }
 
 fn parameters<'a>(words: &'a [&'a [u8]]) -> Result<&'a [[&'a [u8]; 2]]> {

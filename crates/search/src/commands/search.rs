@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use ochre_command::outcome::{ReplyError, Result};
+use ochre_base::token::{self, Deadline};
+use ochre_command::outcome::Result;
 use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Cursor, Reply};
 
@@ -13,7 +14,7 @@ use crate::highlight::{self, Highlighter};
 use crate::hits::{CHUNK, Request};
 use crate::query::explain::explain;
 use crate::query::profile::Profile;
-use crate::query::run::{Found, Hit, Stored};
+use crate::query::run::{Found, Hit, Stored, TIMED_OUT};
 use crate::query::{self, Clause, Query};
 use crate::schema::{Kind, Place, Schema};
 use crate::source::{Extra, Source};
@@ -46,8 +47,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 
 /// Most fields of RETURN.
 const RETURNED_MAX: usize = 1024;
-/// Most bytes in the documents of one reply.
-const REPLY_MAX: usize = 1 << 30;
 
 /// The options that only FT.SEARCH has.
 #[derive(Default)]
@@ -284,6 +283,7 @@ fn find(
     let (mut found, place) = (options::find(ctx, request, profile)?, schema.place(name));
     let mut rest = std::mem::take(&mut found.hits).into_iter();
     while rest.len() > 0 && count > 0 {
+        token::check()?;
         for (mut hit, source) in
             request.read(&mut ctx.data, rest.by_ref().take(CHUNK).collect(), Extra::These(&[]))
         {
@@ -315,24 +315,32 @@ fn show(
         return Ok(rest.map(plain).collect());
     }
     let extra = if projection.shows_all { Extra::All } else { Extra::These(&projection.places) };
-    let (mut all, mut bytes, count) = (Vec::new(), 0, rest.len());
-    while rest.len() > 0 {
-        for (hit, source) in request.read(&mut ctx.data, rest.by_ref().take(CHUNK).collect(), extra)
-        {
-            let payload =
-                projection.schema.payload_field.iter().flat_map(|place| source.raw(place)).next();
-            let payload = payload.and_then(|raw| raw.text()).map(<[u8]>::to_vec);
-            let fields = projection.fields(&hit, &source)?;
-            bytes += fields.iter().map(|(name, value)| name.len() + value.weight()).sum::<usize>();
-            if bytes > REPLY_MAX {
-                return Err(ReplyError::fixed(
-                    "The reply would be longer than 1 GB. Use a smaller LIMIT.",
-                ));
+    let count = rest.len();
+    let mut all = Vec::new();
+    let deadline = Deadline::after_ms(request.timeout_ms);
+    let mut read_all = || -> Result {
+        while rest.len() > 0 {
+            let hits = rest.by_ref().take(CHUNK).collect();
+            for (hit, source) in request.read(&mut ctx.data, hits, extra) {
+                let mut payloads =
+                    projection.schema.payload_field.iter().flat_map(|it| source.raw(it));
+                let payload = payloads.next().and_then(|raw| raw.text()).map(<[u8]>::to_vec);
+                let fields = projection.fields(&hit, &source)?;
+                token::check()?;
+                all.push(Shown { payload, fields, ..plain(hit) });
             }
-            all.push(Shown { payload, fields, ..plain(hit) });
+            token::check()?;
         }
+        Ok(())
+    };
+    let outcome = read_all();
+    if deadline.end() {
+        options::allow_timeout(&ctx.data)?;
+        found.warning = Some(TIMED_OUT);
+    } else {
+        outcome?;
+        found.total -= count - all.len();
     }
-    found.total -= count - all.len();
     Ok(all)
 }
 

@@ -3,63 +3,21 @@
 //! Every node can seek: it moves to its first match at or after an id. An intersection lets its rarest
 //! child lead. Nodes may match dead ids; the caller leaves those out.
 //!
-//! Once the [`Timer`] has run out, every seek returns [`END`], and the current match is not valid.
+//! Once the query has stopped ([`token`]), every seek returns [`END`], and the current match is not valid.
 
-use std::cell::Cell;
+use ochre_base::token;
 
 use super::Window;
 use crate::contents::{DocId, END};
 use crate::postings::Reader;
 use crate::schema::FieldMask;
 
-/// The time limit of a query.
+/// The clock of FT.PROFILE.
 pub(crate) struct Timer<'a> {
     /// Monotonic nanoseconds.
-    pub(super) clock: &'a dyn Fn() -> u64,
-    deadline_ns: u64,
-    /// Each seek is timed, for FT.PROFILE.
-    measures: bool,
-    /// Steps until the clock is read again.
-    steps: Cell<u32>,
-    is_over: Cell<bool>,
-}
-
-impl<'a> Timer<'a> {
-    const STEPS: u32 = 10_000;
-
-    /// Starts the timer. A limit of 0 never runs out.
-    pub(crate) fn new(clock: &'a dyn Fn() -> u64, limit_ms: u64, measures: bool) -> Self {
-        let limit_ns = if limit_ms == 0 { u64::MAX } else { limit_ms.saturating_mul(1_000_000) };
-        let deadline_ns = clock().saturating_add(limit_ns);
-        Self {
-            clock,
-            deadline_ns,
-            measures,
-            steps: Cell::new(Self::STEPS),
-            is_over: Cell::new(false),
-        }
-    }
-
-    /// Counts a small step. Returns whether there is time for it.
-    #[inline]
-    pub(super) fn step(&self) -> bool {
-        self.steps.set(self.steps.get() - 1);
-        if self.steps.get() == 0 {
-            self.steps.set(Self::STEPS);
-            return self.check();
-        }
-        !self.is_over.get()
-    }
-
-    /// Reads the clock before a long step. Returns whether there is time for it.
-    pub(super) fn check(&self) -> bool {
-        self.is_over.set(self.is_over.get() || (self.clock)() > self.deadline_ns);
-        !self.is_over.get()
-    }
-
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over.get()
-    }
+    pub(crate) clock: &'a dyn Fn() -> u64,
+    /// Each seek is timed.
+    pub(crate) measures: bool,
 }
 
 pub(super) struct Matcher<'a> {
@@ -112,7 +70,7 @@ impl<'a> Matcher<'a> {
     pub(super) fn seek(&mut self, target: DocId, timer: &Timer<'_>) -> DocId {
         if self.id < target {
             let began_ns = timer.measures.then(timer.clock);
-            self.id = if timer.step() { self.find(target, timer) } else { END };
+            self.id = if token::goes_on(1) { self.find(target, timer) } else { END };
             self.matches += usize::from(self.id != END);
             self.time_ns += began_ns.map_or(0, |began_ns| (timer.clock)() - began_ns);
         }
@@ -121,7 +79,7 @@ impl<'a> Matcher<'a> {
 
     fn find(&mut self, mut target: DocId, timer: &Timer<'_>) -> DocId {
         let first = |end: DocId, test: &mut dyn FnMut(DocId) -> bool| {
-            (target..end).take_while(|_| timer.step()).find(|id| test(*id)).unwrap_or(END)
+            (target..end).take_while(|_| token::goes_on(1)).find(|id| test(*id)).unwrap_or(END)
         };
         match &mut self.kind {
             Kind::All(end) => {
@@ -157,6 +115,7 @@ impl<'a> Matcher<'a> {
                     Some(END) => return END,
                     Some(later) => target = later,
                     None if fits(children, *window) => return target,
+                    None if !token::goes_on(1) => return END,
                     None => target += 1,
                 }
             },
@@ -199,14 +158,19 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
     if window.slop.is_none() && !window.in_order {
         return true;
     }
-    let lists = Vec::from_iter(children.iter().filter_map(Matcher::positions));
+    let lists = children.iter().filter_map(Matcher::positions);
+    let lists = Vec::from_iter(lists.take_while(|list| token::goes_on(list.len())));
     let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
     let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
     let from = |list: &[u32], start: u32| list.get(list.partition_point(|at| *at < start)).copied();
+    let goes_on = |_: &&u32| token::goes_on(lists.len());
     if window.in_order {
         let end =
             |start| others.iter().try_fold(start, |at: u32, list| from(list, at.checked_add(1)?));
-        return first.iter().any(|start| end(*start).is_some_and(|end| end - start <= span_max));
+        return first
+            .iter()
+            .take_while(goes_on)
+            .any(|start| end(*start).is_some_and(|end| end - start <= span_max));
     }
     lists.iter().enumerate().any(|(leader, starts)| {
         let others = lists.iter().enumerate().filter(|(at, _)| *at != leader);
@@ -215,6 +179,9 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
                 .clone()
                 .try_fold(start, |end, (_, list)| Some(end.max(from(list, start.checked_add(1)?)?)))
         };
-        starts.iter().any(|start| end(*start).is_some_and(|end| end - start <= span_max))
+        starts
+            .iter()
+            .take_while(goes_on)
+            .any(|start| end(*start).is_some_and(|end| end - start <= span_max))
     })
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Bound::{self, Included, Unbounded};
 use std::ops::RangeBounds;
 
+use ochre_base::token;
 use ochre_types::geohash;
 use ochre_vector::index::NodeId;
 
@@ -130,7 +131,8 @@ impl<'a> Planner<'a, '_> {
         pattern: &Pattern,
         (fields, accepts): (FieldMask, fn(&[u8]) -> bool),
     ) -> Vec<Matcher<'a>> {
-        let (head, mut fits, timer) = (pattern.head(), pattern.tester(), self.timer);
+        let head = pattern.head();
+        let mut fits = pattern.tester();
         let looked_at = match pattern {
             Pattern::Exact(_) => 1,
             Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
@@ -141,7 +143,8 @@ impl<'a> Planner<'a, '_> {
             _ => usize::MAX,
         };
         let from = terms.range::<[u8], _>((Included(head), Unbounded)).take(looked_at);
-        let candidates = from.take_while(|(term, _)| term.starts_with(head) && timer.step());
+        let candidates =
+            from.take_while(|(term, _)| term.starts_with(head) && token::goes_on(1 + term.len()));
         // Terms of dead documents do not count, so that the result does not depend on compaction.
         let is_used =
             |postings: &Postings| postings.iter().any(|(id, _)| self.contents.doc(id).is_some());
@@ -168,7 +171,7 @@ impl<'a> Planner<'a, '_> {
         };
         let (low, high, count) = (number(low, 0), number(high, u64::MAX), self.contents.docs.len());
         let numbers = self.contents.columns[field].numbers.range((low, 0)..);
-        let mut within = numbers.take_while(|(x, _)| (*x, 0) <= (high, END) && self.timer.step());
+        let mut within = numbers.take_while(|(x, _)| (*x, 0) <= (high, END) && token::goes_on(1));
         let mut found =
             Vec::from_iter(within.by_ref().take(count / SCAN_SHARE + 64).map(|(_, id)| *id));
         if within.next().is_some() {
@@ -203,7 +206,8 @@ impl<'a> Planner<'a, '_> {
 
     fn within(&mut self, radius: f64, near: &Near) -> Vec<DocId> {
         let Some((field, vector)) = self.vector(near) else { return Vec::new() };
-        let vectors = self.contents.columns[field].vectors.as_ref().filter(|_| self.timer.check());
+        let vectors =
+            self.contents.columns[field].vectors.as_ref().filter(|_| token::look().is_ok());
         let Some(vectors) = vectors else { return Vec::new() };
         let nodes = vectors.within(
             &vectors.query(&near.blob),

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ochre_base::clock::{Millis, has_expired};
+use ochre_base::token::{self, Deadline};
 
 use super::matcher::{Matcher, Timer};
 use super::plan::Planner;
@@ -91,11 +92,13 @@ struct Match {
     order: Value,
 }
 
-/// Runs a query. Documents that have expired by `now` are left out.
+/// Runs a query. Documents that have expired by `now` are left out. The search for matches
+/// ends after `timeout_ms`, unless that is 0.
 pub(crate) fn run(
     (schema, contents): (&Schema, &Contents),
     (query, wanted): (&Query, &Wanted),
     now: Millis,
+    timeout_ms: u64,
     (timer, profile): (&Timer<'_>, Option<&mut Profile>),
 ) -> Found {
     let (scorer, limits, distances) =
@@ -112,6 +115,7 @@ pub(crate) fn run(
     };
     let mut run = Run { planner, wanted, now, root: None };
     let began_ns = (timer.clock)();
+    let deadline = (timeout_ms > 0).then(|| Deadline::after_ms(timeout_ms));
     let mut matches = match &query.knn {
         Some((count, near)) if matches!(query.root.clause, Clause::All) => {
             run.nearest(*count, near, None)
@@ -122,6 +126,7 @@ pub(crate) fn run(
         }
         None => run.matches(query),
     };
+    let is_late = deadline.is_some_and(Deadline::end);
     let total = matches.len();
     if let Some(profile) = profile {
         let (time_ns, filter) = ((timer.clock)() - began_ns, run.root.as_ref().map(Part::of));
@@ -129,12 +134,13 @@ pub(crate) fn run(
             if query.knn.is_some() { Some(Part::nearest(total, time_ns, filter)) } else { filter };
     }
     run.rank(&mut matches);
-    let mut hits = Vec::from_iter(matches.iter().filter_map(|found| run.hit(found)));
+    let wanted_matches = matches.iter().take_while(|_| token::goes_on(1 + wanted.values.len()));
+    let mut hits = Vec::from_iter(wanted_matches.filter_map(|found| run.hit(found)));
     if wanted.explains {
         run.explain(query, &matches, &mut hits);
     }
     let cut_short = run.planner.is_cut_short.then_some("Max prefix expansions limit was reached");
-    Found { total, hits, warning: timer.is_over().then_some(TIMED_OUT).or(cut_short) }
+    Found { total, hits, warning: is_late.then_some(TIMED_OUT).or(cut_short) }
 }
 
 struct Run<'a, 't> {
@@ -162,7 +168,7 @@ impl<'a> Run<'a, '_> {
     fn matches(&mut self, query: &'a Query) -> Vec<Match> {
         let (mut root, timer, mut all) =
             (self.planner.plan(&query.root), self.planner.timer, Vec::new());
-        while root.seek(root.id + 1, timer) != END && !timer.is_over() {
+        while root.seek(root.id + 1, timer) != END && token::goes_on(1) {
             if let Some(doc) = self.live(root.id) {
                 let score = self.score(&root, doc, None);
                 all.push(Match {

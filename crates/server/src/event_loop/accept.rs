@@ -172,6 +172,7 @@ impl EventLoop {
         }
         let (addr, laddr) = socket.addresses(&self.shared.unix_path);
         let mut info = client_info(self.engine, &self.worker, &socket, addr, laddr);
+        info.is_local = is_local;
         if let Some(guest) = &guest {
             ((info.addr, info.laddr), info.is_unix) = (guest.addresses.clone(), false);
             info.change_names(|names| names.name = guest.name.to_owned());

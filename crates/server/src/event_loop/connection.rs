@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::memory::Uncounted;
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::{Processed, process};
 use ochre_engine::session::{Queued, Session, Wait, Watch};
@@ -69,7 +69,7 @@ pub(crate) struct Connection {
     pub(crate) over_soft_since: Option<i64>,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
-    /// The output buffer while it holds unsent replies, which eviction cannot free.
+    /// The buffers and the session's lists, which eviction cannot free.
     uncounted: Uncounted,
     /// Number of watched keys already accounted for, and their size in bytes.
     watched: (usize, usize),
@@ -287,7 +287,6 @@ impl Connection {
                 return (at, done.wanted);
             }
             if self.output.pending() > WRITE_AT {
-                self.uncounted.set(self.output.capacity());
                 if !self.stuck {
                     // If the client has gone, the commands that it has sent still run.
                     self.flush(&shared.aof.secure(engine, &worker.runtime.settings), traffic);
@@ -395,10 +394,9 @@ impl Connection {
         }
     }
 
-    /// Heap bytes that the connection and its session hold.
+    /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`].
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
-        self.uncounted.set(if self.output.is_empty() { 0 } else { self.output.capacity() });
         let session = &self.session;
         let watches = &session.watches;
         if watches.len() != self.watched.0 {
@@ -416,19 +414,16 @@ impl Connection {
         let waits = waiter.map_or(0, |waiter| {
             waiter.command.keys.iter().map(|key| key.capacity() + size_of::<Vec<u8>>()).sum()
         });
-        size_of::<Self>()
-            + size_of::<Session>()
-            + size_of::<ClientInfo>()
-            + BOOKS
-            + self.socket.held()
-            + self.input.len()
-            + self.input.room()
-            + self.output.held()
-            + self.watched.1
+        let input = self.input.len() + self.input.room();
+        let lists = self.watched.1
             + queued
             + waits
             + session.subscriptions.as_ref().map_or(0, |held| held.bytes())
-            + session.tracking.as_ref().map_or(0, |tracking| tracking.prefix_bytes)
+            + session.tracking.as_ref().map_or(0, |tracking| tracking.prefix_bytes);
+        // The large strings in the output are shared with the keys.
+        self.uncounted.set(occupied(input) + occupied(self.output.capacity()) + lists);
+        let fixed = size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + BOOKS;
+        fixed + self.socket.held() + input + self.output.held() + lists
     }
 
     /// Frees the spare buffer capacity of an idle client.

@@ -5,12 +5,16 @@
 //! and free space in the allocator's slabs. Above the thresholds, a pass visits every database of
 //! every shard in steps of [`STEP_NS`].
 //!
+//! With `maxmemory`, resident memory has a bound too. Above it, free pages are returned at once, and
+//! a pass runs with [`URGENT_PERCENT`] of the time.
+//!
 //! Invariants: the task holds one shard lock at a time, for one step, and never waits for a lock.
 //! All its state is here, so a pass can be abandoned at any point.
 //!
 //! Failure cases: a pass waits while a snapshot needs the next database. Waste that a pass did not
 //! reduce starts another one only after [`RETRY_NS`]. An embedded server leaves slabs alone.
 
+use ochre_base::memory;
 use ochre_config::defrag::DefragSettings;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::db::{DbCursor, Defragged};
@@ -20,6 +24,7 @@ use ochre_types::defrag::{Defrag, Heap};
 
 use crate::process::allocator::{self, Slabs};
 use crate::process::clock::Clock;
+use crate::process::usage::resident_anonymous;
 
 /// Time after which a step pauses. The unit of work that is in progress still completes.
 const STEP_NS: u64 = 30_000;
@@ -32,6 +37,13 @@ const SURVEY_SAMPLES: usize = 1024;
 /// Time after which unchanged waste starts another pass.
 const RETRY_NS: u64 = 60_000_000_000;
 
+/// Time between two looks at resident memory. It doubles after each urgent pass that has not helped.
+const LOOK_NS: u64 = 5_000_000;
+/// The share of the event loop's time that a pass takes while resident memory is above its bound.
+const URGENT_PERCENT: u64 = 80;
+/// Resident bytes that the process needs beside its allocations.
+const OVERHEAD: usize = 10 << 20;
+
 /// The defragmentation task.
 #[derive(Debug)]
 pub(crate) struct Defragmenter {
@@ -42,6 +54,9 @@ pub(crate) struct Defragmenter {
     last_pass: Option<LastPass>,
     /// Time of the next step of a pass. It lies in the past while the pass has unused time.
     due_ns: u64,
+    /// Time of the next look at resident memory, and the time between two of them.
+    look_due_ns: u64,
+    look_ns: u64,
 }
 
 /// Sums over the shards that the current survey has visited.
@@ -60,6 +75,8 @@ struct Pass {
     cursor: DbCursor,
     /// Percentage of the event loop's time that the pass may use.
     percent: u64,
+    /// Resident memory is above its bound.
+    is_urgent: bool,
     /// Highest waste seen during the pass, in bytes.
     waste: usize,
     began_ns: u64,
@@ -89,13 +106,54 @@ impl Defragmenter {
             pass: None,
             last_pass: None,
             due_ns: 0,
+            look_due_ns: 0,
+            look_ns: LOOK_NS,
         }
+    }
+
+    /// Keeps resident memory near `maxmemory`, which is not 0.
+    pub(crate) fn bound_resident(
+        &mut self,
+        maxmemory: usize,
+        settings: &DefragSettings,
+        now_ns: u64,
+    ) {
+        if !self.is_look_due(now_ns) {
+            return;
+        }
+        let unused = maxmemory.saturating_sub(memory::counted());
+        let bound = memory::used() + unused + maxmemory / 8 + OVERHEAD;
+        let mut is_over = resident_anonymous() > bound;
+        if is_over {
+            allocator::purge();
+            // Some room must be gained, or the next purge would follow at once.
+            is_over = resident_anonymous() > bound - maxmemory / 32;
+        }
+        match &mut self.pass {
+            Some(pass) => pass.is_urgent = is_over,
+            None if is_over && !settings.is_on => self.look_ns = (2 * self.look_ns).min(RETRY_NS),
+            None if is_over => {
+                self.pass = Some(Pass { is_urgent: true, began_ns: now_ns, ..Pass::default() });
+                self.due_ns = now_ns;
+                self.look_ns = (2 * self.look_ns).min(RETRY_NS);
+            }
+            None => {}
+        }
+        if !is_over {
+            self.look_ns = LOOK_NS;
+        }
+        self.look_due_ns = now_ns + self.look_ns;
     }
 
     /// Time until the next step of a pass, in nanoseconds; `None` if no pass is running. The survey
     /// needs no wake-up.
     pub(crate) fn wait_ns(&self, clock: &Clock) -> Option<u64> {
         self.pass.as_ref().map(|_| self.due_ns.saturating_sub(clock.ticks_ns()))
+    }
+
+    /// Whether [`Defragmenter::bound_resident`] has work.
+    pub(crate) fn is_look_due(&self, now_ns: u64) -> bool {
+        self.slabs.is_some() && now_ns >= self.look_due_ns
     }
 
     /// Runs one defragmentation step if it is due.
@@ -117,7 +175,7 @@ impl Defragmenter {
 
     fn consider_pass(&mut self, survey: &Survey, settings: &DefragSettings, now_ns: u64) {
         // Without the counting allocator, only the arenas' size is known.
-        let used = ochre_base::memory::used().max(survey.arenas);
+        let used = memory::used().max(survey.arenas);
         let mut waste = survey.waste;
         // The allocator's statistics are slow to refresh; resident memory bounds their result.
         let most = || survey.waste + crate::process::usage::resident().saturating_sub(used);
@@ -154,7 +212,7 @@ impl Defragmenter {
         let outcome = allocator::without_thread_cache(|| pass.step(&engine.shards, &mut step));
 
         // A proportional pause follows each step. Unused time accumulates up to one cycle.
-        let percent = settings.bounded(pass.percent);
+        let percent = if pass.is_urgent { URGENT_PERCENT } else { settings.bounded(pass.percent) };
         let cycle_ns = (settings.cycle_us * 1000).max(STEP_NS);
         let took_ns = clock.ticks_ns().saturating_sub(now_ns).min(cycle_ns);
         let earliest_ns = now_ns.saturating_sub(cycle_ns * 100 / percent);

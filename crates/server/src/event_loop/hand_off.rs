@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering}
 use std::time::Duration;
 
 use ochre_base::hand_off::HandOffSlot;
+use ochre_base::memory::Working;
 use ochre_engine::actions::inbox;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::Message;
@@ -381,9 +382,14 @@ impl EventLoop {
         run: impl FnOnce(&mut Connection, &mut ThreadResources<'_>) -> io::Result<Next>,
     ) {
         let Some(mut connection) = self.io.connections.send_away(index) else { return };
-        match self
-            .run_parked(true, |resources| matches!(run(&mut connection, resources), Ok(Next::Stay)))
-        {
+        let take_turn = |resources: &mut ThreadResources<'_>| {
+            // Eviction sees the connection's buffers neither before nor after they are declared.
+            let _working = Working::begin();
+            let next = run(&mut connection, resources);
+            connection.memory();
+            matches!(next, Ok(Next::Stay))
+        };
+        match self.run_parked(true, take_turn) {
             Ok(stays) => {
                 self.io.connections.take_back(index, connection);
                 self.review(index, !stays);

@@ -55,6 +55,11 @@ fn over_maxmemory(worker: &Worker) -> bool {
     worker.runtime.maxmemory > 0 && ochre_base::memory::counted() > worker.runtime.maxmemory
 }
 
+fn is_near_maxmemory(worker: &Worker) -> bool {
+    let limit = worker.runtime.maxmemory;
+    limit > 0 && ochre_base::memory::counted() > limit - limit / 8
+}
+
 impl Maintenance {
     pub(crate) fn new(owner: usize, loops: usize) -> Self {
         Self {
@@ -82,6 +87,8 @@ impl Maintenance {
         let ms = match self.more {
             true if self.credit_ns >= STEP_NS => 0,
             true => 1,
+            // Other loops may write much while this one sleeps.
+            false if self.owner == 0 && is_near_maxmemory(worker) => Self::look_ms(worker).min(20),
             false => Self::look_ms(worker),
         };
         self.defrag_wait_ns(clock).map_or(ms, |ns| ms.min(ns.div_ceil(1_000_000)))
@@ -107,7 +114,12 @@ impl Maintenance {
 
     /// Whether a maintenance step is due.
     pub(crate) fn is_due(&self, worker: &Worker, clock: &Clock) -> bool {
-        self.is_look_due(worker, clock) || self.defrag_wait_ns(clock) == Some(0)
+        let watches_resident = |defrag: &Defragmenter| {
+            worker.runtime.maxmemory > 0 && defrag.is_look_due(clock.ticks_ns())
+        };
+        self.is_look_due(worker, clock)
+            || self.defrag_wait_ns(clock) == Some(0)
+            || self.defrag.as_ref().is_some_and(watches_resident)
     }
 
     fn is_look_due(&self, worker: &Worker, clock: &Clock) -> bool {
@@ -128,6 +140,13 @@ impl Maintenance {
     /// Runs one step at the end of an iteration, if due.
     pub(crate) fn run(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock) {
         if let Some(defrag) = &mut self.defrag {
+            if worker.runtime.maxmemory > 0 {
+                defrag.bound_resident(
+                    worker.runtime.maxmemory,
+                    &worker.runtime.settings.defrag,
+                    clock.ticks_ns(),
+                );
+            }
             defrag.step(engine, &worker.runtime.settings.defrag, clock);
         }
         // Data that is being loaded neither expires nor is evicted.

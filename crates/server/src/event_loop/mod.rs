@@ -38,6 +38,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ochre_base::hand_off::Owner;
+use ochre_base::memory::Working;
 use ochre_engine::actions::inbox;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::delivery::{self, Unblocked};
@@ -384,11 +385,12 @@ impl EventLoop {
         for (clients, push) in pushes.drain(..) {
             for client in clients {
                 let Some(index) = self.io.connections.index_of(client) else { continue };
-                let Some(Connection { session, output, .. }) = self.io.connections.here(index)
-                else {
-                    continue;
-                };
-                inbox::write(self.engine, session, &push, output.buffer());
+                let Some(connection) = self.io.connections.here(index) else { continue };
+                let working = Working::begin();
+                let output = connection.output.buffer();
+                inbox::write(self.engine, &mut connection.session, &push, output);
+                connection.memory();
+                drop(working);
                 self.note_output(index);
             }
         }

@@ -177,11 +177,13 @@ pub(crate) fn stats() -> MemoryFacts {
 /// Returns all dirty pages to the OS immediately. Decay does the same within seconds.
 pub(crate) fn purge() {
     // 4096 stands for all arenas (MALLCTL_ARENAS_ALL).
-    const PURGE_ALL: &[u8] = b"arena.4096.purge\0";
-    // SAFETY: the name is a control that takes no value, so nothing is read or written through the
-    // unit type.
-    let purged = unsafe { tikv_jemalloc_ctl::raw::write(PURGE_ALL, ()) };
-    if purged.is_err() {
+    const PURGE_ALL: &std::ffi::CStr = c"arena.4096.purge";
+    let nothing = std::ptr::null_mut();
+    // SAFETY: the name ends with a zero byte. The control takes no value, and all pointers are null.
+    let status = unsafe {
+        tikv_jemalloc_sys::mallctl(PURGE_ALL.as_ptr(), nothing, nothing.cast(), nothing, 0)
+    };
+    if status != 0 {
         crate::process::log::debug(
             "Failed to purge jemalloc arenas: dirty pages will be released by decay instead",
         );

@@ -1,5 +1,7 @@
 //! The kernel's reports on the machine, and on this process's memory and processor time.
 
+use std::sync::OnceLock;
+
 use ochre_os::simulation;
 use rustix::process::{Resource, getrlimit};
 
@@ -40,11 +42,21 @@ pub(crate) fn available_memory() -> usize {
     kb.map_or_else(system_memory, |kb| kb.saturating_mul(1024))
 }
 
+/// A field of `/proc/self/statm`, in bytes; 0 if it is unknown.
+fn statm(text: &str, field: usize) -> usize {
+    let pages = text.split(' ').nth(field).and_then(|word| word.parse::<usize>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size()
+}
+
 /// Resident pages of this process, in bytes.
 pub(crate) fn resident() -> usize {
+    statm(&read_system_file("/proc/self/statm").unwrap_or_default(), 1)
+}
+
+/// Resident pages that no file backs, in bytes. The kernel cannot drop these.
+pub(crate) fn resident_anonymous() -> usize {
     let text = read_system_file("/proc/self/statm").unwrap_or_default();
-    let pages = text.split(' ').nth(1).and_then(|word| word.parse::<usize>().ok()).unwrap_or(0);
-    pages * rustix::param::page_size()
+    statm(&text, 1).saturating_sub(statm(&text, 2))
 }
 
 /// CPU time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
@@ -65,4 +77,20 @@ pub(crate) fn memory_max() -> usize {
     let of_group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
         .map(|path| read_system_file(path).ok()?.trim().parse().ok());
     limits.into_iter().chain(of_group).flatten().fold(system_memory() as u64, u64::min) as usize
+}
+
+/// The bytes that this process can still allocate. It follows limits that `prlimit` has changed.
+pub(crate) fn memory_room() -> usize {
+    static AT_START: OnceLock<usize> = OnceLock::new();
+    if simulation::is_on() {
+        return SIMULATED_MEMORY;
+    }
+    let mut room = AT_START.get_or_init(memory_max).saturating_sub(ochre_base::memory::used());
+    for (resource, field) in [(Resource::As, 0), (Resource::Data, 5)] {
+        if let Some(limit) = getrlimit(resource).current {
+            let taken = statm(&read_system_file("/proc/self/statm").unwrap_or_default(), field);
+            room = room.min((limit as usize).saturating_sub(taken));
+        }
+    }
+    room
 }

@@ -57,6 +57,7 @@ pub(crate) fn assemble(
         [] => ochre_base::hash::seed(u64::from_le_bytes(random_bytes()?)),
         text => ochre_base::hash::seed(ochre_base::hash::key_of(text)),
     };
+    ochre_base::token::set_machine_room(crate::process::usage::memory_room);
     if instance::owns_process() {
         allocator::configure_decay();
         allocator::run_in_background(settings.allocator_thread);

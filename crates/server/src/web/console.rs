@@ -6,7 +6,7 @@
 //!
 //! | path | body | response |
 //! |---|---|---|
-//! | `POST /api/login` | user and password, as one RESP array | the cookie |
+//! | `POST /api/login` | user and password, as one RESP array | the two halves of the token |
 //! | `POST /api/session` | | the user, the label, and the seconds left for changes |
 //! | `POST /api/commands` | commands | their replies, and the `+OK` of QUIT |
 //! | `POST /api/listen` | commands | their replies and messages, for up to a minute |
@@ -105,15 +105,15 @@ impl Console {
             let mut random = [0; 32];
             ochre_os::random::fill(&mut random)
                 .map_err(|_| Response::text(500, "The system gave no random bytes."))?;
-            let token = self.sessions.begin(user, random, now_ms);
-            return Ok(Answer::Whole(Response::text(200, "ok").with_cookie(cookie.set(&token))));
+            let token = self.sessions.begin(Arc::clone(&user), &user.name, random, now_ms);
+            return Ok(Answer::Whole(cookie.hand_over(&token)));
         }
         // Any change of a user replaces its value, so this comparison notices new rules too.
         let is_current = |user: &Arc<User>| {
             engine.acl.users().find(&user.name).is_some_and(|it| Arc::ptr_eq(it, user))
         };
         let token = cookie.token(request).unwrap_or_default();
-        let Some(session) = self.sessions.find(token, now_ms, is_current) else {
+        let Some(session) = self.sessions.find(&token, now_ms, is_current) else {
             // The page asks for its session at every start, and a 401 would show as an error.
             let text = if engine.acl.needs_no_password() { "open" } else { "login" };
             return Err(Response::text(if action == "session" { 200 } else { 401 }, text));
@@ -146,7 +146,7 @@ impl Console {
             }
             "directives" => directives(&mut reply),
             "logout" => {
-                self.sessions.end(token);
+                self.sessions.end(&token);
                 return Ok(Answer::Whole(Response::text(200, "ok").with_cookie(cookie.clear())));
             }
             _ => return Err(Response::text(404, "There is no such path.")),

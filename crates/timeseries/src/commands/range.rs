@@ -4,27 +4,18 @@
 
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_command::args::is;
-use ochre_command::{Ctx, ReplyError, Result};
+use ochre_command::{Ctx, Result};
 
 use super::options::{Options, error, time, unparsable};
 use crate::aggregate::Aggregator;
-use crate::query::{Aggregation, Allowance, Order, Query, TooManyEmpty};
+use crate::query::{Aggregation, Order, Query};
 use crate::sample::{Grid, Time};
 
 /// The timestamps of FILTER_BY_TS that RedisTimeSeries reads. It ignores the others.
 const TIMES_MAX: usize = 128;
 
-/// The empty buckets that one command may report. They take about 30 MB.
-pub(super) const EMPTY_ALLOWANCE: Allowance = Allowance(1_000_000);
-
 /// No sample takes fewer bytes in a reply.
 const SAMPLE_REPLY_BYTES_MIN: usize = 12;
-
-impl From<TooManyEmpty> for ReplyError {
-    fn from(_: TooManyEmpty) -> Self {
-        error(&format!("the reply would have more than {} empty buckets", EMPTY_ALLOWANCE.0))
-    }
-}
 
 /// Parses two bounds, which may be `-` and `+`.
 pub(super) fn bounds(from: &[u8], to: &[u8]) -> Result<(Time, Time)> {
@@ -39,7 +30,7 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
     let (from, to) = bounds(ctx.arg(at), ctx.arg(at + 1))?;
     let options = Options::new(ctx, at + 2);
     // A longer reply would be cut off with its connection.
-    let count = count(options)?.min(ctx.data.env.reply_max / SAMPLE_REPLY_BYTES_MIN + 1);
+    let count = count(options)?.min(ctx.reply.room() / SAMPLE_REPLY_BYTES_MIN + 1);
     let mut aggregation = aggregation(options)?;
     if let Some(word) = options.word("ALIGN")? {
         let align = match word {

@@ -9,7 +9,7 @@ use ochre_types::module::ModuleValue;
 
 use super::links::{self, Live};
 use super::options::{Options, error};
-use super::range::{self, EMPTY_ALLOWANCE};
+use super::range;
 use super::{NO_KEY, WRONG_TYPE, replies};
 use crate::block::Encoding;
 use crate::query::Order;
@@ -41,8 +41,7 @@ pub(super) fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
     let wants_latest = Options::new(ctx, 4).has("LATEST");
     let latest = if wants_latest { links::latest(&mut ctx.data, key)? } else { None };
     let series = existing(&mut ctx.data, key)?;
-    let mut allowance = EMPTY_ALLOWANCE;
-    replies::samples(&mut ctx.reply, &query?.run(series.input(latest), &mut allowance)?);
+    replies::samples(&mut ctx.reply, &query?.run(series.input(latest))?);
     Ok(())
 }
 

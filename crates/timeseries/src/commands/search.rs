@@ -10,16 +10,17 @@ use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
 use ochre_base::slot::slot_of;
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::{Ctx, Data, Key, Reply, ReplyError, Result};
 use ochre_keyspace::db::Db;
 
 use super::options::{Options, error};
-use super::range::{self, EMPTY_ALLOWANCE};
+use super::range;
 use super::replies::{self, Label};
 use crate::aggregate::Aggregator;
 use crate::labels::{Filter, Labels};
-use crate::query::{Allowance, Input, Order, Query, Reduction};
+use crate::query::{Input, Order, Query, Reduction};
 use crate::rule::Name;
 use crate::sample::{Sample, Time};
 use crate::samples::Samples;
@@ -63,6 +64,7 @@ fn find<T>(
     let (env, db) = (data.env, data.db);
     let mut found = Vec::new();
     for id in env.shards.ids() {
+        token::spend(expressions.len())?;
         data.with_shard(id, |shard| {
             let db = shard.db(db);
             for name in candidates(db, &matchers) {
@@ -180,7 +182,7 @@ pub(super) fn mget(ctx: &mut Ctx<'_>) -> Result {
     })
 }
 
-/// Writes a reply with an entry for each item. Stops where the client's limit is exceeded.
+/// Writes a reply with an entry for each item. Stops if the reply will be discarded.
 fn each_entry<T>(
     ctx: &mut Ctx<'_>,
     items: Vec<T>,
@@ -189,7 +191,7 @@ fn each_entry<T>(
     let start = ctx.reply.len();
     replies::entries(&mut ctx.reply, items.len());
     for item in items {
-        if ctx.reply.len() - start >= ctx.data.env.reply_max {
+        if ctx.reply.is_full() {
             break;
         }
         write(&mut ctx.reply, item).inspect_err(|_| ctx.reply.truncate(start))?;
@@ -246,7 +248,7 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
     if options.has("LATEST") {
         add_latest(&mut ctx.data, &mut found);
     }
-    let mut ranges = Ranges { query, shown, allowance: EMPTY_ALLOWANCE };
+    let ranges = Ranges { query, shown };
     let Some(grouping) = grouping else {
         return each_entry(ctx, found, |reply, series| ranges.write_series(reply, &series));
     };
@@ -265,21 +267,20 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
 struct Ranges<'a> {
     query: Query,
     shown: Shown<'a>,
-    allowance: Allowance,
 }
 
 impl Ranges<'_> {
-    fn write_series(&mut self, reply: &mut Reply<'_>, series: &Found<Excerpt>) -> Result {
+    fn write_series(&self, reply: &mut Reply<'_>, series: &Found<Excerpt>) -> Result {
         replies::entry(reply, &series.name, if reply.is_resp3() { 3 } else { 2 });
         self.shown.write(reply, series.labels.iter());
         let aggregator = self.query.aggregation.map(|it| it.aggregator.name());
         write_resp3_list(reply, "aggregators", aggregator.as_slice());
-        replies::samples(reply, &self.query.run(series.input(), &mut self.allowance)?);
+        replies::samples(reply, &self.query.run(series.input())?);
         Ok(())
     }
 
     fn write_group(
-        &mut self,
+        &self,
         reply: &mut Reply<'_>,
         Grouping { label, reducer }: Grouping<'_>,
         value: &[u8],
@@ -292,7 +293,7 @@ impl Ranges<'_> {
         }
         let mut reduction = Reduction::new(reducer);
         for series in members {
-            reduction.add(&query.run(series.input(), &mut self.allowance)?);
+            reduction.add(&query.run(series.input())?);
         }
         let sources = Vec::from_iter(members.iter().map(|series| series.name.as_slice()));
         let joined = sources.join(&b',');

@@ -216,7 +216,6 @@ fn vrandmember(ctx: &mut Ctx<'_>) -> Result {
     // The set borrows the struct that holds the shared generator.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let mut below = |n: u32| rng.below(n.into()) as NodeId;
-    let reply_max = ctx.data.env.reply_max;
     let set = if count == Some(0) { None } else { ctx.data.module::<VectorSet>(ctx.key(1))? };
     let reply = &mut ctx.reply;
     match (set, count) {
@@ -226,7 +225,7 @@ fn vrandmember(ctx: &mut Ctx<'_>) -> Result {
             if count.unsigned_abs() > SAMPLE_MAX {
                 return Err(SAMPLE_TOO_LARGE);
             }
-            reply_names(reply, reply_max, set, (count..0).map(|_| below(set.len())));
+            reply_names(reply, set, (count..0).map(|_| below(set.len())));
         }
         (Some(set), Some(count)) => {
             // A Fisher-Yates shuffle that records only the places that it has changed.
@@ -236,7 +235,7 @@ fn vrandmember(ctx: &mut Ctx<'_>) -> Result {
                 let at = below(last + 1);
                 moved.insert(at, replacement).unwrap_or(at)
             });
-            reply_names(reply, reply_max, set, nodes);
+            reply_names(reply, set, nodes);
         }
     }
     Ok(())
@@ -252,14 +251,13 @@ fn vrange(ctx: &mut Ctx<'_>) -> Result {
     if ctx.arg(2) == b"+" || ctx.arg(3) == b"-" {
         return Err(REVERSED);
     }
-    let reply_max = ctx.data.env.reply_max;
     let Some(set) = ctx.data.module::<VectorSet>(ctx.key(1))? else {
         ctx.reply.empty_array();
         return Ok(());
     };
     let is_in_range = |node: &NodeId| RangeBounds::<[u8]>::contains(&(start, end), set.name(*node));
     let nodes = set.sorted(start).take_while(is_in_range).take(count);
-    reply_names(&mut ctx.reply, reply_max, set, nodes);
+    reply_names(&mut ctx.reply, set, nodes);
     Ok(())
 }
 
@@ -273,17 +271,12 @@ fn bound(arg: &[u8]) -> Option<Bound<&[u8]>> {
     }
 }
 
-/// Writes an array of names. It ends early at `reply_max`, where the client is disconnected anyway.
-fn reply_names(
-    reply: &mut Reply<'_>,
-    reply_max: usize,
-    set: &VectorSet,
-    nodes: impl Iterator<Item = NodeId>,
-) {
-    let (start, mark) = (reply.len(), reply.deferred());
+/// Writes an array of names. It ends early if the reply will be discarded.
+fn reply_names(reply: &mut Reply<'_>, set: &VectorSet, nodes: impl Iterator<Item = NodeId>) {
+    let mark = reply.deferred();
     let mut count = 0;
     for node in nodes {
-        if reply.len() - start >= reply_max {
+        if reply.is_full() {
             break;
         }
         reply.bulk(set.name(node));

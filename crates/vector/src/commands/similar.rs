@@ -6,6 +6,7 @@
 //! and detaching its key would not let a second search run beside it.
 
 use ochre_base::num::parse_f64;
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::spec::{CommandSpec, Extent, Flags};
 use ochre_command::{Ctx, Cursor, Reply, ReplyError, Result};
@@ -50,6 +51,8 @@ struct Options<'a> {
     /// The largest difference of a result's score from 1.
     epsilon: f64,
     filter: Option<Filter<'a>>,
+    /// The length of the filter's text, as a measure of its work.
+    filter_bytes: usize,
     filter_ef: Option<usize>,
 }
 
@@ -97,7 +100,9 @@ impl<'a> Options<'a> {
             } else if is(option, "epsilon") {
                 all.epsilon = parse_f64(value()?).filter(|x| *x > 0.0).ok_or(BAD_EPSILON)?;
             } else if is(option, "filter") {
-                all.filter = Some(Filter::compile(value()?).map_err(filter_error)?);
+                let text = value()?;
+                all.filter = Some(Filter::compile(text).map_err(filter_error)?);
+                all.filter_bytes = text.len();
             } else if is(option, "filter-ef") {
                 all.filter_ef = Some(within(value()?, 1..=usize::MAX, BAD_FILTER_EF)?);
             } else if !is(option, "nothread") {
@@ -109,7 +114,10 @@ impl<'a> Options<'a> {
 
     fn search(&self, set: &VectorSet, query: &[f32]) -> Vec<(NodeId, f32)> {
         let matches = |filter: &Filter<'_>, node| {
-            set.attributes(node).is_some_and(|attributes| filter.matches(attributes))
+            set.attributes(node).is_some_and(|attributes| {
+                let steps = self.filter_bytes + attributes.len() / token::STEP_BYTES;
+                token::goes_on(steps) && filter.matches(attributes)
+            })
         };
         let effort = self.filter_ef.unwrap_or(self.count.saturating_mul(EFFORT_PER_RESULT));
         let similar = Similar {

@@ -132,7 +132,11 @@ proptest! {
         let numbers = [0.0, 0.0, 1.0, 1.0, 2.0, -3.0, 7.0, 50.0, 1e30, f64::NAN];
         for _ in 0..400 {
             let blob = space.blob((0..3).map(|_| numbers[rng.below(10) as usize]));
-            match rng.below(11) {
+            match rng.below(12) {
+                11 => index.compact(|old, new| {
+                    let blob = model.remove(&old).expect("only live nodes move");
+                    assert!(model.insert(new, blob).is_none());
+                }),
                 0..3 => prop_assert!(model.insert(index.add(&blob), blob).is_none()),
                 3..5 => {
                     let node = rng.below(index.slots.len() as u64 + 1) as NodeId;

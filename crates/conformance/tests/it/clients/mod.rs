@@ -3,6 +3,7 @@
 
 mod acl;
 mod blocking;
+mod budget;
 mod client;
 mod command;
 mod connection;

@@ -246,3 +246,27 @@ fn a_listener_that_does_not_read_is_closed() {
     });
     assert!(gone, "the limit of the class pubsub holds");
 }
+
+#[test]
+fn a_client_is_gone_once_kill_or_quit_has_answered() {
+    let server = ochre_testkit::Server::ochre(&["--io-threads", "4"]);
+    let mut admin = server.client();
+    admin.line("HELLO 3");
+    for round in 0..200 {
+        let mut subscriber = server.client();
+        let id = subscriber.integer("CLIENT ID");
+        subscriber.line("SUBSCRIBE c");
+        admin.line("CLIENT TRACKING OFF");
+        admin.line(&format!("CLIENT TRACKING ON REDIRECT {id}"));
+        admin.line("GET k");
+        if round % 2 == 0 {
+            subscriber.line("QUIT");
+        } else {
+            admin.line(&format!("CLIENT KILL ID {id}"));
+        }
+        assert_eq!(admin.integer("PUBLISH c m"), 0);
+        let replies =
+            [admin.line("SET k v"), admin.reply()].map(|it| ochre_testkit::line::show(&it));
+        assert!(replies.concat().contains("tracking-redir-broken"), "{replies:?}");
+    }
+}

@@ -326,3 +326,27 @@ fn routing_and_permissions_look_at_the_right_database() {
     assert_eq!(client.shown("AUTH tenant any"), "OK");
     assert!(client.shown("CLUSTER FLUSHSLOT 866").starts_with("(err) NOPERM"));
 }
+
+#[test]
+fn waiters_and_scripts_know_that_a_slot_moves_key_by_key() {
+    simulate!();
+    let cluster = Cluster::start(&[&Program::Ochre; 2], 2);
+    let [source, target] = &cluster.0[..] else { unreachable!() };
+    source.ok("XGROUP CREATE {hello}s g 0 MKSTREAM");
+    source.ok("SET {hello}stays 1");
+    let mut reader = source.client();
+    reader.send(&words("XREADGROUP GROUP g c BLOCK 0 STREAMS {hello}s >"));
+    crate::support::await_blocked(&mut source.client(), 1);
+    target.ok(&format!("CLUSTER SETSLOT 866 IMPORTING {}", source.id()));
+    source.ok(&format!("CLUSTER SETSLOT 866 MIGRATING {}", target.id()));
+    let login = ochre_testkit::login(target.port());
+    let login =
+        login.map(|(user, password)| format!("AUTH2 {user} {password}")).unwrap_or_default();
+    source.ok(&format!("MIGRATE 127.0.0.1 {} {{hello}}s 0 5000 {login}", target.port()));
+    assert_eq!(show(&reader.reply()), format!("(err) ASK 866 127.0.0.1:{}", target.port()));
+
+    let mut client = target.client();
+    client.line("ASKING");
+    let reply = client.shown(r#"EVAL "return redis.call('GET', '{hello}stays')" 1 {hello}s"#);
+    assert!(reply.contains("non local key"), "{reply}");
+}

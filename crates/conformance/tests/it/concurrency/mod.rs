@@ -7,5 +7,6 @@ mod order;
 mod scenarios;
 mod script_locks;
 mod slow;
+mod stopping;
 mod stress;
 mod torture;

@@ -115,3 +115,28 @@ fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
     });
     same(client, &mut [follower]);
 }
+
+#[test]
+fn a_full_cache_stays_near_its_limit_when_its_values_change_size() {
+    let server = ochre_testkit::Server::ochre(&[
+        "--maxmemory",
+        "100mb",
+        "--maxmemory-policy",
+        "allkeys-lru",
+        "--save",
+        "",
+    ]);
+    let mut client = server.client();
+    let mut peak = 0;
+    for (size, count) in [(700, 160_000), (20_000, 8000)] {
+        let value = "v".repeat(size);
+        let batch = 200_000 / size;
+        for first in (0..count).step_by(batch) {
+            let keys = Vec::from_iter((first..first + batch).map(|key| format!("{size}:{key}")));
+            let pairs = keys.iter().flat_map(|key| [key.as_str(), &value]);
+            client.cmd(&Vec::from_iter(std::iter::once("MSET").chain(pairs)));
+            peak = peak.max(client.info("memory", "used_memory_rss").parse::<u64>().unwrap());
+        }
+    }
+    assert!(peak < 185 << 20, "{} MB were resident", peak >> 20);
+}

@@ -36,7 +36,6 @@ fn edits_cannot_exceed_the_limits() {
     for (command, error) in [
         (&["JSON.ARRAPPEND", "d", "$..*", &deep][..], "recursion limit"),
         (&["JSON.ARRAPPEND", "d", "$..*", &large], "maximum allowed size"),
-        (&["JSON.GET", "d", "INDENT", &large], "maximum allowed size"),
         (&["JSON.GET", "d", "$..*..*..*..*..*..*"], "too many values"),
     ] {
         let reply = ochre_testkit::line::show(&client.cmd(command));

@@ -369,13 +369,13 @@ fn an_expired_field_stops_matching_before_it_is_deleted() {
 
 #[test]
 fn a_large_field_cannot_be_multiplied_or_searched_in_quadratic_time() {
-    let server = Server::ochre(&[]);
+    let server = Server::ochre(&["--command-memory-limit", "64mb"]);
     let mut client = server.client();
     client.line("FT.CREATE i SCHEMA n NUMERIC");
     client.cmd(&["HSET", "d", "t", &"a".repeat(8 << 20), "half", &"a".repeat(4 << 20)]);
     let aliases = String::from_iter((0..1000).map(|n| format!(" t AS a{n}")));
     for command in ["FT.SEARCH i * RETURN", "FT.AGGREGATE i * LOAD"] {
-        assert!(client.shown(&format!("{command} 3000{aliases}")).contains("512 MB"));
+        assert!(client.shown(&format!("{command} 3000{aliases}")).contains("not enough memory"));
     }
     let count = "FT.AGGREGATE i * LOAD 2 @t @half APPLY contains(@t,@half) AS c GROUPBY 1 @c";
     assert!(client.shown(count).contains("4194305"));

@@ -60,8 +60,6 @@ fn pinned_replies() {
         TS.ALTER s RETENTION 5 ==> OK
         TS.ALTER s RETENTION 0 LABELS room attic ==> OK
         TS.MRANGE - + FILTER room=attic ==> [["s", [], [[(int) 50, 1]]]]
-        TS.ADD s 9000000 1 ==> (int) 9000000
-        TS.MRANGE - + AGGREGATION sum 1 EMPTY FILTER room=attic ==> (err) ERR TSDB: the reply would have more than 1000000 empty buckets
         TS.INCRBY n 1 TIMESTAMP -1 ==> (err) ERR TSDB: invalid timestamp
         TS.INCRBY n 1 TIMESTAMP ==> (err) ERR wrong number of arguments for 'ts.incrby' command
         EXISTS n ==> (int) 0

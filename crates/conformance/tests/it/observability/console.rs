@@ -14,17 +14,25 @@ const OWN: &str = "Host: localhost:1\r\nOrigin: http://localhost:1\r\nOchre-Cons
 struct Page {
     port: u16,
     cookie: String,
+    /// The half of the token that the page keeps.
+    secret: String,
 }
 
 impl Page {
     fn open(server: &Server) -> Page {
-        Page { port: open_port(&mut server.client(), "console-port"), cookie: String::new() }
+        Page {
+            port: open_port(&mut server.client(), "console-port"),
+            cookie: String::new(),
+            secret: "none".into(),
+        }
     }
 
     /// Sends commands, one on each line.
     fn post_with(&self, headers: &str, action: &str, commands: &str) -> Response {
         let mut body = Vec::new();
         commands.lines().for_each(|command| push_command(&mut body, &line::words(command)));
+        let headers =
+            headers.replace("Ochre-Console: 1", &format!("Ochre-Console: {}", self.secret));
         let (cookie, length) = (&self.cookie, body.len());
         let head = format!(
             "POST /api/{action} HTTP/1.1\r\n{headers}Cookie: {cookie}\r\nContent-Length: {length}\r\n\r\n"
@@ -37,7 +45,8 @@ impl Page {
     }
 
     fn log_in(&mut self, words: &str) {
-        let head = self.post("login", words).head;
+        let Response { head, body, .. } = self.post("login", words);
+        self.secret = body.trim().into();
         let cookie = head.lines().find_map(|line| line.strip_prefix("Set-Cookie: "));
         let (cookie, attributes) = cookie.and_then(|it| it.split_once(';')).expect(&head);
         assert!(attributes.contains("HttpOnly") && attributes.contains("SameSite=Strict"));
@@ -102,6 +111,36 @@ fn a_cookie_ends_with_its_user() {
     page.log_in("eve pw");
     assert_eq!(page.post("logout", "").status, 200);
     assert_eq!(page.post("commands", "PING").status, 401);
+}
+
+#[test]
+fn a_service_on_another_port_cannot_use_the_cookie() {
+    let (_server, page) = logged_in();
+    let thief = Page { port: page.port, cookie: page.cookie.clone(), secret: "1".into() };
+    assert_eq!(thief.post("commands", "PING").status, 401);
+    assert_eq!(page.post("commands", "PING").status, 200);
+}
+
+#[test]
+fn many_logins_of_one_user_end_no_session_of_another() {
+    let (server, admin) = logged_in();
+    server.client().line("ACL SETUSER eve on >pw");
+    let mut eve = Page { port: admin.port, cookie: String::new(), secret: "none".into() };
+    (0..300).for_each(|_| eve.log_in("eve pw"));
+    assert_eq!(admin.post("commands", "PING").status, 200);
+}
+
+#[test]
+fn a_browser_behind_a_proxy_is_not_local() {
+    let server = Server::ochre(&["--enable-debug-command", "local"]);
+    let mut page = Page::open(&server);
+    let (user, password) = login(server.port()).unwrap();
+    page.log_in(&format!("{user} {password}"));
+    page.post("allow-changes", "");
+    assert!(page.post("commands", "DEBUG SLEEP 0").body.starts_with("+OK"));
+    let forwarded = format!("{OWN}X-Forwarded-For: 192.0.2.1\r\n");
+    let body = page.post_with(&forwarded, "commands", "DEBUG SLEEP 0").body;
+    assert!(body.contains("DEBUG command not allowed"), "{body}");
 }
 
 #[test]

@@ -16,6 +16,9 @@ fn commands_of_a_run() -> usize {
 /// Divisor of the command count for runs against newer servers.
 const NEWER_SHARE: usize = 10;
 
+/// Valkey 9.1 and Redis 7.0 count trimmed entries in the lag of a consumer group.
+const LAG: Norm = Norm::Except("lag");
+
 const STRINGS: &str = "
     SET {k} {v} [EX {ttl}|PX {ttl}000|KEEPTTL] [NX|XX|GET]
     GET {k}
@@ -352,7 +355,8 @@ fn norms(args: &[Vec<u8>]) -> Vec<Norm> {
         b"ZRANGE" | b"ZRANGEBYSCORE" | b"ZREVRANGEBYSCORE" if has_negative_offset(args) => {
             vec![Norm::Any]
         }
-        b"EXEC" => vec![Norm::Deep, Norm::Near(3)],
+        b"XINFO" => vec![LAG],
+        b"EXEC" => vec![LAG, Norm::Deep, Norm::Near(3)],
         _ => vec![Norm::Float],
     }
 }
@@ -466,7 +470,7 @@ fn read_back(pair: &mut Pair) {
                 Some(b"stream") => {
                     pair.run(&["XRANGE", key, "-", "+"], &[]);
                     pair.run(&["XINFO", "STREAM", key], &[]);
-                    pair.run(&["XINFO", "GROUPS", key], &[]);
+                    pair.run(&["XINFO", "GROUPS", key], &[LAG]);
                     pair.run(&["DEBUG", "DIGEST-VALUE", key], &[]);
                 }
                 Some(b"zset") => {

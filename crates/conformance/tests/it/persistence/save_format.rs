@@ -121,7 +121,6 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
     client.cmd(&["SET", "plain", "x"]);
     assert_eq!(client.shown("SAVE"), "OK");
     let file = folder.join("dump.rdb");
-    let before = std::fs::read(&file).unwrap();
     let large: Vec<String> = (0..5000).map(|n| format!("field:{n}")).collect();
     let mut hset = vec!["HSET", "many"];
     large.iter().for_each(|field| hset.extend([field.as_str(), "v"]));
@@ -138,6 +137,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
         (&[&["ARSET", "seats", "1", "x"]], "'seats' of type array"),
     ];
     for (commands, what) in cases {
+        let before = std::fs::read(&file).unwrap();
         for command in commands {
             let reply = client.cmd(command);
             assert!(!matches!(reply, Value::Error(_)), "{what}: {reply:?}");
@@ -145,7 +145,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
         assert_eq!(client.cmd(&["SAVE"]), Value::Error(b"ERR".to_vec()), "{what}");
         let wanted = format!("save-format redis-7.2 cannot represent key {what}");
         assert!(server.log().contains(&wanted), "{wanted}");
-        assert_eq!(std::fs::read(&file).unwrap().len(), before.len(), "the old file stays: {what}");
+        assert_eq!(std::fs::read(&file).unwrap(), before, "the old file stays: {what}");
         assert_eq!(client.shown("BGSAVE"), "Background saving started");
         wait_until("a failed snapshot", || {
             (client.info("persistence", "rdb_last_bgsave_status") == "err"

@@ -326,3 +326,22 @@ fn a_replica_that_comes_under_writes_gets_the_same_data() {
 fn digest_of(client: &mut Client) -> Value {
     client.patience(10 * ochre_testkit::raw::PATIENCE).cmd(&["DEBUG", "DIGEST"])
 }
+
+#[test]
+fn save_points_count_elements_as_redis_does() {
+    let servers = [ochre_testkit::Program::Ochre, ochre_testkit::Program::Redis7];
+    let mut clients = servers.map(|program| {
+        let server = Server::start(&program, &["--save", ""]);
+        (server.client(), server)
+    });
+    let commands = "SADD s a b c d e f, SREM s a b, SPOP s 2, SPOP s 9, HSET h a 1 b 2 c 3, HDEL h a b, \
+        RPUSH l 1 1 2 3 4 5 6, LREM l 0 1, LPOP l 2, SORT l STORE sorted, LTRIM l 2 2, ZADD z 1 a 2 b 3 c 4 d 5 e 6 f, \
+        ZREM z a b, ZPOPMIN z 2, ZREMRANGEBYRANK z 0 1, GEOADD g 1 1 a 2 2 b, BITFIELD b SET u8 0 1 SET u8 8 1";
+    for command in commands.split(", ") {
+        let [ours, theirs] = clients.each_mut().map(|(client, _)| {
+            client.line(command);
+            client.info("persistence", "rdb_changes_since_last_save")
+        });
+        assert_eq!(ours, theirs, "{command}");
+    }
+}

@@ -137,3 +137,23 @@ fn similar_strings_do_not_collide() {
     assert_eq!(server.client().cmd(&["EVAL", script, "0"]).error(), None);
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
+
+#[test]
+fn no_source_overflows_the_compilers_stack() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let chains = ["+a", "..a", " and a", ".b", "()", "[1]", ":b()", "^a"].map(|link| {
+        format!(
+            "local a return {}a{}",
+            "(".repeat(150),
+            [link.repeat(800), ")".into()].concat().repeat(150)
+        )
+    });
+    let branches = format!("local a if a then {} end", "elseif a then ".repeat(100_000));
+    for source in chains.iter().chain([&branches]) {
+        client.cmd(&["SCRIPT", "LOAD", source]);
+        client.cmd(&["EVAL_RO", "return loadstring(ARGV[1])", "0", source]);
+        client.cmd(&["FUNCTION", "LOAD", &format!("#!lua name=l\n{source}")]);
+    }
+    assert_eq!(client.shown("PING"), "PONG");
+}

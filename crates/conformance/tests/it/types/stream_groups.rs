@@ -372,3 +372,18 @@ fn a_consumer_without_anything_to_read() {
         assert_eq!(consumers.len(), made, "{compat}");
     }
 }
+
+#[test]
+fn the_lag_counts_no_trimmed_entry() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let mut client = server.client();
+    (1..=5).for_each(|id| drop(client.line(&format!("XADD s {id} f v"))));
+    client.line("XGROUP CREATE s g 0");
+    client.line("XREADGROUP GROUP g c COUNT 1 STREAMS s >");
+    for left in [1, 0] {
+        client.line(&format!("XTRIM s MAXLEN {left}"));
+        let groups = client.line("XINFO GROUPS s");
+        let group = groups.items().unwrap()[0].items().unwrap();
+        assert_eq!(group.last().unwrap().integer(), Some(left));
+    }
+}

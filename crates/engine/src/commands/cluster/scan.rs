@@ -13,6 +13,7 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
+use ochre_base::clock::has_expired;
 use ochre_base::glob::{Case, matches};
 use ochre_base::hash::hash;
 use ochre_base::slot::{SLOTS, slot_of, stretch};
@@ -202,13 +203,12 @@ fn step(
         let width = (u64::from(end - start) + 1) * len.min((query.count - *seen) as u64) / len;
         let last = u64::from(start) + u64::from(from) + width.max(1) - 1;
         let last = u32::try_from(last).map_or(end, |last| last.min(end));
-        for entry in db.slot_entries_between(slot, start.saturating_add(from)..=last) {
+        for key in db.slot_keys_between(slot, start.saturating_add(from)..=last) {
             *seen += 1;
-            let is_live = entry.is_live(now);
-            let fits = query.pattern.is_none_or(|p| matches(p, entry.key, Case::Sensitive));
-            let kind = || ochre_command::data::type_of(&db.stored(&entry)).name();
-            if is_live && fits && query.kind.is_none_or(|wanted| is(wanted, kind())) {
-                names.push(entry.key.to_vec());
+            let is_live = !key.expiry.is_some_and(|at| has_expired(at, now));
+            let fits = query.pattern.is_none_or(|p| matches(p, key.name, Case::Sensitive));
+            if is_live && fits && query.kind.is_none_or(|wanted| is(wanted, key.kind().name())) {
+                names.push(key.name.to_vec());
             }
         }
         after = (last < end).then(|| last - start + 1);

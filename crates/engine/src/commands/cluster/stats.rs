@@ -86,7 +86,7 @@ pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> R
 
 /// Bytes of the keys of a slot with their values, in all databases.
 fn memory_of(cx: &Context<'_>, slot: u16) -> u64 {
-    sum_over(cx, slot, |db| db.slot_entries(slot).map(|entry| db.entry_bytes(&entry) as u64).sum())
+    sum_over(cx, slot, |db| db.slot_keys(slot).map(|key| key.bytes() as u64).sum())
 }
 
 /// The options after ORDERBY and its metric.

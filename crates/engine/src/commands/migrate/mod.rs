@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_command::args::{Cursor, int};
-use ochre_command::facts::redact_options;
+use ochre_command::facts::{Follows, redact_options};
 use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::{Begin, Categories, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{Key, ReplyError, Result};
@@ -71,7 +71,10 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
 )
 .with(Flags::MOVES_KEYS)
 .find_keys(keys_to_migrate)
-.redact(|args| redact_options(args, 6, &[("auth", 1), ("auth2", 2)]))
+.redact(|args| {
+    let keys = ("keys", Follows::Values(usize::MAX));
+    redact_options(args, 6, &[("auth", Follows::Secrets(1)), ("auth2", Follows::Secrets(2)), keys]);
+})
 .keys(&[
     KeySpec::one(3, MOVES),
     KeySpec {

@@ -205,6 +205,9 @@ fn become_replica(
     Ok(())
 }
 
+/// The most bytes of a host name.
+const HOST_MAX: usize = 255;
+
 pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len().is_multiple_of(2) {
         return Err(SYNTAX);
@@ -218,6 +221,13 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             let port = number.and_then(|n| u16::try_from(n).ok());
             says.port = port.ok_or(NOT_INTEGER)?;
         } else if is(word, "ip-address") {
+            // INFO shows the address in a list of `name=value` pairs, and sentinels dial it.
+            let is_foreign = |byte: &u8| !byte.is_ascii_graphic() || b",=".contains(byte);
+            if value.len() > HOST_MAX || value.iter().any(is_foreign) {
+                return Err(ReplyError::fixed(
+                    "ERR REPLCONF ip-address is no address or host name",
+                ));
+            }
             says.ip = Some(String::from_utf8_lossy(value).into_owned());
         } else if is(word, "capa") {
             says.psync2 |= is(value, "psync2");

@@ -155,9 +155,7 @@ fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
         true => ("MODULE", "enable-module-command", settings.module_command),
         false => ("DEBUG", "enable-debug-command", settings.debug_command),
     };
-    let info = &cx.session.info;
-    let local = info.is_unix || info.addr.starts_with("127.") || info.addr.starts_with("[::1]");
-    if guard.allows(local) {
+    if guard.allows(cx.session.info.is_local) {
         return Ok(());
     }
     refuse(format!(
@@ -206,6 +204,23 @@ pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdic
         }
         _ => Ok(()),
     }
+}
+
+/// Whether a script is busy, and this command may be needed to end it. No state of the server then
+/// refuses or delays the command, because that state may be waiting for the script.
+fn is_rescue(cx: &Context<'_>, request: &Request<'_>) -> bool {
+    cx.engine.scripts.is_busy()
+        && request.script.is_none()
+        && !cx.worker.must_obey()
+        && !any_lacks(cx, request, Flags::ALLOW_BUSY)
+}
+
+/// Keeps an administrative command behind a slow script. After its effect it could not get BUSY.
+pub(super) fn behind_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    if !any_has(cx, request, Flags::BARRIER) || !any_lacks(cx, request, Flags::ALLOW_BUSY) {
+        return Ok(());
+    }
+    cx.engine.scripts.first_not_busy().map_or(Ok(()), |script| Err(Stop::Behind(script)))
 }
 
 /// Evicts keys if necessary, and gives the verdict on memory. If that is bad, refuses commands that
@@ -332,7 +347,10 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Some(_) => "ERR Can not execute the command on a stale replica",
         None => MASTER_DOWN,
     };
-    refuse_if(is_stale(cx) && any_lacks(cx, request, Flags::STALE), error)
+    refuse_if(
+        is_stale(cx) && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
+        error,
+    )
 }
 
 /// Whether this replica has lost its primary and `replica-serve-stale-data` is off.
@@ -349,6 +367,9 @@ pub(super) fn loading(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
             row.spec.group == Group::Cluster && !row.spec.flags.intersects(Flags::BEYOND_KEYS);
         !row.spec.flags.contains(Flags::LOADING) && !shows_slot_map
     };
+    if is_rescue(cx, request) {
+        return Ok(());
+    }
     let loading = &cx.engine.loading;
     if loading.is_on() && any_command(cx, request.row, request.args, needs_data)
         || loading.is_aside() && any_has(cx, request, Flags::NO_ASYNC_LOADING)
@@ -399,8 +420,9 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Pause::All => true,
     };
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
-    let is_exempt =
-        cx.session.replica.is_some() || request.row.spec.flags.contains(Flags::ALLOW_PAUSED);
+    let is_exempt = cx.session.replica.is_some()
+        || request.row.spec.flags.contains(Flags::ALLOW_PAUSED)
+        || is_rescue(cx, request);
     if is_held && !is_exempt { Err(Stop::Pause) } else { Ok(()) }
 }
 

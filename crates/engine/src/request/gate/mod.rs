@@ -16,7 +16,7 @@ mod script;
 use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
-use ochre_keyspace::admission::Refusal;
+use ochre_keyspace::admission::{Obstacle, Refusal};
 
 use crate::actions::acl;
 use crate::actions::restart::is_yielding;
@@ -79,6 +79,7 @@ const RULES: &[Rule] = &[
     rule(checks::no_database,       STREAM | EXEC,          |cx| cx.session.db >= cx.runtime().databases),
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
+    rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
 ];
 
 fn is_killed(cx: &Context<'_>) -> bool {
@@ -116,6 +117,8 @@ pub(crate) enum Stop {
     Pause,
     /// The gate cannot decide without data that is in use.
     PutBack(Refusal),
+    /// The command waits until this script has ended or is busy.
+    Behind(Obstacle),
     /// The connection is closed without a reply.
     Close,
 }

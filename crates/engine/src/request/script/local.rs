@@ -4,6 +4,8 @@
 //! state can), and is made when the first script arrives. Compiled scripts are kept by their SHA1
 //! and checked against the shared store by one flag; libraries are reloaded when their epoch has
 //! changed. A running script takes ownership of the interpreter, which prevents reentry.
+//!
+//! An interpreter's memory does not count towards `maxmemory`.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,6 +14,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use ochre_base::memory::Uncounted;
+use ochre_base::token::{self, Budget};
 use ochre_command::spec::CommandSpec;
 use ochre_command::{ReplyError, Result};
 use ochre_script::api::Constants;
@@ -23,6 +27,9 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::script::running::Running;
 use crate::version;
+
+/// Bytes of a script from which its arrival drops the compiled code of evicted ones.
+const LARGE_SOURCE: usize = 16 << 10;
 
 /// A hasher for script SHA1s, whose leading bytes are already uniformly distributed.
 #[derive(Debug, Default)]
@@ -68,6 +75,9 @@ pub(crate) struct Local {
     /// The library epoch at which `functions` was loaded; `None` before the first load.
     library_epoch: Option<u64>,
     limits: Limits,
+    /// The monotonic time at which the interpreter's growth is limited anew, in microseconds.
+    growth_due_us: u64,
+    size: Uncounted,
 }
 
 thread_local! {
@@ -88,6 +98,7 @@ pub(crate) fn with<R>(
         None => Box::new(Local::new(cx)?),
     };
     local.set_limits(cx);
+    let _budget = (!cx.worker.must_obey()).then(|| Budget::narrow(local.limits.memory));
     let result = with(&mut local, cx);
     if local.vm.is_exhausted() {
         cx.engine
@@ -96,7 +107,8 @@ pub(crate) fn with<R>(
         cx.engine.scripts.note_memory(cx.worker.index, 0);
         return result;
     }
-    cx.engine.scripts.note_memory(cx.worker.index, local.vm.used_memory());
+    local.size.set(local.vm.used_memory());
+    cx.engine.scripts.note_memory(cx.worker.index, local.size.bytes());
     LOCAL.with(|place| *place.borrow_mut() = Some(local));
     result
 }
@@ -121,16 +133,24 @@ impl Local {
             functions: HashMap::new(),
             library_epoch: None,
             limits: Limits::default(),
+            growth_due_us: 0,
+            size: Uncounted::default(),
         })
     }
 
     fn set_limits(&mut self, cx: &Context<'_>) {
         let settings = &cx.runtime().settings;
-        let memory = cx.engine.script_memory_max(settings);
+        let memory = cx.engine.script_budget(settings);
         let limits = Limits { memory, instructions: settings.script_instruction_limit };
         if limits != self.limits {
             self.limits = limits;
             self.vm.set_limits(limits);
+            self.growth_due_us = 0;
+        }
+        // A refused allocation would end the process. Asking the system costs too much for each script.
+        if cx.worker.now.mono_us >= self.growth_due_us {
+            self.growth_due_us = cx.worker.now.mono_us + 1000;
+            self.vm.limit_growth(token::machine_share());
         }
     }
 
@@ -153,7 +173,7 @@ impl Local {
     }
 
     fn keep(&mut self, chunk: Chunk) -> Rc<Chunk> {
-        if self.chunks.len() >= 2 * EVAL_MAX {
+        if self.chunks.len() >= 2 * EVAL_MAX || chunk.script.source.len() > LARGE_SOURCE {
             self.chunks.retain(|_, chunk| !chunk.script.dropped.load(Ordering::Acquire));
         }
         let chunk = Rc::new(chunk);
@@ -175,6 +195,7 @@ impl Local {
         let script = Script {
             sha,
             source: source.to_vec(),
+            size: Uncounted::new(source.len()),
             flags,
             proven: self.with_lookup(|lookup| proof::is_confined(code, lookup)),
             loaded: AtomicBool::new(loaded),
@@ -218,6 +239,7 @@ impl Local {
         self.library_epoch = Some(epoch);
         for library in all {
             // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
+            let _unlimited = Budget::begin(usize::MAX);
             let registered = match self.load(&library.code) {
                 Ok(registered) => registered,
                 Err(error) => {

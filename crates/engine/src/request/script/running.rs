@@ -18,12 +18,14 @@
 //! be undone, so no command or snapshot is admitted after it.
 
 mod host;
+mod watch;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
+use ochre_base::token::{self, Stop, Watched};
 use ochre_command::spec::Flags;
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
@@ -33,6 +35,7 @@ use ochre_script::vm::{Done, Entry};
 use ochre_script::{Function, shebang};
 use smallvec::SmallVec;
 
+use self::watch::ScriptWatch;
 use crate::actions::{output_limit, tracking};
 use crate::cluster;
 use crate::context::Context;
@@ -42,10 +45,10 @@ use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
 use crate::request::script::local::Local;
-use crate::request::{detach, obey, run};
+use crate::request::{self, detach, obey, run};
 use crate::session::Session;
 use crate::state::registry::Row;
-use crate::state::scripts::{Kind, Slow};
+use crate::state::scripts::{Fate, Kind, Slow};
 use crate::worker::Worker;
 
 /// Maximum arguments of the calling command that FUNCTION STATS shows.
@@ -101,7 +104,8 @@ pub(crate) struct Running {
     command: Vec<Vec<u8>>,
     /// Time of the first command or interrupt. Setting it lazily saves a clock read.
     started_ns: Option<u64>,
-    slow: Option<Arc<Slow>>,
+    /// Created once the script is slow, or calls a command that may be.
+    watch: Option<Arc<ScriptWatch>>,
     /// The declared keys, concatenated, and their end offsets.
     declared: (Vec<u8>, Vec<usize>),
     /// The script has run for long enough to count as a slow command.
@@ -128,7 +132,7 @@ impl Running {
             name: Vec::new(),
             command: Vec::new(),
             started_ns: None,
-            slow: None,
+            watch: None,
             declared: Default::default(),
             is_long: false,
             before: Before::default(),
@@ -215,8 +219,8 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
     if let Some(detached) = state.detached.take() {
         detach::end(engine, cx.worker, &mut locked, detached);
     }
-    if let Some(slow) = state.slow.take() {
-        engine.scripts.remove_slow(&slow);
+    if let Some(watch) = state.watch.take() {
+        watch.end();
     }
     local.spare = Some(state);
     match in_transaction {
@@ -254,9 +258,10 @@ impl Running {
     }
 
     /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
-    fn may_have_migrated(&self, key: Key<'_>) -> bool {
+    fn may_be_elsewhere(&self, key: Key<'_>) -> bool {
         self.worker.cluster_view.as_ref().is_some_and(|view| {
-            view.migrating.contains_key(&slot_of(key.name))
+            let slot = slot_of(key.name);
+            (view.migrating.contains_key(&slot) || view.importing.contains_key(&slot))
                 && self.locked.db(self.session.db, key).find(key).is_none()
                 && !self.has_declared(key)
         })
@@ -290,16 +295,6 @@ impl Running {
         handler::reach(&mut self.locked, row, keys)
     }
 
-    /// The memory that a command's reply, or all pending pushes, may take. They are built outside
-    /// the interpreter, where its own limit does not see them.
-    fn memory_max(&self) -> usize {
-        self.engine.script_memory_max(&self.worker.runtime.settings)
-    }
-
-    fn has_room_for_pushes(&self) -> bool {
-        self.worker.work.pushes.as_ref().is_none_or(|pushes| pushes.bytes < self.memory_max())
-    }
-
     fn run_data(
         &mut self,
         row: &Row,
@@ -309,28 +304,32 @@ impl Running {
     ) -> Result {
         let keys = keys_of(row, args);
         self.reach(row, &keys)?;
-        if keys.iter().any(|key| self.may_have_migrated(*key)) {
+        if keys.iter().any(|key| self.may_be_elsewhere(*key)) {
             return Err(cluster::route::NOT_LOCAL);
         }
-        let reply_max = self.memory_max();
+        if row.spec.flags.contains(Flags::DENYOOM) {
+            token::check()?;
+        }
+        let is_watched = request::watch::may_take_long(row) && !self.worker.must_obey();
+        let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
         let Self { engine, worker, session, locked, .. } = self;
         let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
         let call = handler::Call { row, args, keys: &keys, may_block: false };
-        let reply = (Reply::new(out, protocol).within(reply_max), reply_max);
+        let reply = Reply::new(out, protocol);
         let result = handler::run_data(engine, (worker, session), locked, call, reply);
         if let Some(kept) = kept {
             worker.work.effects = kept;
         }
         self.read |= session.tracking.is_some() && row.spec.flags.contains(Flags::READONLY);
-        let shared_bytes: usize = worker.work.blobs.iter().map(|(_, blob)| blob.len()).sum();
-        if out.len() + shared_bytes >= reply_max {
-            worker.work.blobs.clear();
-            return Err(ReplyError::fixed("ERR not enough memory for the reply of the command"));
-        }
+        // The script must not go on as if a command that the shutdown has stopped had failed by itself.
+        worker.is_abandoned |= result.is_err() && engine.is_stopping();
         if !worker.work.blobs.is_empty() {
-            for (at, blob) in std::mem::take(&mut worker.work.blobs).into_iter().rev() {
-                out.splice(at..at, blob.iter().copied());
+            let blobs = std::mem::take(&mut worker.work.blobs);
+            // A write may have taken the string out of its key, so only a read can be refused.
+            if !row.spec.flags.contains(Flags::WRITE) {
+                token::reserve(blobs.iter().map(|(_, blob)| blob.len()).sum())?;
             }
+            *out = with_blobs(out, &blobs);
         }
         result.map(drop)
     }
@@ -343,16 +342,17 @@ impl Running {
         out: &mut Vec<u8>,
     ) -> Result {
         self.reach(row, &keys_of(row, args))?;
-        if row.spec.flags.contains(Flags::PUBSUB) && !self.has_room_for_pushes() {
+        if row.spec.flags.contains(Flags::PUBSUB) && !token::has_room(0) {
             return Err(ReplyError::fixed("ERR not enough memory for the messages of the script"));
         }
         self.session.protocol = protocol;
         let held = Some(std::mem::replace(&mut self.locked, self.engine.shards.lock_none()));
-        // Time is frozen during a script, even across DEBUG SLEEP. In Redis 7.0, only TIME
-        // advances.
+        // Time is frozen during a script, even across DEBUG SLEEP. Only TIME advances: once the
+        // script is busy, or always in Redis 7.0.
         let now = self.worker.now;
+        let is_busy = self.watch.as_ref().is_some_and(|it| it.slow.is_busy.load(Ordering::Relaxed));
         if row.spec.flags.contains(Flags::SHOWS_TIME)
-            && self.worker.runtime.settings.compat == Compat::Redis70
+            && (is_busy || self.worker.runtime.settings.compat == Compat::Redis70)
         {
             self.worker.now = self.engine.host.now();
         }
@@ -395,42 +395,54 @@ impl Running {
         }
     }
 
-    /// Records that the script has written, so it can no longer be killed.
-    fn note_write(&mut self) {
-        if !self.script.has_written {
-            self.script.has_written = true;
-            if !self.is_long && !self.locked.is_exclusive() {
-                self.before.note(&self.locked, split(&self.declared).map(Key::new));
-            }
-            if let Some(slow) = &self.slow {
-                slow.wrote.store(true, Ordering::Release);
-            }
+    /// Records that the script writes, so it can no longer be killed. Fails if it was killed before.
+    fn note_write(&mut self) -> Result {
+        if self.script.has_written {
+            return Ok(());
         }
+        if self.watch.as_ref().is_some_and(|watch| !watch.slow.decide(Fate::Finishes)) {
+            return Err(Stop::Abandoned.into());
+        }
+        self.script.has_written = true;
+        if !self.is_long && !self.locked.is_exclusive() {
+            self.before.note(&self.locked, split(&self.declared).map(Key::new));
+        }
+        Ok(())
     }
 
-    #[cold]
-    fn become_slow(&mut self, since_ns: u64, elapsed_ns: u64) {
-        let slow = Arc::new(Slow {
-            kind: self.kind,
-            name: self.name.clone(),
-            command: self.command.clone(),
-            since_ns,
-            wrote: AtomicBool::new(self.script.has_written),
-            killed: AtomicBool::new(false),
-        });
-        self.engine.scripts.add_slow(Arc::clone(&slow));
-        self.slow = Some(slow);
-        // Waiting commands get BUSY, as in Redis.
-        self.engine.shards.raise_version();
-        self.engine.shards.wake_all();
-        let name = String::from_utf8_lossy(&self.name);
-        self.engine.host.log(&format!(
-            "Slow script detected: still in execution after {} milliseconds. You can try killing \
-             the script using the {} command. Script name is: {name}.",
-            elapsed_ns / 1_000_000,
-            if self.kind == Kind::Script { "SCRIPT KILL" } else { "FUNCTION KILL" },
-        ));
+    fn watch(&mut self) -> &Arc<ScriptWatch> {
+        self.watch.get_or_insert_with(|| {
+            let slow = Slow {
+                kind: self.kind,
+                name: self.name.clone(),
+                command: self.command.clone(),
+                since_ns: self.started_ns.unwrap_or_else(|| self.engine.host.ticks_ns()),
+                obstacle: self.worker.runner.obstacle(),
+                is_listed: AtomicBool::new(false),
+                is_busy: AtomicBool::new(false),
+                fate: OnceLock::new(),
+            };
+            if self.script.has_written || self.worker.must_obey() {
+                slow.decide(Fate::Finishes);
+            }
+            let threshold_ms = self.worker.runtime.settings.busy_reply_threshold_ms;
+            Arc::new(ScriptWatch { engine: self.engine, slow: Arc::new(slow), threshold_ms })
+        })
     }
+}
+
+/// A reply with its large strings copied in at their positions.
+fn with_blobs(reply: &[u8], blobs: &[(usize, Arc<Vec<u8>>)]) -> Vec<u8> {
+    let blob_bytes: usize = blobs.iter().map(|(_, blob)| blob.len()).sum();
+    let mut whole = Vec::with_capacity(reply.len() + blob_bytes);
+    let mut copied = 0;
+    for (at, blob) in blobs {
+        whole.extend_from_slice(&reply[copied..*at]);
+        whole.extend_from_slice(blob);
+        copied = *at;
+    }
+    whole.extend_from_slice(&reply[copied..]);
+    whole
 }
 
 /// Splits concatenated names at their end offsets.

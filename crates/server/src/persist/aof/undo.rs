@@ -93,6 +93,8 @@ pub(crate) fn start(
     };
     let work = move || {
         record_writes(engine, !transfer.job.is_preview);
+        // A slow script may have written before the record began. Its commit puts that into the AOF.
+        engine.shards.barrier();
         engine.host.write_log(engine, &engine.runtime().0.settings);
         let outcome =
             spawn(engine, &deletion).map_err(|error| reason(&error)).and_then(|(process, keys)| {

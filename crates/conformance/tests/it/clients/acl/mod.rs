@@ -3,5 +3,6 @@
 //! fields.
 
 mod files;
+mod leaks;
 mod permissions;
 mod rules;

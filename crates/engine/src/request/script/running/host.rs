@@ -1,8 +1,7 @@
 //! The calls that the interpreter makes into a running script: commands, time checks and logging.
 
-use std::sync::atomic::Ordering;
-
 use ochre_base::compat::Compat;
+use ochre_base::token::{self, Stop};
 use ochre_command::spec::Flags;
 use ochre_resp::{Protocol, Reply};
 use ochre_script::{Host, Tick, wording};
@@ -33,18 +32,17 @@ impl Host for Box<Running> {
             }
             false => args,
         };
-        if monitor::is_on(self.engine) && self.has_room_for_pushes() {
+        if monitor::is_on(self.engine) && token::has_room(0) {
             monitor::feed_script(&mut self.cx(), row, args);
-        }
-        if row.spec.flags.contains(Flags::WRITE) {
-            self.note_write();
         }
         let start = self.engine.host.ticks_ns();
         self.started_ns.get_or_insert(start);
-        let result = match row.run {
+        let may_run =
+            if row.spec.flags.contains(Flags::WRITE) { self.note_write() } else { Ok(()) };
+        let result = may_run.and_then(|()| match row.run {
             Run::Data => self.run_data(row, args, protocol, out),
             Run::Server => self.run_session(row, args, protocol, out),
-        };
+        });
         if let Err(error) = result {
             debug_assert!(error != UNDECLARED, "a proven script left its keys: {args:?}");
             out.clear();
@@ -59,23 +57,14 @@ impl Host for Box<Running> {
             self.worker.is_abandoned = true;
             return Tick::Stop("ERR Script ended: the server is shutting down");
         }
-        let threshold_ms = self.worker.runtime.settings.busy_reply_threshold_ms;
         let now = self.engine.host.ticks_ns();
-        let since = *self.started_ns.get_or_insert(now);
-        let elapsed = now.saturating_sub(since);
-        if !self.is_long && elapsed >= SLOW_NS {
-            self.become_long();
-        }
-        if threshold_ms == 0 {
+        if now.saturating_sub(*self.started_ns.get_or_insert(now)) < SLOW_NS {
             return Tick::Continue;
         }
-        if self.slow.is_none() {
-            if elapsed < threshold_ms.saturating_mul(1_000_000) {
-                return Tick::Continue;
-            }
-            self.become_slow(since, elapsed);
+        if !self.is_long {
+            self.become_long();
         }
-        if self.slow.as_ref().is_some_and(|slow| slow.killed.load(Ordering::Acquire)) {
+        if self.watch().look_at(now) == Some(Stop::Abandoned) {
             return Tick::Stop(match (self.worker.runtime.settings.compat, self.kind) {
                 (Compat::Valkey9, Kind::Function) => {
                     "ERR Script killed by user with FUNCTION KILL."

@@ -1,0 +1,74 @@
+//! Ways around the ACL, and texts that a client must not get into others' views: R9.3.
+
+use ochre_testkit::{Client, Server, line, sample};
+
+fn user(server: &Server, rules: &str) -> Client {
+    let mut client = server.client();
+    assert_eq!(client.shown(&format!("ACL SETUSER eve reset on >pw {rules}")), "OK");
+    assert_eq!(client.shown("AUTH eve pw"), "OK");
+    client
+}
+
+#[test]
+fn a_selector_for_another_database_opens_no_key_of_this_one() {
+    let server = Server::ochre(&[]);
+    sample::fill(&mut server.client(), 1);
+    let mut eve = user(&server, "db=0 ~ok:* +@all (db=1 ~* +@all)");
+    for command in ["FT.SEARCH idx *", "TS.MGET FILTER l=v", "FT.DROPINDEX idx DD"] {
+        let reply = eve.shown(command);
+        assert!(reply.starts_with("(err)") || reply == "[]", "{command}: {reply}");
+    }
+    assert_eq!(server.client().integer("EXISTS doc:1"), 1);
+}
+
+#[test]
+fn a_user_who_may_only_write_reads_nothing() {
+    let server = Server::ochre(&[]);
+    sample::fill(&mut server.client(), 3);
+    let mut eve = user(&server, "%W~* +@all");
+    for command in [
+        "CMS.INCRBY cms 1 0",
+        "TOPK.INCRBY topk 1 1",
+        "TOPK.ADD topk 1",
+        "XCLAIM stream g c 0 1-1",
+        "XAUTOCLAIM stream g c 0 0",
+        "ZADD sorted-set XX INCR 0 m1",
+    ] {
+        assert!(eve.shown(command).starts_with("(err) NOPERM"), "{command}");
+    }
+    assert_eq!(eve.integer("ZADD sorted-set 0 incr"), 1);
+}
+
+#[test]
+fn an_index_cannot_take_the_name_of_an_alias() {
+    let server = Server::ochre(&[]);
+    sample::fill(&mut server.client(), 1);
+    assert_eq!(server.client().shown("FT.ALIASADD shop idx"), "OK");
+    let mut eve = user(&server, "~eve:* +@all");
+    assert!(eve.shown("FT.CREATE shop PREFIX 1 eve: SCHEMA t TEXT").starts_with("(err)"));
+    assert!(server.client().shown("FT.SEARCH shop * NOCONTENT").contains("doc:1"));
+}
+
+#[test]
+fn monitor_shows_no_password() {
+    let server = Server::ochre(&[]);
+    let mut eve = user(&server, "+@all");
+    let mut monitor = server.client();
+    monitor.line("MONITOR");
+    for name in ["auth", "keys", "setname"] {
+        eve.line(&format!("HELLO 2 SETNAME {name} AUTH eve pw"));
+        let shown = line::show(&monitor.reply());
+        assert!(shown.contains(name) && !shown.contains("pw"), "{shown}");
+    }
+}
+
+#[test]
+fn a_replica_forges_no_line_of_info() {
+    let server = Server::ochre(&[]);
+    for address in ["a\r\nrole:slave", "a,port=1"] {
+        let reply = line::show(&server.client().cmd(&["REPLCONF", "ip-address", address]));
+        assert!(reply.starts_with("(err)"), "{reply}");
+    }
+    server.client().cmd(&["REPLICAOF", "a\r\nforged:1", "1"]);
+    assert!(!crate::support::reply_text(&mut server.client(), &["INFO"]).contains("\nforged"));
+}

@@ -1,0 +1,211 @@
+//! The memory of a running command belongs to that command, and has one limit: R9.3.
+
+use std::process::Command;
+
+use ochre_base::rng::Rng;
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::sample::{self, Choices};
+use ochre_testkit::{Client, Server, Value, line};
+
+const MB: u64 = 1 << 20;
+
+/// The bytes that count towards `maxmemory`.
+fn counted(client: &mut Client) -> u64 {
+    let info = crate::support::reply_text(client, &["INFO", "memory"]);
+    let field = |name| -> u64 {
+        info.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse().unwrap()
+    };
+    field("used_memory:") - field("mem_not_counted_for_evict:")
+}
+
+/// Sets `maxmemory` so many bytes above what the data takes.
+fn leave_room(client: &mut Client, bytes: u64) {
+    let limit = counted(client) + bytes;
+    assert_eq!(client.shown(&format!("CONFIG SET maxmemory {limit}")), "OK");
+}
+
+/// Runs `work` while another client writes. Each write must succeed.
+fn beside_a_writer(server: &Server, work: impl FnOnce() + Send) {
+    let mut writer = server.client();
+    std::thread::scope(|scope| {
+        let worker = scope.spawn(work);
+        while !worker.is_finished() {
+            assert_eq!(writer.shown("SET written 1"), "OK");
+        }
+    });
+}
+
+/// The highest resident memory of a server so far, in bytes.
+fn resident_peak(server: &Server) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+}
+
+#[track_caller]
+fn is_over_budget<A: AsRef<[u8]>>(client: &mut Client, command: &[A]) {
+    let start = |text: String| String::from_iter(text.chars().take(200));
+    let reply = start(line::show(&client.cmd(command)));
+    assert!(reply.contains("not enough memory"), "{}: {reply}", start(line::quoted(command)));
+}
+
+#[test]
+fn no_read_evicts_a_key() {
+    let server = Server::ochre(&[
+        "--maxmemory-policy",
+        "allkeys-lru",
+        "--command-memory-limit",
+        "16mb",
+        "--save",
+        "",
+    ]);
+    let mut client = server.client();
+    sample::fill(&mut client, 20_000);
+    client.line("FT.SEARCH idx * LIMIT 0 0");
+    let rows = sample::rows(&mut client);
+    let reads = Vec::from_iter(
+        rows.iter().filter(|row| row.flags.contains("readonly") && !row.flags.contains("blocking")),
+    );
+    assert!(reads.len() > 150, "{} reads", reads.len());
+    beside_a_writer(&server, || {
+        let mut rng = Rng::new(1);
+        let mut never_valid = Vec::new();
+        for row in reads {
+            // The first call of a command allocates its statistics.
+            leave_room(&mut client, MB / 2);
+            let commands = (0..200).map(|_| {
+                let bytes: [u8; 64] = std::array::from_fn(|_| rng.next_u64() as u8);
+                row.command(&mut Choices(&bytes))
+            });
+            let valid = commands.filter(|command| !matches!(client.cmd(command), Value::Error(_)));
+            if valid.take(6).count() == 0 {
+                never_valid.push(&row.name);
+            }
+            assert_eq!(client.info("stats", "evicted_keys"), "0", "{}", row.name);
+        }
+        assert!(never_valid.len() < 20, "{never_valid:?}");
+    });
+}
+
+#[test]
+fn no_script_evicts_a_key_or_causes_oom() {
+    for policy in ["allkeys-lru", "noeviction"] {
+        let server = Server::ochre(&["--maxmemory-policy", policy, "--save", ""]);
+        let mut client = server.client();
+        client.line(r#"EVAL "for i = 1, 1e5 do redis.call('SADD', KEYS[1], 'm' .. i) end" 1 set"#);
+        leave_room(&mut client, 2 * MB);
+        beside_a_writer(&server, || {
+            for script in [
+                "local t = {} for i = 1, 1e6 do t[i] = i end return 1",
+                "return #redis.call('SMEMBERS', KEYS[1])",
+                "return #redis.call('SORT_RO', KEYS[1], 'ALPHA', 'LIMIT', 0, 1)",
+            ] {
+                assert!(client.cmd(&["EVAL_RO", script, "1", "set"]).integer().is_some());
+            }
+        });
+        assert_eq!(client.shown("SET after 1"), "OK");
+        assert_eq!(client.info("stats", "evicted_keys"), "0");
+    }
+}
+
+#[test]
+fn eviction_knows_what_an_index_will_free() {
+    let server = Server::ochre(&["--maxmemory-policy", "allkeys-lru", "--save", ""]);
+    let mut client = server.client();
+    let empty = counted(&mut client);
+    client.line("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 512 DISTANCE_METRIC L2");
+    let mut rng = Rng::new(1);
+    for key in 0..4000 {
+        let vector = Vec::from_iter((0..512).flat_map(|_| (rng.below(1000) as f32).to_le_bytes()));
+        client.cmd(&[b"HSET", key.to_string().as_bytes(), b"v", &vector]);
+    }
+    client.line("FT.SEARCH i * LIMIT 0 0");
+    let half = empty.midpoint(counted(&mut client));
+    client.line(&format!("CONFIG SET maxmemory {half}"));
+    wait_until("half of the memory is free", || {
+        client.line("SET written 1");
+        (counted(&mut client) < half + MB).then_some(())
+    });
+    let kept = client.integer("DBSIZE");
+    assert!((1400..2400).contains(&kept), "{kept} keys are left");
+}
+
+#[test]
+fn a_small_request_cannot_take_much_memory() {
+    let server = Server::ochre(&["--command-memory-limit", "16mb", "--save", ""]);
+    let client = &mut server.client();
+    let text = "word ".repeat(200_000);
+    client.line("FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC");
+    client.line("FT.CREATE h SCHEMA text TEXT");
+    client.cmd(&["JSON.SET", "json", "$", &format!("[\"{text}\"]")]);
+    client.cmd(&["JSON.SET", "deep", "$", &["[".repeat(100), "]".repeat(100)].concat()]);
+    client.cmd(&["HSET", "hash", "text", &text]);
+    client.line("TS.ADD ts 0 1");
+    client.line("TS.ADD ts 9000000000000 1");
+    let many = format!("$[0{}]", ",0".repeat(2000));
+    let tag = "t".repeat(256);
+    is_over_budget(client, &["FT.SEARCH", "j", "*", "RETURN", "1", &many, "DIALECT", "3"]);
+    is_over_budget(client, &["JSON.GET", "json", &many]);
+    is_over_budget(client, &["JSON.GET", "deep", "INDENT", &text, "$"]);
+    is_over_budget(client, &["FT.SEARCH", "h", "word", "HIGHLIGHT", "TAGS", &tag, &tag]);
+    let copies = String::from_iter((0..200).map(|n| format!(" APPLY upper(@text) AS t{n}")));
+    let aggregate = format!("FT.AGGREGATE h * LOAD 1 text{copies}");
+    is_over_budget(client, &line::words(&aggregate));
+    is_over_budget(client, &[&["HMGET", "hash"][..], &["text"; 2000]].concat());
+    is_over_budget(client, &[&["COMMAND", "DOCS"][..], &["cluster"; 100_000]].concat());
+    for command in [
+        "HRANDFIELD hash -2000 WITHVALUES",
+        "TS.RANGE ts - + AGGREGATION sum 1 EMPTY",
+        r#"EVAL "local s = 'x' while true do s = s .. s end" 0"#,
+        r#"EVAL "return assert(loadstring(('x = 1 '):rep(1e6)))" 0"#,
+        r#"EVAL "local s, t = ('x'):rep(4e6), {} for i = 1, 100 do t[i] = s end return redis.pcall('MGET', unpack(t))" 0"#,
+    ] {
+        is_over_budget(client, &line::words(command));
+    }
+    client.line("MULTI");
+    (0..2000).for_each(|_| drop(client.line("COMMAND DOCS")));
+    assert!(matches!(client.line("EXEC").items().unwrap()[1999], Value::Error(_)));
+    assert!(resident_peak(&server) < 250 * MB, "{} MB", resident_peak(&server) / MB);
+}
+
+#[test]
+fn a_write_over_its_budget_has_changed_nothing() {
+    let server = crate::support::debug_server(&["--save", ""]);
+    let client = &mut server.client();
+    sample::fill(client, 5000);
+    let long = format!("\"{}\"", "x".repeat(50_000));
+    client.line("CONFIG SET command-memory-limit 100kb");
+    let before = client.line("DEBUG DIGEST");
+    is_over_budget(client, &["JSON.SET", "json", "$.a[*].n", &long]);
+    for command in [
+        "SETRANGE string 100000000 x",
+        "SETBIT bitmap 800000000 1",
+        "SORT set ALPHA STORE list",
+        "SUNIONSTORE hash set set",
+        "ZUNIONSTORE list 2 sorted-set geo",
+        "COPY sorted-set string REPLACE",
+        "BF.RESERVE new 0.0001 10000000",
+    ] {
+        is_over_budget(client, &line::words(command));
+    }
+    assert_eq!(client.line("DEBUG DIGEST"), before);
+}
+
+#[test]
+fn the_budget_follows_an_address_limit_that_is_lowered_later() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.pid())).unwrap();
+    let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
+    let limit = format!("--as={}", pages * 4096 + 1000 * MB);
+    assert!(
+        Command::new("prlimit")
+            .arg(format!("--pid={}", server.pid()))
+            .arg(limit)
+            .status()
+            .unwrap()
+            .success()
+    );
+    is_over_budget(&mut client, &["EVAL", "local s = 'x' while true do s = s .. s end", "0"]);
+    assert_eq!(client.shown("PING"), "PONG");
+}

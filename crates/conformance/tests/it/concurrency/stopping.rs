@@ -1,0 +1,187 @@
+//! Every command can be stopped, and every wait ends: R2.1, R9.3.
+
+use std::time::Duration;
+
+use ochre_testkit::{Client, Server, Value, line};
+
+use crate::replication::replica::{await_link, follow};
+use crate::sentinel::watch::eventually;
+
+const ENDLESS: &str = "redis.log(redis.LOG_WARNING, 'it has begun') while true do end";
+const QUICKLY_BUSY: [&str; 2] = ["--busy-reply-threshold", "50"];
+
+/// Sends a command, and waits until it is so slow that another thread serves its event loop.
+fn begin<A: AsRef<[u8]>>(server: &Server, command: &[A]) -> Client {
+    let mut observer = server.client();
+    let mut handovers = || observer.info("stats", "slow_command_handovers");
+    let before = handovers();
+    let mut client = server.client();
+    client.line("CLIENT SETNAME slow");
+    client.send(command);
+    eventually("the command runs", || handovers() != before);
+    assert_eq!(client.reply_within(Duration::from_millis(50)).unwrap(), None, "it is not slow");
+    client
+}
+
+/// Reads that would take minutes, and the data for them.
+fn endless_reads(client: &mut Client) -> Vec<Vec<String>> {
+    client.line("FT.CREATE i PREFIX 1 doc SCHEMA text TEXT");
+    let text = "b ".repeat(20_000);
+    for number in 0..200 {
+        client.cmd(&["HSET", &format!("doc{number}"), "text", &text]);
+    }
+    client.line("FT.SEARCH i * LIMIT 0 0");
+    let patterns = r#""\\w{9}","#.repeat(5000);
+    client.cmd(&["JSON.SET", "json", "$", &format!("[{patterns}[\"{}\"]]", "a".repeat(9_000_000))]);
+    client.cmd(&["SADD", "set", &"a".repeat(1_000_000)]);
+    let lengths = ["strlen(upper(@text))"; 25].join("+");
+    let applies = ["APPLY", &lengths, "AS", "n"].repeat(250);
+    let phrase = format!("\"{}\"", "b ".repeat(2000));
+    let filter = format!("$[?({})]", ["@ =~ @"; 8].join(" || "));
+    let pattern = format!("*{}b*", "?a".repeat(100_000));
+    let reads = [
+        [&["FT.AGGREGATE", "i", "*", "LOAD", "1", "text"][..], &applies, &["TIMEOUT", "0"]]
+            .concat(),
+        vec!["FT.SEARCH", "i", &phrase, "NOCONTENT", "TIMEOUT", "0"],
+        vec!["JSON.GET", "json", &filter],
+        vec!["SSCAN", "set", "0", "MATCH", &pattern],
+    ];
+    reads.iter().map(|read| read.iter().map(|word| (*word).to_owned()).collect()).collect()
+}
+
+#[test]
+fn a_long_read_ends_with_its_client_and_with_the_server() {
+    let mut server = Server::ochre(&["--io-threads", "1"]);
+    let mut admin = server.client();
+    let reads = endless_reads(&mut admin);
+    for read in &reads {
+        let _killed = begin(&server, read);
+        assert_eq!(admin.integer("CLIENT KILL NAME slow"), 1, "{}", read[0]);
+        // SAVE waits for all commands that run.
+        assert_eq!(admin.shown("SAVE"), "OK", "{}", read[0]);
+    }
+    drop(begin(&server, &reads[0]));
+    assert_eq!(admin.shown("SAVE"), "OK");
+    let _running = begin(&server, &reads[1]);
+    server.signal("-TERM");
+    assert_eq!(server.await_exit(), Some(0));
+}
+
+#[test]
+fn a_query_ends_at_its_timeout() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    for mut query in endless_reads(&mut client).into_iter().take(2) {
+        *query.last_mut().unwrap() = "50".into();
+        assert!(client.patience(Duration::from_secs(10)).cmd(&query).items().is_some());
+    }
+}
+
+#[test]
+fn whatever_waits_behind_an_endless_script_gets_an_answer() {
+    let server = Server::ochre(&["--busy-reply-threshold", "300", "--enable-debug-command", "yes"]);
+    let commands = [
+        "CONFIG SET maxmemory 0",
+        "ACL SETUSER other",
+        "CLIENT KILL ID 99999",
+        "CLIENT PAUSE 0",
+        "REPLICAOF NO ONE",
+        "GET k",
+        "SET k v",
+        "KEYS *",
+        "DBSIZE",
+        "INFO",
+        "FLUSHALL",
+        "SWAPDB 1 2",
+        "SAVE",
+        "BGSAVE",
+        "DEBUG DIGEST",
+        "BLPOP k 0.01",
+        "WAIT 0 1",
+        "WATCH k",
+        "UNWATCH",
+        "RESET",
+        "EVAL 'return 1' 1 k",
+        "SCRIPT FLUSH",
+        "FUNCTION FLUSH",
+        "FUNCTION STATS",
+        "FT.CREATE i SCHEMA t TEXT",
+        "MEMORY STATS",
+        "PUBLISH c m",
+    ];
+    // One script is confined to its key, and one could touch any.
+    for script in [ENDLESS.to_owned(), format!("redis.call('GET', 'other' .. #KEYS) {ENDLESS}")] {
+        let mut clients = commands.map(|_| server.client());
+        clients.iter_mut().for_each(|client| drop(client.line("WATCH k")));
+        let [mut runner, mut killer] = [(); 2].map(|()| server.client());
+        let starts = || server.log().matches("it has begun").count();
+        let before = starts();
+        runner.send(&["EVAL", &script, "1", "k"]);
+        eventually("the script has begun", || starts() > before);
+        for (client, command) in clients.iter_mut().zip(commands) {
+            client.send(&line::words(command));
+        }
+        for (client, command) in clients.iter_mut().zip(commands) {
+            assert!(client.try_reply().is_ok(), "{command} hangs");
+        }
+        eventually("the script is killed", || killer.shown("SCRIPT KILL") == "OK");
+        assert!(line::show(&runner.reply()).contains("killed"));
+    }
+}
+
+#[test]
+fn a_function_on_a_replica_can_be_killed_in_every_state() {
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let other = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let replica = Server::ochre(&QUICKLY_BUSY);
+    let library = format!(
+        "#!lua name=l\nredis.register_function{{function_name = 'f', flags = {{'no-writes'}}, callback = function() {ENDLESS} end}}"
+    );
+    primary.client().cmd(&["FUNCTION", "LOAD", &library]);
+    let [mut admin, mut runner] = [(); 2].map(|()| replica.client());
+    follow(&mut admin, &primary);
+    await_link(&mut admin);
+    admin.line("CONFIG SET replica-serve-stale-data no");
+    runner.send(&["FCALL_RO", "f", "0"]);
+    eventually("the function has begun", || replica.log().contains("it has begun"));
+    // A new history makes the replica's next synchronization a full one.
+    follow(&mut primary.client(), &other);
+    eventually("the synchronization has begun", || {
+        primary.client().info("stats", "sync_full") == "2"
+    });
+    eventually("the function is killed", || admin.shown("FUNCTION KILL") == "OK");
+    assert!(line::show(&runner.reply()).contains("killed"));
+    await_link(&mut admin);
+}
+
+#[test]
+fn time_moves_again_for_a_busy_script() {
+    let server = Server::ochre(&QUICKLY_BUSY);
+    let script = "redis.call('SET', KEYS[1], 1) local began = redis.call('TIME')[2] \
+                  while redis.call('TIME')[2] == began do end return 1";
+    assert_eq!(server.client().cmd(&["EVAL", script, "1", "k"]), Value::Integer(1));
+}
+
+#[test]
+fn readers_without_key_names_see_the_keys_of_a_slow_script() {
+    let server = Server::ochre(&["--busy-reply-threshold", "60000"]);
+    let mut client = server.client();
+    client.line("SET k v");
+    let _runner =
+        begin(&server, &["EVAL", &format!("redis.call('DEL', KEYS[1]) {ENDLESS}"), "1", "k"]);
+    assert_eq!(client.shown("KEYS *"), r#"["k"]"#);
+    assert_eq!(client.shown("RANDOMKEY"), r#""k""#);
+    assert_eq!(client.integer("DBSIZE"), 1);
+    assert!(client.info("keyspace", "db0").starts_with("keys=1,"));
+}
+
+#[test]
+fn a_query_by_label_waits_for_a_script_that_has_deleted_its_key() {
+    let server = Server::ochre(&["--busy-reply-threshold", "500"]);
+    let mut client = server.client();
+    client.line("TS.CREATE k LABELS l v");
+    let _runner =
+        begin(&server, &["EVAL", &format!("redis.call('DEL', KEYS[1]) {ENDLESS}"), "1", "k"]);
+    let reply = client.shown("TS.QUERYINDEX l=v");
+    assert!(reply.starts_with("(err) BUSY"), "{reply}");
+}

@@ -1,0 +1,67 @@
+//! The reasons for which a client's long read is stopped: see [`ochre_base::token`].
+//!
+//! CLIENT KILL stops it at once. A hang-up and a shutdown stop it after [`GRACE_NS`]. A client that has
+//! closed only its sending side looks as if it had gone, and it should get the reply to an ordinary read.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ochre_base::token::{Stop, Watch, Watched};
+use ochre_command::spec::Extent;
+use ochre_keyspace::shard::Peer;
+
+use crate::context::Context;
+use crate::engine::Engine;
+use crate::state::clients::ClientInfo;
+use crate::state::registry::Row;
+
+const GRACE_NS: u64 = 1_000_000_000;
+
+/// Whether a command needs a watch. The others do little work for each byte of their request.
+#[inline]
+pub(crate) fn may_take_long(row: &Row) -> bool {
+    row.spec.extent != Extent::Few
+}
+
+/// Watches the client's next command. Nothing stops a command of the primary or of a file.
+pub(crate) fn for_client(cx: &mut Context<'_>) -> Option<Watched> {
+    if cx.worker.must_obey() {
+        return None;
+    }
+    let engine = cx.engine;
+    let session = &mut **cx.session;
+    let watch = session.watch.get_or_insert_with(|| {
+        Arc::new(ClientWatch {
+            engine,
+            info: Arc::clone(&session.info),
+            peer: session.peer.clone(),
+        })
+    });
+    Some(Watched::by(Arc::clone(watch)))
+}
+
+#[derive(Debug)]
+struct ClientWatch {
+    engine: &'static Engine,
+    info: Arc<ClientInfo>,
+    peer: Option<Arc<dyn Peer>>,
+}
+
+impl Watch for ClientWatch {
+    fn now_ns(&self) -> u64 {
+        self.engine.host.ticks_ns()
+    }
+
+    fn look(&self, elapsed_ns: u64) -> Option<Stop> {
+        if self.info.is_killed.load(Ordering::Acquire) {
+            return Some(Stop::Abandoned);
+        }
+        if elapsed_ns < GRACE_NS {
+            return None;
+        }
+        if self.engine.is_stopping() || self.engine.shutdown.has_begun() {
+            return Some(Stop::Shutdown);
+        }
+        self.peer.as_ref()?.has_hung_up().then_some(Stop::Abandoned)
+    }
+}

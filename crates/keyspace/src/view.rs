@@ -1,0 +1,144 @@
+//! The one view of a shard's database for commands that find keys without their names.
+//!
+//! A slow command takes its keys out of the shard ([`crate::detach`]). The view shows them as they were
+//! before that command. It has their names, types and TTLs, but not their values. A key that a query
+//! finds by its value is therefore never detached.
+
+use ochre_base::clock::Millis;
+use ochre_base::slot::slot_of;
+use ochre_base::slot_set::SlotSet;
+use ochre_types::value::Type;
+
+use crate::db::Db;
+use crate::detach::type_of;
+use crate::entry::Entry;
+use crate::shard::{DbIndex, Shard};
+
+/// All keys of one database in one shard. Expired keys are among them until they are deleted.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'s> {
+    shard: &'s Shard,
+    index: DbIndex,
+}
+
+/// One key of a [`View`].
+#[derive(Debug)]
+pub struct Listed<'s> {
+    /// The key's name.
+    pub name: &'s [u8],
+    /// The key's expiry, in Unix milliseconds.
+    pub expiry: Option<Millis>,
+    place: Place<'s>,
+}
+
+#[derive(Debug)]
+enum Place<'s> {
+    Here(&'s Db, Entry<'s>),
+    Detached(Type),
+}
+
+impl<'s> Listed<'s> {
+    fn here(db: &'s Db, entry: Entry<'s>) -> Self {
+        Self { name: entry.key, expiry: entry.expiry, place: Place::Here(db, entry) }
+    }
+
+    /// The memory of the key with its value, in bytes; 0 while a slow command has it.
+    pub fn bytes(&self) -> usize {
+        match &self.place {
+            Place::Here(db, entry) => db.entry_bytes(entry),
+            Place::Detached(_) => 0,
+        }
+    }
+
+    /// The type of the key's value.
+    pub fn kind(&self) -> Type {
+        match &self.place {
+            Place::Here(db, entry) => type_of(&db.stored(entry)),
+            Place::Detached(kind) => *kind,
+        }
+    }
+}
+
+impl Shard {
+    /// The view of a database.
+    pub fn view(&self, index: DbIndex) -> View<'_> {
+        View { shard: self, index }
+    }
+
+    /// The views of all databases that may have keys.
+    pub fn views(&self) -> impl Iterator<Item = View<'_>> {
+        self.dbs().map(|(index, _)| self.view(index))
+    }
+}
+
+impl<'s> View<'s> {
+    /// The number of the database.
+    pub fn index(self) -> DbIndex {
+        self.index
+    }
+
+    fn db(self) -> &'s Db {
+        self.shard.db(self.index)
+    }
+
+    fn detached(self) -> impl Iterator<Item = Listed<'s>> {
+        let listed = |(name, kind, expiry)| Listed { name, expiry, place: Place::Detached(kind) };
+        self.shard.detached(self.index).map(listed)
+    }
+
+    /// Whether a slow command has taken out any key, so that not all values can be read now.
+    pub fn lacks_values(self) -> bool {
+        self.detached().next().is_some()
+    }
+
+    /// Number of keys outside the `hidden` cluster slots.
+    pub fn len_without(self, hidden: Option<&SlotSet>) -> usize {
+        let is_shown = |key: &Listed<'_>| hidden.is_none_or(|it| !it.contains(slot_of(key.name)));
+        self.db().len_without(hidden) + self.detached().filter(is_shown).count()
+    }
+
+    /// Number of keys with a TTL.
+    pub fn expires(self) -> usize {
+        self.db().expires() + self.detached().filter(|key| key.expiry.is_some()).count()
+    }
+
+    /// All keys.
+    pub fn keys(self) -> impl Iterator<Item = Listed<'s>> {
+        let db = self.db();
+        db.table().iter().map(move |it| Listed::here(db, db.entry_of(it))).chain(self.detached())
+    }
+
+    /// One step of a scan: see [`Db::scan`]. Each step also lists all detached keys, because a key
+    /// may leave and return between two steps.
+    pub fn scan(self, cursor: u64, mut visit: impl FnMut(Listed<'s>)) -> u64 {
+        let db = self.db();
+        self.detached().for_each(&mut visit);
+        if db.is_empty() { 0 } else { db.scan(cursor, |entry| visit(Listed::here(db, entry))) }
+    }
+
+    /// Number of keys in a cluster slot.
+    pub fn slot_len(self, slot: u16) -> usize {
+        self.db().slot_len(slot) + self.detached_in(slot).count()
+    }
+
+    /// The keys of a cluster slot.
+    pub fn slot_keys(self, slot: u16) -> impl Iterator<Item = Listed<'s>> {
+        let db = self.db();
+        db.slot_entries(slot).map(move |it| Listed::here(db, it)).chain(self.detached_in(slot))
+    }
+
+    /// The keys of a cluster slot whose upper 32 hash bits are in a range, and all its detached keys.
+    pub fn slot_keys_between(
+        self,
+        slot: u16,
+        prefixes: std::ops::RangeInclusive<u32>,
+    ) -> impl Iterator<Item = Listed<'s>> {
+        let db = self.db();
+        let here = db.slot_entries_between(slot, prefixes).map(move |it| Listed::here(db, it));
+        here.chain(self.detached_in(slot))
+    }
+
+    fn detached_in(self, slot: u16) -> impl Iterator<Item = Listed<'s>> {
+        self.detached().filter(move |key| slot_of(key.name) == slot)
+    }
+}

@@ -1,0 +1,187 @@
+//! Bounds the syntax tree of a script before Luau builds it.
+//!
+//! Luau's compiler recurses along the tree, and a stack overflow ends the process. Its parser limits
+//! the nesting of brackets, and the length of one chain such as `a+b+c`. It does not limit their
+//! product. This module computes an upper bound of the depth from the tokens alone.
+//!
+//! Each bracket and block is a level. The depth of an expression is at most the number of its own
+//! operators and suffixes, plus the depth of its deepest inner level. Where the tokens leave a doubt,
+//! as in a syntax error, the result is too high and never too low.
+
+use crate::tokens::{self, Token};
+
+/// Most levels inside each other, as in Lua 5.1.
+const LEVELS_MAX: usize = 200;
+/// The greatest depth. Luau allows one chain of about this length.
+const DEPTH_MAX: usize = 1200;
+
+const TOO_DEEP: &str = "user_script: chunk has too many syntax levels";
+
+#[derive(Debug, Default)]
+struct Level {
+    /// The operators and suffixes of the present expression.
+    chain: usize,
+    /// The depth of the deepest level inside the present expression.
+    inner: usize,
+    /// The depth of the deepest expression that has ended.
+    deepest: usize,
+    /// Each `elseif` is a node below the one before.
+    branches: usize,
+}
+
+impl Level {
+    fn end_expression(&mut self) {
+        self.deepest = self.deepest.max(self.chain + self.inner);
+        self.chain = 0;
+        self.inner = 0;
+    }
+
+    fn depth(mut self) -> usize {
+        self.end_expression();
+        1 + self.branches + self.deepest
+    }
+}
+
+/// Returns the number of tokens. Fails with the error's text if the tree may be too deep.
+pub(crate) fn measure(mut code: &[u8]) -> Result<usize, &'static str> {
+    let mut outer: Vec<Level> = Vec::new();
+    let mut level = Level::default();
+    let mut count = 0;
+    let mut follows_value = false;
+    // Luau has an expression `if a then b else c`. It has no `end`, and `else` does not end it.
+    let mut expects_value = false;
+    while let Some(token) = next(&mut code)? {
+        count += 1;
+        let class = Class::of(token);
+        match class {
+            Class::Opens if token == Token::Name(b"if") && expects_value => {
+                return Err("user_script: unexpected symbol near 'if'");
+            }
+            Class::Opens => {
+                if follows_value && matches!(token, Token::Name(_)) {
+                    level.end_expression();
+                }
+                level.chain += 1;
+                outer.push(std::mem::take(&mut level));
+            }
+            Class::Closes => close(&mut level, &mut outer),
+            Class::Operator | Class::Literal => {
+                level.chain += usize::from(follows_value || class == Class::Operator);
+            }
+            // Two values in a row belong to two statements.
+            Class::Name if follows_value => level.end_expression(),
+            Class::Name => {}
+            Class::Separates => level.end_expression(),
+        }
+        level.branches += usize::from(token == Token::Name(b"elseif"));
+        if outer.len() > LEVELS_MAX {
+            return Err(TOO_DEEP);
+        }
+        follows_value = matches!(class, Class::Name | Class::Literal | Class::Closes)
+            && token != Token::Name(b"until");
+        expects_value = match token {
+            Token::Name(word) => matches!(
+                word,
+                b"and"
+                    | b"or"
+                    | b"not"
+                    | b"return"
+                    | b"if"
+                    | b"elseif"
+                    | b"while"
+                    | b"until"
+                    | b"in"
+            ),
+            Token::Sign(sign) => !follows_value && sign != b";",
+            Token::Text(_) | Token::Number => false,
+        };
+    }
+    while !outer.is_empty() {
+        close(&mut level, &mut outer);
+    }
+    if level.depth() > DEPTH_MAX { Err(TOO_DEEP) } else { Ok(count) }
+}
+
+fn close(level: &mut Level, outer: &mut Vec<Level>) {
+    if let Some(parent) = outer.pop() {
+        let depth = std::mem::replace(level, parent).depth();
+        level.inner = level.inner.max(depth);
+    }
+}
+
+/// The next token. A byte that Lua 5.1 does not know counts as an operator, and Luau judges it.
+fn next<'a>(code: &mut &'a [u8]) -> Result<Option<Token<'a>>, &'static str> {
+    if let Some(token) = tokens::next(code) {
+        return Ok(token);
+    }
+    match code.first() {
+        // Luau's interpolated strings hide expressions.
+        Some(b'`') => Err("user_script: unexpected symbol near '`'"),
+        // The parser stops at a string or comment without an end.
+        Some(b'"' | b'\'' | b'[') | None => Ok(None),
+        Some(_) if code.starts_with(b"--") => Ok(None),
+        Some(_) => Ok(code.split_off(..1).map(Token::Sign)),
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Opens,
+    Closes,
+    Separates,
+    Operator,
+    Name,
+    /// A string after a value is a call.
+    Literal,
+}
+
+impl Class {
+    fn of(token: Token<'_>) -> Self {
+        match token {
+            Token::Sign(b"(" | b"[" | b"{")
+            | Token::Name(b"function" | b"if" | b"do" | b"repeat") => Self::Opens,
+            Token::Sign(b")" | b"]" | b"}") | Token::Name(b"end" | b"until") => Self::Closes,
+            Token::Sign(b"," | b";" | b"=") => Self::Separates,
+            Token::Name(
+                b"local" | b"return" | b"then" | b"else" | b"elseif" | b"while" | b"for" | b"in"
+                | b"break",
+            ) => Self::Separates,
+            Token::Sign(b"...") | Token::Text(_) | Token::Number => Self::Literal,
+            Token::Sign(_) | Token::Name(b"and" | b"or" | b"not") => Self::Operator,
+            Token::Name(_) => Self::Name,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_flat_scripts_pass() {
+        for code in [
+            "f(a.b + 1) ".repeat(5000),
+            "if a then b() end ".repeat(5000),
+            "x = x .. 'a' ".repeat(5000),
+            "function f() return -1 end ".repeat(5000),
+            format!("return {{{}}}", "a + 1, ".repeat(5000)),
+            format!("return a{}", " + a".repeat(900)),
+            format!("return {}1{}", "(".repeat(190), ")".repeat(190)),
+        ] {
+            assert!(measure(code.as_bytes()).is_ok(), "{code:.40}");
+        }
+    }
+
+    #[test]
+    fn chains_inside_chains_fail() {
+        for link in ["+a", ".b", "()", "[1]", ":m()", "'s'", "{}", " and a", "//a", "::any"] {
+            let chain = format!("{})", link.repeat(800));
+            let code = format!("return {}a{}", "(".repeat(100), chain.repeat(100));
+            assert_eq!(measure(code.as_bytes()), Err(TOO_DEEP), "{link}");
+        }
+        let branches = format!("if a then {}", "elseif a then ".repeat(800));
+        assert_eq!(measure(branches.repeat(3).as_bytes()), Err(TOO_DEEP));
+        assert!(measure(b"return `{a}`").is_err());
+        assert!(measure(b"return (if a then b else c)").is_err());
+    }
+}

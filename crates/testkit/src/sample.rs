@@ -1,0 +1,237 @@
+//! A key of every type, and arbitrary commands on them.
+//!
+//! The commands follow the syntax in the server's COMMAND DOCS, so a new row needs no entry here. A
+//! string of bytes makes every choice ([`Choices`]). A fuzzer mutates it; a test makes it at random.
+
+use crate::{Client, Value, line, push_command};
+
+/// The keys of [`fill`], each with the group or the prefix of its commands.
+pub const KEYS: [&str; 18] = [
+    "string",
+    "list",
+    "hash",
+    "set",
+    "sorted-set",
+    "stream",
+    "geo",
+    "hyperloglog",
+    "bitmap",
+    "array",
+    "json",
+    "bf",
+    "cf",
+    "cms",
+    "topk",
+    "tdigest",
+    "ts",
+    "vectors",
+];
+
+/// The groups whose commands work on data.
+const GROUPS: &str =
+    "generic string list hash set sorted-set stream geo hyperloglog bitmap array module";
+/// Commands that wait for other servers.
+const LEFT_OUT: [&str; 3] = ["migrate", "wait", "waitaof"];
+
+const CREATE: &str = r#"
+    XGROUP CREATE stream g 0 MKSTREAM
+    JSON.SET json $ '{"n":1,"text":"a b","o":{"t":true},"a":[]}'
+    CMS.INITBYDIM cms 100 4
+    TOPK.RESERVE topk 20
+    TDIGEST.CREATE tdigest
+    TS.CREATE ts LABELS l v
+    FT.CREATE idx PREFIX 1 doc: SCHEMA text TEXT n NUMERIC SORTABLE tag TAG v VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2
+    FT.CREATE jdx ON JSON PREFIX 1 json SCHEMA $.text AS text TEXT $.n AS n NUMERIC
+    FT.SUGADD suggestions word 1"#;
+
+/// The commands that add element `#` to each key.
+const ADD: &str = r#"
+    APPEND string 'a b # '
+    RPUSH list #
+    HSET hash # #
+    SADD set # m#
+    ZADD sorted-set # m#
+    XADD stream #-1 f #
+    GEOADD geo 1.# 2.# m#
+    PFADD hyperloglog #
+    SETBIT bitmap #00 1
+    ARSET array # #
+    JSON.ARRAPPEND json $.a '{"n":#}'
+    BF.ADD bf #
+    CF.ADD cf #
+    CMS.INCRBY cms # 1
+    TOPK.ADD topk #
+    TDIGEST.ADD tdigest #
+    TS.ADD ts # #"#;
+/// Like [`ADD`], for what is slow to index. It gets fewer elements.
+const ADD_INDEXED: &str = "
+    VADD vectors VALUES 2 # 1 m# SETATTR '{\"n\":#}'
+    HSET doc:# text 'a b word#' n # tag t# v abcdefgh";
+const INDEXED_MAX: usize = 500;
+
+const NUMBERS: &str = "1 0 2 -1 1 3 10 -5 100 0.5 1000000 -1000000 2147483648 9223372036854775807 \
+    -9223372036854775808 18446744073709551615 1e308 inf -inf nan";
+const WORDS: &str = "1 m1 2 0 - + * $ > (1 [m -inf +inf 1-1 a word1 n @n text g u8 #1 avg COUNT SUM \
+    abcdefgh \"s\" [1,2] {\"k\":{}} m* 9223372036854775807 1000000";
+const PATHS: &str = "$ . $.a $.a[*] $..n $.n $.text $.o $.o.t $.a[0,0] $..* $.a[?(@.n>1)] $.new";
+const QUERIES: &str = "* a word* @n:[0,9] @tag:{t1} -a|b %word% \"a\" *=>[KNN";
+
+/// Creates each of [`KEYS`] with about `size` elements, and the indexes `idx` and `jdx`.
+pub fn fill(client: &mut Client, size: usize) {
+    let mut lines = vec![CREATE.to_owned()];
+    for number in 1..=size {
+        let indexed = if number <= INDEXED_MAX { ADD_INDEXED } else { "" };
+        lines.push([ADD, indexed].concat().replace('#', &number.to_string()));
+    }
+    lines.push("XREADGROUP GROUP g c COUNT 2 STREAMS stream >".to_owned());
+    for batch in lines.chunks(100) {
+        let commands = batch.iter().flat_map(|it| it.lines()).filter(|it| !it.is_empty());
+        let commands = Vec::from_iter(commands);
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|command| push_command(&mut bytes, &line::words(command)));
+        client.send_raw(&bytes);
+        for command in commands {
+            let reply = client.reply();
+            assert!(!matches!(reply, Value::Error(_)), "{command}: {}", line::show(&reply));
+        }
+    }
+}
+
+/// The bytes that make the choices. Once they are used up, each choice is the first.
+#[derive(Debug)]
+pub struct Choices<'a>(pub &'a [u8]);
+
+impl Choices<'_> {
+    /// Chooses a number below `count`.
+    pub fn below(&mut self, count: usize) -> usize {
+        let bytes = self.take(if count > 256 { 2 } else { 1 });
+        bytes.iter().fold(0, |sum, byte| sum * 256 + usize::from(*byte)) % count
+    }
+
+    fn take(&mut self, count: usize) -> &[u8] {
+        self.0.split_off(..count.min(self.0.len())).unwrap_or_default()
+    }
+
+    /// Chooses one of the words, the early ones more often. Some choices are bytes of the input.
+    fn word(&mut self, words: &str) -> Vec<u8> {
+        let words = Vec::from_iter(words.split_whitespace());
+        let count = match self.below(16) {
+            0..=9 => words.len().min(4),
+            10..=14 => words.len(),
+            _ => {
+                let length = self.below(40);
+                return self.take(length).to_vec();
+            }
+        };
+        words[self.below(count)].into()
+    }
+}
+
+/// A row of the command table.
+#[derive(Debug)]
+pub struct Row {
+    /// The name, with a bar before a subcommand.
+    pub name: String,
+    /// The flags of COMMAND INFO, joined by spaces.
+    pub flags: String,
+    /// The one of [`KEYS`] that suits the command, if any.
+    pub key: Option<&'static str>,
+    arguments: Vec<Value>,
+}
+
+/// The value of `name` in a flat list of names and values.
+fn field<'a>(pairs: &'a Value, name: &str) -> Option<&'a Value> {
+    let mut pairs = pairs.items()?.chunks_exact(2);
+    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+}
+
+fn text(value: Option<&Value>) -> &str {
+    value.and_then(|it| str::from_utf8(it.bytes()?).ok()).unwrap_or_default()
+}
+
+fn items(value: Option<&Value>) -> &[Value] {
+    value.and_then(Value::items).unwrap_or_default()
+}
+
+/// The rows of all data commands, by name.
+pub fn rows(client: &mut Client) -> Vec<Row> {
+    let docs = client.line("COMMAND DOCS");
+    let mut rows = Vec::new();
+    let mut open = Vec::from_iter(items(Some(&docs)).chunks_exact(2));
+    while let Some(pair) = open.pop() {
+        let name = text(pair.first());
+        let group = text(field(&pair[1], "group"));
+        let subcommands = items(field(&pair[1], "subcommands"));
+        open.extend(subcommands.chunks_exact(2));
+        if !subcommands.is_empty()
+            || !GROUPS.split(' ').any(|it| it == group)
+            || LEFT_OUT.contains(&name)
+        {
+            continue;
+        }
+        let info = client.cmd(&["COMMAND", "INFO", name]);
+        let flags = items(items(items(Some(&info)).first()).get(2));
+        let family = match name.split_once('.') {
+            Some((prefix, _)) => prefix,
+            None if group == "module" => "vectors",
+            None => group,
+        };
+        rows.push(Row {
+            name: name.to_owned(),
+            flags: Vec::from_iter(flags.iter().map(|flag| text(Some(flag)))).join(" "),
+            key: KEYS.into_iter().find(|key| *key == family),
+            arguments: items(field(&pair[1], "arguments")).to_vec(),
+        });
+    }
+    rows.sort_by(|a, b| a.name.cmp(&b.name));
+    rows
+}
+
+impl Row {
+    /// Makes one command of this row.
+    pub fn command(&self, choices: &mut Choices<'_>) -> Vec<Vec<u8>> {
+        let mut words = Vec::from_iter(self.name.split('|').map(Vec::from));
+        self.arguments.iter().for_each(|argument| self.expand(argument, choices, &mut words));
+        words
+    }
+
+    fn expand(&self, argument: &Value, choices: &mut Choices<'_>, words: &mut Vec<Vec<u8>>) {
+        let flags = items(field(argument, "flags"));
+        let has_flag = |name| flags.iter().any(|flag| text(Some(flag)) == name);
+        if has_flag("optional") && choices.below(3) < 2 {
+            return;
+        }
+        let times = if has_flag("multiple") { choices.below(4).max(1) } else { 1 };
+        let parts = items(field(argument, "arguments"));
+        for time in 0..times {
+            if time == 0 || has_flag("multiple_token") {
+                words.extend(field(argument, "token").and_then(Value::bytes).map(Vec::from));
+            }
+            match text(field(argument, "type")) {
+                "pure-token" => {}
+                "block" => parts.iter().for_each(|part| self.expand(part, choices, words)),
+                "oneof" => self.expand(&parts[choices.below(parts.len())], choices, words),
+                kind => words.push(self.value(kind, text(field(argument, "name")), choices)),
+            }
+        }
+    }
+
+    fn value(&self, kind: &str, name: &str, choices: &mut Choices<'_>) -> Vec<u8> {
+        if kind == "key" {
+            let own = self.key.filter(|_| choices.below(8) < 7);
+            return own.unwrap_or_else(|| KEYS[choices.below(KEYS.len())]).into();
+        }
+        choices.word(match name {
+            "index" if self.name.starts_with("ft.") => "idx jdx",
+            "path" => PATHS,
+            "query" => QUERIES,
+            "group" => "g",
+            "filter" => "l=v l!=w l=(v,w)",
+            "encoding" => "u8 i64 i1 u63",
+            "start" | "from" | "min" => "0 - -inf 1 (1 [m -5 9223372036854775807",
+            "end" | "stop" | "to" | "max" => "-1 + +inf 9999999 1 0 (m2 9223372036854775807",
+            _ if kind == "string" || kind == "pattern" => WORDS,
+            _ => NUMBERS,
+        })
+    }
+}
