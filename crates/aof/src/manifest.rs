@@ -152,10 +152,11 @@ impl Manifest {
         name
     }
 
-    /// Builds the entry for the next base file, named after `stem`.
-    pub fn next_base(&self, stem: &str) -> Entry {
+    /// Builds the entry for the next base file, named after `stem`. It holds a snapshot, or else commands.
+    pub fn next_base(&self, stem: &str, is_snapshot: bool) -> Entry {
+        let ending = if is_snapshot { "rdb" } else { "aof" };
         let seq = self.base_number() + 1;
-        Entry { name: format!("{stem}.{seq}.base.rdb"), seq, part: Part::Base }
+        Entry { name: format!("{stem}.{seq}.base.{ending}"), seq, part: Part::Base }
     }
 
     /// Installs a new base file. The old base and the incremental files numbered below `from`
@@ -277,11 +278,11 @@ mod tests {
     #[test]
     fn a_life_of_a_manifest() {
         let mut manifest = Manifest::default();
-        let base = manifest.next_base("a.aof");
+        let base = manifest.next_base("a.aof", true);
         manifest.base = Some(base);
         assert_eq!(manifest.add_increment("a.aof"), "a.aof.1.incr.aof");
         assert_eq!(manifest.add_increment("a.aof"), "a.aof.2.incr.aof");
-        let next = manifest.next_base("a.aof");
+        let next = manifest.next_base("a.aof", true);
         assert_eq!(next.name, "a.aof.2.base.rdb");
         manifest.replace_base(next, 2);
         let text = "file a.aof.2.base.rdb seq 2 type b\n\
@@ -298,7 +299,7 @@ mod tests {
         let mut manifest = Manifest { outdated_at: Some(7), ..Manifest::default() };
         manifest.add_increment("a.aof");
         assert_eq!(Manifest::parse(&manifest.to_string()).as_ref(), Ok(&manifest));
-        manifest.replace_base(manifest.next_base("a.aof"), 2);
+        manifest.replace_base(manifest.next_base("a.aof", true), 2);
         assert!(!manifest.to_string().contains('#'));
     }
 

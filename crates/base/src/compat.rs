@@ -2,6 +2,8 @@
 //!
 //! The command set does not depend on it: newer commands are always available.
 
+use crate::backlen::Backlen;
+
 /// The server to emulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Compat {
@@ -67,13 +69,39 @@ pub const VALKEY: &str = "9.1.2";
 /// The server that wrote the data which this server last loaded. Files and payloads stay readable for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Predecessor {
-    /// Redis 7.0 or later, or none.
+    /// No data was loaded.
     #[default]
-    Redis,
+    None,
     /// Redis 6.2 or older.
     Redis6,
-    /// Valkey of any version.
+    /// Redis from 7.0 to 8.6.
+    Redis,
+    /// Redis 8.8 or later.
+    Redis88,
+    /// Valkey up to 9.0.
     Valkey,
+    /// Valkey 9.1 or later.
+    Valkey91,
+}
+
+impl Predecessor {
+    /// The server that an aux field of a snapshot names, if it names one.
+    pub fn named_by(field: &[u8], version: &[u8]) -> Option<Self> {
+        let mut numbers = str::from_utf8(version).ok()?.split('.').map(str::parse::<u32>);
+        let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+        match field {
+            b"redis-ver" if version >= (8, 8) => Some(Self::Redis88),
+            b"redis-ver" => Some(Self::Redis),
+            b"valkey-ver" if version >= (9, 1) => Some(Self::Valkey91),
+            b"valkey-ver" => Some(Self::Valkey),
+            _ => None,
+        }
+    }
+
+    /// Whether the server is a Valkey.
+    pub fn is_valkey(self) -> bool {
+        matches!(self, Self::Valkey | Self::Valkey91)
+    }
 }
 
 /// The servers that may read a file or a payload.
@@ -85,21 +113,45 @@ pub struct Readers {
     pub compat: Compat,
     /// The server whose data was loaded.
     pub predecessor: Predecessor,
+    /// The form of listpacks that the readers need, if it is known.
+    pub backlen: Option<Backlen>,
 }
 
 impl Readers {
     /// Combines the settings with the predecessor, which counts only if no server is named.
     pub fn new(named: Option<Compat>, compat: Compat, predecessor: Predecessor) -> Self {
+        let backlen = match (named, predecessor) {
+            (Some(Compat::Redis70 | Compat::Redis72), _) => Some(Backlen::Wide),
+            (_, Predecessor::Redis6 | Predecessor::Redis | Predecessor::Valkey) => {
+                Some(Backlen::Wide)
+            }
+            (Some(_), _) | (_, Predecessor::Redis88 | Predecessor::Valkey91) => {
+                Some(Backlen::Short)
+            }
+            (None, Predecessor::None) => (compat <= Compat::Redis72).then_some(Backlen::Wide),
+        };
         let predecessor = if named.is_some() { Predecessor::default() } else { predecessor };
-        Self { named, compat, predecessor }
+        Self { named, compat, predecessor, backlen }
     }
 
     /// The server whose name and version a file bears.
     pub fn server(self) -> Compat {
         match (self.named, self.predecessor) {
             (Some(named), _) => named,
-            (None, Predecessor::Valkey) => Compat::Valkey9,
+            (None, predecessor) if predecessor.is_valkey() => Compat::Valkey9,
             (None, _) => self.compat,
+        }
+    }
+
+    /// The version that a file of `server` bears. The next start takes its predecessor from it.
+    pub fn version_of(self, server: Compat) -> &'static str {
+        match (server, self.backlen) {
+            (Compat::Redis8, Some(Backlen::Wide)) => "8.0.0",
+            (Compat::Valkey9, Some(Backlen::Wide)) => "9.0.0",
+            (Compat::Redis70 | Compat::Redis72, Some(Backlen::Short)) => {
+                Compat::Redis8.server_version()
+            }
+            _ => server.server_version(),
         }
     }
 }

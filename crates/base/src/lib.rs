@@ -1,5 +1,6 @@
 //! Low-level helpers for all other crates, without I/O or clocks.
 
+pub mod backlen;
 pub mod clock;
 pub mod compat;
 pub mod glob;

@@ -1,7 +1,7 @@
 //! The settings of search and time series. The configuration fills them in, and handlers read them.
 
 /// The directives that begin with `search-` and `ts-`, and have an effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ModuleSettings {
     /// Milliseconds in which a query must find its matches; 0 for no limit.
     pub query_timeout_ms: u64,
@@ -19,6 +19,30 @@ pub struct ModuleSettings {
     pub retention_ms: i64,
     /// The duplicate policy of series that have none: a position in [`DUPLICATE_POLICIES`].
     pub duplicate_policy: usize,
+    /// CHUNK_SIZE of a new time series, in bytes (`ts-chunk-size-bytes`).
+    pub chunk_bytes: u64,
+    /// Whether a new time series is compressed (`ts-encoding`).
+    pub compresses_series: bool,
+    /// The time of a new series' IGNORE, in milliseconds (`ts-ignore-max-time-diff`).
+    pub ignored_ms: i64,
+    /// The value of a new series' IGNORE (`ts-ignore-max-val-diff`).
+    pub ignored_value: f64,
+    /// The error rate of a new Bloom filter (`bf-error-rate`).
+    pub bloom_error: f64,
+    /// The capacity of a new Bloom filter (`bf-initial-size`).
+    pub bloom_capacity: u64,
+    /// The growth factor of a new Bloom filter; 0 for none (`bf-expansion-factor`).
+    pub bloom_expansion: u32,
+    /// The capacity of a new cuckoo filter (`cf-initial-size`).
+    pub cuckoo_capacity: u64,
+    /// The slots in a bucket of a new cuckoo filter (`cf-bucket-size`).
+    pub cuckoo_bucket_size: u16,
+    /// The most moves of one insertion into a new cuckoo filter (`cf-max-iterations`).
+    pub cuckoo_iterations: u16,
+    /// The growth factor of a new cuckoo filter; 0 for none (`cf-expansion-factor`).
+    pub cuckoo_expansion: u16,
+    /// The most tables of any cuckoo filter (`cf-max-expansions`).
+    pub cuckoo_tables_max: usize,
 }
 
 /// The names of the duplicate policies of time series, each with its position.
@@ -36,6 +60,18 @@ impl Default for ModuleSettings {
             results_max: 1_000_000,
             retention_ms: 0,
             duplicate_policy: 0,
+            chunk_bytes: 4096,
+            compresses_series: true,
+            ignored_ms: 0,
+            ignored_value: 0.0,
+            bloom_error: 0.01,
+            bloom_capacity: 100,
+            bloom_expansion: 2,
+            cuckoo_capacity: 1024,
+            cuckoo_bucket_size: 2,
+            cuckoo_iterations: 20,
+            cuckoo_expansion: 1,
+            cuckoo_tables_max: 32,
         }
     }
 }

@@ -85,9 +85,9 @@ pub trait Service: Any + Send + Sync {
     /// Deletes the definitions that have expired, and logs that. The caller holds all shards.
     fn expire(&self, data: &mut Data<'_>);
 
-    /// Logs commands that create all definitions, and that change nothing where they exist. The caller
-    /// holds all shards.
-    fn log_definitions(&self, data: &mut Data<'_>);
+    /// Passes on commands that create all definitions, and that change nothing where they exist. The
+    /// caller holds all shards.
+    fn as_commands(&self, each: &mut dyn FnMut(&[&[u8]]));
 
     /// Whether so much work is left that writers should wait.
     fn is_behind(&self) -> bool;

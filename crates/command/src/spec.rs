@@ -119,6 +119,8 @@ bitflags! {
         const QUERY = 1 << 45;
         /// The command stores a value from a payload. Its companions are unknown at admission.
         const LOADS_VALUE = 1 << 46;
+        /// Turns replies on or off. Valkey refuses that in a transaction.
+        const SETS_REPLY_MODE = 1 << 47;
         /// A script or transaction whose commands have both flags between them needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();
         /// The command's effects are not confined to the keys that it names.

@@ -72,6 +72,10 @@ pub enum Kind {
     TitleTemplate,
     /// A schedule: a keyword or a number of seconds.
     Schedule,
+    /// A finite number that is not negative.
+    Real,
+    /// A number between 0 and 1, both excluded.
+    Rate,
 }
 
 impl Kind {

@@ -414,6 +414,8 @@ pub struct Settings {
     pub log_format: LogFormat,
     /// The format of log timestamps (`log-timestamp-format`).
     pub log_timestamp_format: TimestampFormat,
+    /// Whether the log leaves out the names of keys (`hide-user-data-from-log`).
+    pub log_hides_keys: bool,
     /// Whether log lines are sent to syslog (`syslog-enabled`).
     pub syslog_enabled: bool,
     /// The program name in syslog messages (`syslog-ident`).
@@ -521,6 +523,8 @@ pub struct Settings {
     pub aof_keeps_history: bool,
     /// Whether the AOF records timestamp annotations (`aof-timestamp-enabled`).
     pub aof_timestamps: bool,
+    /// Whether the base file of the AOF is a snapshot, and not commands (`aof-use-rdb-preamble`).
+    pub aof_has_snapshot: bool,
     /// Test delay per loaded key (`key-load-delay`), in microseconds; -N means one microsecond per
     /// N keys.
     pub key_load_delay: i64,

@@ -10,6 +10,7 @@ use crate::special::{
     is_title_template, parse_oom_scores, parse_output_limits, parse_percentiles, parse_save,
     show_percentile,
 };
+use ochre_base::num::parse_f64;
 use ochre_base::num::{parse_i64, parse_memory};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
@@ -142,7 +143,15 @@ impl Value {
                         .into(),
                 );
             }
+            Kind::Real if !parse_f64(word).is_some_and(|it| it.is_finite() && it >= 0.0) => {
+                return Err("argument must be a number that is not negative".into());
+            }
+            Kind::Rate if !parse_f64(word).is_some_and(|it| it > 0.0 && it < 1.0) => {
+                return Err("argument must be a number between 0 and 1".into());
+            }
             Kind::Text
+            | Kind::Real
+            | Kind::Rate
             | Kind::FileName(_)
             | Kind::HostName
             | Kind::Label(_)

@@ -176,6 +176,8 @@ fn value(kind: Kind) -> String {
         Kind::Choice(choices) => words(choices),
         Kind::Bits(choices) => format!("one or more of {}", words(choices)),
         Kind::Text | Kind::Label(_) | Kind::Ipv4 | Kind::Ipv6 => "text".into(),
+        Kind::Real => "a number from 0".into(),
+        Kind::Rate => "a number between 0 and 1".into(),
         Kind::HostName => "host name".into(),
         Kind::FileName(_) => "file name".into(),
         Kind::Octal => "octal, up to 777".into(),

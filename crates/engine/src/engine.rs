@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use ochre_command::module::{Module, Service, Work};
@@ -35,6 +36,7 @@ use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::{Registry, Row, RowId};
 use crate::state::replicas::Replicas;
+use crate::state::sentinel::Sentinel;
 use crate::state::services::Services;
 use crate::state::shutdown::Shutdown;
 use crate::state::snapshots::{self, SnapshotStatus};
@@ -196,6 +198,8 @@ pub struct Engine {
     pub(crate) interest: AtomicU32,
     /// The shared state of cluster mode.
     pub cluster: Cluster,
+    /// The sentinel, if the process is one.
+    pub sentinel: OnceLock<&'static dyn Sentinel>,
     /// The interface to files, sockets, threads and the clock.
     pub host: &'static dyn Host,
 }
@@ -257,6 +261,7 @@ impl Engine {
             aof_flush_sleep_us: AtomicU64::new(0),
             skips_checksums: AtomicBool::new(false),
             channels: Channels::default(),
+            sentinel: OnceLock::new(),
             pubsub_clients: AtomicU32::new(0),
             saves: SnapshotStatus::default(),
             loading: Loading::default(),
@@ -338,6 +343,23 @@ impl Engine {
             Ok(limit) if settings.command_memory_limit == 0 => limit,
             Ok(limit) => limit.min(self.command_budget(settings)),
         }
+    }
+
+    /// The mode as INFO and HELLO report it.
+    pub fn mode(&self) -> &'static str {
+        if self.is_sentinel() {
+            "sentinel"
+        } else if self.cluster.is_on() {
+            "cluster"
+        } else {
+            "standalone"
+        }
+    }
+
+    /// Whether this process is a sentinel.
+    #[inline]
+    pub fn is_sentinel(&self) -> bool {
+        self.registry.is_of_sentinel
     }
 
     /// Whether a sentinel has subscribed to its hello channel here.

@@ -235,6 +235,8 @@ pub struct Session {
     pub import: Option<Arc<Move>>,
     /// The reply mode set by CLIENT REPLY.
     pub reply_mode: ReplyMode,
+    /// EXEC has applied `reply_mode` to each part of its reply.
+    pub(crate) keeps_reply: bool,
     /// Close the connection once the output is written.
     pub close_after_reply: bool,
     /// The output lets another node delete its copy of keys, so the AOF must be synced first.
@@ -286,6 +288,7 @@ impl Session {
             waiting_since_ns: 0,
             waited_us: 0,
             reply_mode: ReplyMode::On,
+            keeps_reply: false,
             close_after_reply: false,
             must_sync: false,
             monitor: false,

@@ -96,7 +96,7 @@ fn document() -> String {
     out + &differences()
 }
 
-/// The section on differences of each data type's chapter.
+/// The chapters' sections on what Ochre lacks, and on the differences of each data type.
 #[expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 fn differences() -> String {
     let sections =
@@ -107,7 +107,9 @@ fn differences() -> String {
             let (_, section) = text.split_once("\n## Differences").unwrap();
             format!("\n## [{title}]({path}): differences{section}")
         });
-    sections.concat()
+    let text = std::fs::read_to_string(root().join("docs/compatibility.md")).unwrap();
+    let (_, lacking) = text.split_once("\n## What Redis 8.8 has").unwrap();
+    format!("\n## What Redis 8.8 has{lacking}{}", sections.concat())
 }
 
 fn root() -> PathBuf {

@@ -121,7 +121,7 @@ pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
         }
         Form::Other => Dialect::REDIS_6,
     };
-    ochre_rdb::dump(value, &dialect.compress(env.compress))
+    ochre_rdb::dump(value, &dialect.read_by(readers).compress(env.compress))
 }
 
 /// The format that every replica reads.

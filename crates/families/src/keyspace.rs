@@ -16,6 +16,7 @@ use ochre_command::spec::{Categories, CommandSpec, Databases, Extent, Flags, Gro
 use ochre_command::{Ctx, ReplyError, Result};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_types::table::CURSOR_STEP;
 use ochre_types::value::Type;
 
 const WALK: Flags = Flags::READONLY.union(Flags::WALKS_SHARDS);
@@ -161,7 +162,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     let (db, shown) = (ctx.db(), Shown::new(ctx));
     let mut expired: Vec<Vec<u8>> = Vec::new();
     let shards = ctx.data.env.shards.count() as u64;
-    let (mut shard, mut inner) = (cursor % SHARD_SPAN, cursor / SHARD_SPAN);
+    let (mut shard, mut inner) = (cursor % SHARD_SPAN, cursor / SHARD_SPAN * CURSOR_STEP);
     let mut names: Vec<Vec<u8>> = Vec::new();
     let (mut seen, mut steps) = (0, 0);
     let count = count as u64;
@@ -196,7 +197,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             shard += 1;
         }
     }
-    let next = if shard >= shards { 0 } else { inner * SHARD_SPAN + shard };
+    let next = if shard >= shards { 0 } else { inner / CURSOR_STEP * SHARD_SPAN + shard };
     ctx.reply.array(2);
     let mut text = [0; 20];
     ctx.reply.bulk(ochre_base::num::format_i64(next as i64, &mut text));
@@ -216,6 +217,7 @@ fn is_type(name: &[u8]) -> bool {
 
 /// The multiplier in a SCAN cursor, `position * SHARD_SPAN + shard`. Exceeds every shard ID.
 const SHARD_SPAN: u64 = 4096;
+const _: () = assert!((1 << 39) / CURSOR_STEP * SHARD_SPAN < 10u64.pow(14), "Lua prints 14 digits");
 
 /// Random keys that RANDOMKEY tries before it falls back to a full scan.
 const RANDOM_TRIES: usize = 100;

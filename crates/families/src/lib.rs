@@ -21,6 +21,7 @@ pub mod list;
 pub mod object;
 #[cfg(test)]
 mod replay_tests;
+pub mod rewrite;
 pub mod set;
 pub mod sketch;
 pub mod sort;

@@ -38,6 +38,7 @@ pub(crate) struct Bench {
     pub(crate) replays: bool,
     /// Strings in the last reply that were shared instead of copied.
     pub(crate) shared: usize,
+    pub(crate) compat: ochre_base::compat::Compat,
 }
 
 impl Bench {
@@ -58,6 +59,7 @@ impl Bench {
             lfu: false,
             replays: false,
             shared: 0,
+            compat: ochre_base::compat::Compat::Redis72,
         }
     }
 
@@ -109,7 +111,7 @@ impl Bench {
             no_touch: false,
             lazy_user_del: false,
             lazy_user_flush: false,
-            compat: ochre_base::compat::Compat::Redis72,
+            compat: self.compat,
             compress: true,
             save_format: None,
             hidden: None,

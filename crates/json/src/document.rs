@@ -18,6 +18,7 @@ use ochre_types::defrag::{self, Cursor, Defrag, Progress};
 use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
 
 use crate::node::{self, DEPTH_MAX, HEADER, Kind, Node};
+use crate::precision::Precision;
 use crate::{parse, print};
 
 /// The type of documents.
@@ -49,6 +50,14 @@ impl Json {
         }
         bytes.shrink_to_fit();
         Ok(Self(Arc::new(bytes)))
+    }
+
+    /// The document with its arrays of floats rounded.
+    pub(crate) fn rounded(&self, precision: Precision) -> Result<Self> {
+        let mut bytes = Vec::with_capacity(self.0.len());
+        precision.copy(self.root(), &mut bytes)?;
+        bytes.shrink_to_fit();
+        if bytes.len() > BYTES_MAX { Err(TOO_LARGE) } else { Ok(Self(Arc::new(bytes))) }
     }
 
     /// The top-level value.

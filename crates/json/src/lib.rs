@@ -14,6 +14,7 @@ mod merge;
 pub mod node;
 mod parse;
 pub mod path;
+mod precision;
 pub mod print;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ use ochre_command::module::Module;
 
 /// The registration of this family.
 pub static MODULE: Module = Module {
-    listed: Some(("ReJSON", 20_803)),
+    listed: Some(("ReJSON", 80_800)),
     types: &[&document::TYPE],
     commands: &[
         commands::array::COMMANDS,

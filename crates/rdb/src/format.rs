@@ -25,6 +25,7 @@
 //! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6, 8.6.3, 8.8.0 and
 //! Valkey 9.1.2; the published descriptions of the format for the encodings that these servers no longer write.
 
+use ochre_base::backlen::Backlen;
 use ochre_base::compat::{Compat, Predecessor, Readers};
 
 /// Opcodes, which appear in place of a type byte.
@@ -179,6 +180,8 @@ pub struct Dialect {
     family: Family,
     version: u16,
     compress: bool,
+    /// `None` if the reader is unknown, so that stored listpacks keep their form.
+    pub(crate) backlen: Option<Backlen>,
 }
 
 /// The parts of a data set that older servers cannot read.
@@ -192,23 +195,31 @@ pub struct Content {
 
 impl Dialect {
     /// RDB version 9, readable by Redis 5.0 and later.
-    pub const REDIS_6: Self = Self { family: Family::Redis, version: 9, compress: true };
+    pub const REDIS_6: Self =
+        Self { family: Family::Redis, version: 9, compress: true, backlen: Some(Backlen::Wide) };
     /// RDB version 10, readable by Redis 7.0 and later.
-    pub const REDIS_7_0: Self = Self { family: Family::Redis, version: 10, compress: true };
+    pub const REDIS_7_0: Self =
+        Self { family: Family::Redis, version: 10, compress: true, backlen: Some(Backlen::Wide) };
     /// RDB version 11, readable by Redis 7.2 and Valkey 7.2.
-    pub const REDIS_7_2: Self = Self { family: Family::Redis, version: 11, compress: true };
+    pub const REDIS_7_2: Self =
+        Self { family: Family::Redis, version: 11, compress: true, backlen: Some(Backlen::Wide) };
     /// RDB version 12, readable by Redis 7.4 and 8.0.
-    pub const REDIS_8: Self = Self { family: Family::Redis, version: 12, compress: true };
+    pub const REDIS_8: Self =
+        Self { family: Family::Redis, version: 12, compress: true, backlen: Some(Backlen::Wide) };
     /// RDB version 80, readable by Valkey 9.
-    pub const VALKEY_9: Self =
-        Self { family: Family::Valkey, version: VALKEY_VERSION, compress: true };
+    pub const VALKEY_9: Self = Self {
+        family: Family::Valkey,
+        version: VALKEY_VERSION,
+        compress: true,
+        backlen: Some(Backlen::Wide),
+    };
 
     /// The dialect for these readers and this content. Every file and payload gets its dialect here.
     ///
     /// Unless `save-format` names a server, it is the oldest dialect that holds the content. That is
     /// Redis 7.0's, or Redis 6's if the data came from there. Field TTLs need a family's own format.
     pub fn choose(readers: Readers, content: Content) -> Self {
-        match readers.named {
+        let dialect = match readers.named {
             Some(server) => Self::of(server),
             None if content.has_field_expiry => {
                 Self::with_field_expiry(Family::of(readers.server()))
@@ -217,7 +228,19 @@ impl Dialect {
                 Self::REDIS_6
             }
             None => Self::REDIS_7_0,
-        }
+        };
+        dialect.read_by(readers)
+    }
+
+    /// The dialect for values without field TTLs, which both families read.
+    pub fn common(self) -> Self {
+        let version = self.version.min(Self::REDIS_7_0.version);
+        Self { family: Family::Redis, version, ..self }
+    }
+
+    /// Gives listpacks the form that these readers need.
+    pub fn read_by(self, readers: Readers) -> Self {
+        Self { backlen: readers.backlen, ..self }
     }
 
     /// The family's oldest dialect that has field TTLs.
@@ -335,7 +358,7 @@ mod tests {
             (Predecessor::Redis6, Compat::Redis72, None, [9, 10, 12]),
             (Predecessor::Valkey, Compat::Redis72, Some(Compat::Redis8), [12, 12, 12]),
         ] {
-            let readers = Readers { named, compat, predecessor };
+            let readers = Readers { named, compat, predecessor, backlen: None };
             assert_eq!(contents.map(|it| Dialect::choose(readers, it).version()), versions);
         }
     }

@@ -19,6 +19,7 @@
 //! integer. Reading checks everything as it goes: sizes, that each backlen agrees with its element,
 //! the count, the end. Source: the listpack specification (antirez/listpack).
 
+use ochre_base::backlen::Backlen;
 use ochre_types::packed::Entry;
 
 use crate::error::{LoadError, Result};
@@ -31,16 +32,17 @@ const BROKEN: LoadError = LoadError::Corrupt("listpack");
 /// A listpack builder.
 #[derive(Debug)]
 pub(crate) struct Writer {
+    backlen: Backlen,
     out: Vec<u8>,
     count: usize,
 }
 
 impl Writer {
     /// Creates an empty listpack with capacity for about `bytes` bytes.
-    pub(crate) fn with_capacity(bytes: usize) -> Self {
+    pub(crate) fn with_capacity(bytes: usize, backlen: Backlen) -> Self {
         let mut out = Vec::with_capacity(bytes + HEAD + 1);
         out.extend_from_slice(&[0; HEAD]);
-        Self { out, count: 0 }
+        Self { backlen, out, count: 0 }
     }
 
     /// Appends an element, which must be in canonical form.
@@ -89,12 +91,7 @@ impl Writer {
 
     /// Writes the backlen of the element that began at `start`.
     fn close(&mut self, start: usize) {
-        let size = self.out.len() - start;
-        let width = backlen_bytes(size);
-        for i in (0..width).rev() {
-            let bits = (size >> (7 * i)) as u8 & 0x7F;
-            self.out.push(if i + 1 == width { bits } else { bits | 0x80 });
-        }
+        self.backlen.push(self.out.len() - start, &mut self.out);
         self.count += 1;
     }
 
@@ -106,18 +103,6 @@ impl Writer {
         self.out[..4].copy_from_slice(&bytes.to_le_bytes());
         self.out[4..HEAD].copy_from_slice(&count.to_le_bytes());
         self.out
-    }
-}
-
-/// Bytes of the backlen of an element of `size` bytes. As in Redis, the thresholds are one below
-/// the powers of two.
-fn backlen_bytes(size: usize) -> usize {
-    match size {
-        0..=127 => 1,
-        128..=16_382 => 2,
-        16_383..=2_097_150 => 3,
-        2_097_151..=268_435_454 => 4,
-        _ => 5,
     }
 }
 
@@ -157,7 +142,7 @@ impl<'a> Walk<'a> {
         }
         let (entry, size) = read(&elements[self.at..]).ok_or(BROKEN)?;
         let end = self.at + size;
-        let width = backlen_bytes(size);
+        let width = Backlen::of(*elements.get(end).ok_or(BROKEN)?).width(size);
         let back = elements.get(end..end + width).ok_or(BROKEN)?;
         let said = back.iter().fold(0_usize, |n, byte| n << 7 | usize::from(byte & 0x7F));
         let (first, behind) = back.split_first().ok_or(BROKEN)?;
@@ -237,7 +222,7 @@ mod tests {
     fn writes_what_a_peer_writes() {
         // A list of a, 1, 300 and bb in a DUMP of redis-server 7.0.15.
         let theirs = b"\x13\0\0\0\x04\0\x81a\x02\x01\x01\xC1\x2C\x02\x82bb\x03\xFF";
-        let mut writer = Writer::with_capacity(0);
+        let mut writer = Writer::with_capacity(0, Backlen::Wide);
         for text in ["a", "1", "300", "bb"] {
             writer.push(Entry::of(text.as_bytes()));
         }
@@ -249,10 +234,10 @@ mod tests {
     fn long_and_many() {
         let lengths = [0, 63, 64, 126, 127, 128, 4095, 4096, 16_379, 16_383, 2_097_146, 2_100_000];
         let texts: Vec<Vec<u8>> = lengths.iter().map(|&len| vec![b'x'; len]).collect();
-        let mut writer = Writer::with_capacity(0);
+        let mut writer = Writer::with_capacity(0, Backlen::Wide);
         texts.iter().for_each(|text| writer.push(Entry::of(text)));
         assert_eq!(all(&writer.finish()).unwrap(), texts);
-        let mut writer = Writer::with_capacity(0);
+        let mut writer = Writer::with_capacity(0, Backlen::Wide);
         (0..70_000).for_each(|n| writer.push(Entry::Int(n)));
         let bytes = writer.finish();
         assert_eq!(Walk::new(&bytes).unwrap().said(), None);
@@ -270,7 +255,7 @@ mod tests {
         ) {
             let mut texts: Vec<Vec<u8>> = texts.into_iter().map(String::into_bytes).collect();
             texts.extend(numbers.iter().map(|n| (n >> shift).to_string().into_bytes()));
-            let mut writer = Writer::with_capacity(0);
+            let mut writer = Writer::with_capacity(0, Backlen::Wide);
             texts.iter().for_each(|text| writer.push(Entry::of(text)));
             let mut bytes = writer.finish();
             prop_assert_eq!(all(&bytes), Some(texts));

@@ -151,6 +151,17 @@ fn raised(lua: &Lua, names: &Names, fault: Fault) -> Result<Value> {
     }
 }
 
+/// Appends a number that a script passes to a command.
+fn push_number(number: f64, compat: Compat, out: &mut Vec<u8>) {
+    let mut room = [0; ochre_base::num::F64_TEXT_MAX];
+    if compat == Compat::Redis70 || number.is_nan() {
+        out.extend_from_slice(format_g(number, 17).as_bytes());
+    } else {
+        // Adding zero turns -0 into 0.
+        out.extend_from_slice(ochre_base::num::format_f64(number + 0.0, &mut room));
+    }
+}
+
 /// Implements `redis.call` and `redis.pcall`. The latter returns errors instead of raising them.
 // HOT PATH: arguments are copied into a reused buffer, and the reply is parsed in place.
 fn call<H: Host>(
@@ -168,7 +179,7 @@ fn call<H: Host>(
         return error(b"ERR Please specify at least one argument for this redis lib call", false);
     }
     let mut shared = shared.borrow_mut();
-    let Shared { host, args: bytes, out, protocol, .. } = &mut *shared;
+    let Shared { host, args: bytes, out, protocol, compat, .. } = &mut *shared;
     bytes.clear();
     // One string may be passed many times.
     let size: usize = args.iter().filter_map(Value::as_string).map(|it| it.as_bytes().len()).sum();
@@ -180,12 +191,8 @@ fn call<H: Host>(
     for arg in args {
         match arg {
             Value::String(text) => bytes.extend_from_slice(&text.as_bytes()),
-            Value::Number(n) => bytes.extend_from_slice(format_g(*n, 17).as_bytes()),
-            Value::Integer(n) if n.unsigned_abs() < 100_000_000_000_000_000 => {
-                let mut digits = [0; ochre_base::num::I64_TEXT_MAX];
-                bytes.extend_from_slice(ochre_base::num::format_i64(*n, &mut digits));
-            }
-            Value::Integer(n) => bytes.extend_from_slice(format_g(*n as f64, 17).as_bytes()),
+            Value::Number(n) => push_number(*n, *compat, bytes),
+            Value::Integer(n) => push_number(*n as f64, *compat, bytes),
             _ => {
                 let text = b"ERR Lua redis lib command arguments must be strings or integers";
                 return error(text, false);

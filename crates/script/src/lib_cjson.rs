@@ -23,6 +23,9 @@ use crate::lua::{
 /// Hard limit on nesting depth. Each level uses a few hundred bytes of stack.
 const DEPTH_MAX: i32 = 1000;
 
+/// The field of a metatable that makes its table an array.
+const ARRAY_MARK: &str = "__is_cjson_array";
+
 /// The handling of NaN and infinities, which JSON lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Invalid {
@@ -43,6 +46,8 @@ struct Settings {
     encode_invalid: Invalid,
     decode_invalid: bool,
     keep_buffer: bool,
+    /// Decoded arrays get a metatable, so that an empty one stays an array.
+    marks_arrays: bool,
 }
 
 impl Default for Settings {
@@ -57,6 +62,7 @@ impl Default for Settings {
             encode_invalid: Invalid::Refuse,
             decode_invalid: true,
             keep_buffer: true,
+            marks_arrays: false,
         }
     }
 }
@@ -127,6 +133,13 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
             Invalid::Accept => Value::Boolean(true),
             Invalid::Null => Value::String(lua.create_string("null").map_err(broken)?),
         }]))
+    })?;
+    add("decode_array_with_array_mt", |_, shared, args| {
+        let name = "decode_array_with_array_mt";
+        at_most(args, 1, name)?;
+        let mut settings = shared.borrow_mut();
+        settings.marks_arrays = flag(args, 1, name, settings.marks_arrays)?;
+        Ok(results([Value::Boolean(settings.marks_arrays)]))
     })?;
     add("decode_invalid_numbers", |_, shared, args| {
         at_most(args, 1, "decode_invalid_numbers")?;
@@ -247,6 +260,11 @@ impl Encoder<'_> {
 
     /// The length of an array; `None` for an object.
     fn array_len(&self, table: &Table) -> Native<Option<usize>> {
+        if let Some(meta) = table.metatable()
+            && meta.raw_get::<bool>(ARRAY_MARK).map_err(broken)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
         let (mut max, mut items) = (0f64, 0f64);
         for pair in table.pairs::<Value, Value>() {
             let (key, _) = pair.map_err(broken)?;

@@ -91,6 +91,8 @@ pub(crate) struct Shared<H> {
     pub(crate) out: Vec<u8>,
     /// The RESP version of command replies, as set by `redis.setresp`.
     pub(crate) protocol: Protocol,
+    /// The server whose texts of numbers the commands get.
+    pub(crate) compat: Compat,
     /// The generator behind `math.random`.
     pub(crate) random: Random,
     /// The remaining instruction budget; `None` for no limit.
@@ -235,6 +237,7 @@ impl<H: Host> Vm<H> {
             args: Vec::new(),
             out: Vec::new(),
             protocol: Protocol::Resp2,
+            compat: constants.compat,
             random: Random::unseeded(),
             left: None,
             used: 0,

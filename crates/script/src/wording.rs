@@ -16,7 +16,6 @@ const REWORDED: &[(&str, &str)] = &[
     ("Unknown Redis command", "Unknown command"),
     ("calling Redis command", "calling command"),
     ("redis.", "server."),
-    ("Invalid debug level", "Invalid log level"),
     ("BUSY Redis is busy", "BUSY Valkey is busy"),
 ];
 
@@ -29,6 +28,9 @@ pub fn of(compat: Compat, text: &str) -> Cow<'_, str> {
                 worded = Cow::Owned(worded.replace(theirs, other));
             }
         }
+    }
+    if compat >= Compat::Redis8 && worded.contains("Invalid debug level") {
+        worded = Cow::Owned(worded.replace("Invalid debug level", "Invalid log level"));
     }
     worded
 }

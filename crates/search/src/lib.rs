@@ -45,7 +45,7 @@ use ochre_command::module::Module;
 
 /// The registration of this family.
 pub static MODULE: Module = Module {
-    listed: Some(("search", 21_005)),
+    listed: Some(("search", 80_800)),
     types: &[&suggestions::TYPE],
     commands: commands::TABLES,
     service: Some(|shards| Box::new(service::Search::new(shards))),

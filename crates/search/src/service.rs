@@ -440,8 +440,8 @@ impl Service for Search {
         }
     }
 
-    fn log_definitions(&self, data: &mut Data<'_>) {
-        self.catalog().as_commands(|words| data.effect(words.iter()));
+    fn as_commands(&self, each: &mut dyn FnMut(&[&[u8]])) {
+        self.catalog().as_commands(each);
     }
 
     fn is_behind(&self) -> bool {

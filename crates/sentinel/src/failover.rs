@@ -139,6 +139,7 @@ fn abort(core: &mut Core, primary: &mut Primary, name: &str) {
 
 /// Resets the failover state to idle.
 pub(crate) fn give_up(core: &mut Core, primary: &mut Primary) {
+    end_pause(core, primary);
     if let Some(key) = primary.failover.promoted.take()
         && let Some(replica) = primary.replicas.get_mut(&key)
     {
@@ -333,6 +334,21 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
     }
 }
 
+/// The time from the end of a coordinated handover until the old primary's clients are disconnected, at most.
+const DISCONNECTION_MS: Millis = 5000;
+
+/// Whether this sentinel has paused the writes of the old primary.
+pub(crate) fn has_paused(primary: &Primary) -> bool {
+    primary.failover.cause == Cause::Coordinated && primary.failover.step == Step::WaitPromotion
+}
+
+fn end_pause(core: &mut Core, primary: &Primary) {
+    if has_paused(primary) {
+        let client = server_command(&primary.options, "client");
+        core.send(primary.node.link, Purpose::Other, &[&*client, "UNPAUSE"]);
+    }
+}
+
 /// Asks the live primary to hand over to a replica: it stops writes, waits until the replica has everything, and only
 /// then lets it take over.
 fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
@@ -341,6 +357,10 @@ fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     // The pause holds the hello messages of all sentinels, and their PINGs behind those. It must end
     // before they find the primary down, and replace it without its help.
     let timeout = primary.options.failover_timeout.min(primary.options.down_after / 2).max(1);
+    // FAILOVER releases the writers as soon as it has ended. They would get READONLY before they are disconnected.
+    let pause = (timeout + (primary.options.down_after / 4).min(DISCONNECTION_MS)).to_string();
+    let client = server_command(&primary.options, "client");
+    core.send(primary.node.link, Purpose::Other, &[&*client, "PAUSE", &pause, "WRITE"]);
     let args = [
         server_command(&primary.options, "failover"),
         "TO".to_owned(),
@@ -389,7 +409,6 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
 /// Handles the promoted replica's confirmation that it is now a primary.
 pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     primary.config_epoch = primary.failover.epoch;
-    go(core, primary, Step::Reconfigure);
     if primary.failover.cause == Cause::Coordinated {
         // FAILOVER swapped the roles. Persist them and disconnect clients.
         let command = |name: &str| server_command(&primary.options, name);
@@ -402,6 +421,8 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
             }
         }
     }
+    end_pause(core, primary);
+    go(core, primary, Step::Reconfigure);
     core.persist();
     warn_of(core, primary, "+promoted-slave", key);
     if core.simulated.after_promotion {

@@ -6,6 +6,7 @@ use ochre_base::clock::Millis;
 use ochre_resp::parse::Value;
 
 use crate::HELLO_CHANNEL;
+use crate::failover;
 use crate::hello;
 use crate::link::{Kind, LinkId, Purpose, State, Target};
 use crate::machine::Core;
@@ -38,7 +39,8 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
         || primary.node.is_down()
         || primary.odown_since.is_some()
         || primary.is_failing_over();
-    let rounds = Round { options: &primary.options, hello, busy };
+    let rounds =
+        Round { options: &primary.options, hello, busy, has_paused: failover::has_paused(primary) };
     rounds.node(core, &mut primary.node, Part::Primary, is_suspect);
     for replica in primary.replicas.values_mut() {
         let lags = replica.node.info_at.is_some() && !replica.link_up;
@@ -53,6 +55,8 @@ struct Round<'a> {
     options: &'a Options,
     hello: hello::Text<'a>,
     busy: bool,
+    /// This sentinel has paused the writes of the primary.
+    has_paused: bool,
 }
 
 impl Round<'_> {
@@ -72,7 +76,8 @@ impl Round<'_> {
         }
         ping(core, node.link, self.options);
         // A FAILOVER pauses PUBLISH, and with it all later commands on the link.
-        if now - node.hello_sent_at > core.timing.publish_period && node.failover_since.is_none() {
+        let is_paused = node.failover_since.is_some() || part == Part::Primary && self.has_paused;
+        if now - node.hello_sent_at > core.timing.publish_period && !is_paused {
             let text = self.hello.encode(core, node.link);
             let name = renamed(self.options, part, "publish");
             if core.send(node.link, Purpose::Hello, &[&*name, HELLO_CHANNEL, &text]) {

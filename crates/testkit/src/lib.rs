@@ -10,6 +10,7 @@
 //! * [`sample`]: a key of every type, and arbitrary commands on them;
 //! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
+//! * `transcript`: the recorded replies that stand in for such a server;
 //! * [`simulation`], [`child`], [`time`]: the same test on real or on simulated processes;
 //! * [`skip`]: the one way to leave a check out, so that it is counted.
 //!
@@ -32,6 +33,7 @@ pub mod server;
 pub mod simulation;
 pub mod skip;
 pub mod time;
+mod transcript;
 
 pub use access::{NO_PASSWORD, login, login_options, set_login};
 pub use folder::Folder;

@@ -29,11 +29,14 @@ use crate::Value;
 use crate::line::{quoted, show, words};
 use crate::raw::{Client, wait_until};
 use crate::server::{Program, Server};
+use crate::transcript::Transcript;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 
 /// Maximum differences displayed per script.
-const SHOWN_MAX: usize = 15;
+const SHOWN_MAX: usize = 40;
 
 /// Number of preceding commands displayed with a difference.
 const HISTORY_MAX: usize = 8;
@@ -58,6 +61,8 @@ pub enum Norm {
     Deep,
     /// Allows integers to differ by up to this amount.
     Near(i64),
+    /// Lets dates and very long TTLs that are [`Norm::Near`] differ by so many milliseconds more.
+    Aged(i64),
     /// Compares numbers to 15 digits.
     Float,
     /// Compares only the code of an error.
@@ -76,7 +81,10 @@ pub enum Norm {
 #[derive(Debug)]
 pub struct Pair {
     ours: Server,
-    theirs: Server,
+    /// `None` if the transcript answers.
+    theirs: Option<Server>,
+    their_name: String,
+    transcript: Option<Arc<Mutex<Transcript>>>,
     clients: BTreeMap<String, (Client, Client)>,
     resp: Resp,
     label: String,
@@ -92,9 +100,27 @@ impl Pair {
 
     /// Starts both servers with `options`, and passes `own` (such as `--compat`) only to Ochre.
     pub fn start_as(oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
+        Pair::new(oracle, options, own, None)
+    }
+
+    /// Like [`Pair::start_as`], but the reference may be a transcript in `folder`, which needs no
+    /// installed server. The test must send it the same commands in every run.
+    pub fn recorded(folder: &Path, oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
+        Pair::new(oracle, options, own, Some(Transcript::next(folder, oracle)))
+    }
+
+    fn new(
+        oracle: &Program,
+        options: &[&str],
+        own: &[&str],
+        transcript: Option<Transcript>,
+    ) -> Pair {
+        let is_real = transcript.as_ref().is_none_or(|it| it.age_ms().is_none());
         Pair {
             ours: Server::ochre(&[options, own].concat()),
-            theirs: Server::start(oracle, options),
+            theirs: is_real.then(|| Server::start(oracle, options)),
+            their_name: oracle.name(),
+            transcript: transcript.map(|it| Arc::new(Mutex::new(it))),
             clients: BTreeMap::new(),
             resp: Resp::Two,
             label: String::new(),
@@ -110,7 +136,13 @@ impl Pair {
 
     /// The reference server.
     pub fn theirs(&mut self) -> &mut Server {
-        &mut self.theirs
+        assert!(self.transcript.is_none(), "a recorded pair has only `Pair::client`");
+        self.theirs.as_mut().expect("a real server")
+    }
+
+    /// The name of the reference server.
+    pub fn their_name(&self) -> &str {
+        &self.their_name
     }
 
     /// Drops all clients and data and continues in the given protocol; `label` identifies the
@@ -129,7 +161,9 @@ impl Pair {
     /// The two connections of a named client.
     pub fn client(&mut self, name: &str) -> (&mut Client, &mut Client) {
         let (ours, theirs) = self.clients.entry(name.to_owned()).or_insert_with(|| {
-            let mut pair = (self.ours.client(), self.theirs.client());
+            let port = self.theirs.as_ref().map(Server::port);
+            let mut pair =
+                (self.ours.client(), Client::of_reference(port, self.transcript.clone()));
             if self.resp == Resp::Three {
                 pair.0.cmd(&["HELLO", "3"]);
                 pair.1.cmd(&["HELLO", "3"]);
@@ -203,7 +237,7 @@ impl Pair {
                 self.clients.remove(rest.trim());
             }
             "blocked" => {
-                for server in [&self.ours, &self.theirs] {
+                for server in std::iter::once(&self.ours).chain(&self.theirs) {
                     let mut control = server.client();
                     wait_until(&format!("{} has {rest} blocked", server.name()), || {
                         (control.info("clients", "blocked_clients") == rest).then_some(())
@@ -213,14 +247,18 @@ impl Pair {
             "until" => {
                 let (expected, command) = rest.split_once(' ').unwrap_or((rest, ""));
                 let args = words(command);
+                // A transcript has no polls, because their number varies.
+                let transcript = self.client("a").1.transcript.take();
+                let is_real = self.theirs.is_some();
                 let (ours, theirs) = self.client("a");
-                for client in [ours, theirs] {
+                for client in std::iter::once(ours).chain(is_real.then_some(theirs)) {
                     wait_until(text, || {
                         let value = client.cmd(&args);
                         (value.integer().map(|n| n.to_string()).as_deref() == Some(expected))
                             .then_some(())
                     });
                 }
+                self.client("a").1.transcript = transcript;
             }
             _ => panic!("unknown directive @{text}"),
         }
@@ -270,14 +308,26 @@ impl Pair {
         self.remember(name, command);
         let args = words(command);
         let (ours, theirs) = self.client(name);
-        let (ours, _) = (ours.cmd(&args), theirs.cmd(&args));
+        theirs.cmd(&args);
+        let ours = ours.cmd(&args);
         if show(&ours) != expected.trim() {
             self.differs(&show(&ours), expected.trim());
         }
     }
 
-    fn compare(&mut self, ours: &Value, theirs: &Value, norms: &[Norm]) {
-        if !same(ours, theirs, norms) {
+    /// Sends a command to both servers, and returns Ochre's reply and the other one.
+    pub fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> [Value; 2] {
+        self.remember("a", &quoted(args));
+        let (ours, theirs) = self.client("a");
+        [ours.cmd(args), theirs.cmd(args)]
+    }
+
+    /// Records a difference unless the replies are the same by these rules.
+    pub fn compare(&mut self, ours: &Value, theirs: &Value, norms: &[Norm]) {
+        let age_ms =
+            self.transcript.as_ref().and_then(|it| it.lock().expect("a transcript").age_ms());
+        let aged = age_ms.map(Norm::Aged);
+        if !same(ours, theirs, &[norms, aged.as_slice()].concat()) {
             self.differs(&show(ours), &show(theirs));
         }
     }
@@ -309,13 +359,16 @@ impl Pair {
         format!(
             "{} differences from {}:\n{}",
             self.differences.len(),
-            self.theirs.name(),
+            self.their_name,
             shown.join("\n")
         )
     }
 
     /// Fails if there were differences.
     pub fn finish(self) {
+        if let Some(transcript) = &self.transcript {
+            transcript.lock().expect("a transcript").finish();
+        }
         assert!(self.differences.is_empty(), "{}", self.report());
     }
 }
@@ -379,9 +432,9 @@ pub fn same(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {
             Norm::Pairs => [&mut ours, &mut theirs].into_iter().for_each(sort_pairs),
             Norm::Deep => [&mut ours, &mut theirs].into_iter().for_each(sort_deep),
             Norm::Except(name) => {
-                [&mut ours, &mut theirs].into_iter().for_each(|it| blank(it, name))
+                [&mut ours, &mut theirs].into_iter().for_each(|it| blank(it, name));
             }
-            Norm::Near(_) | Norm::Float => {}
+            Norm::Near(_) | Norm::Aged(_) | Norm::Float => {}
         }
     }
     alike(&ours, &theirs, norms)
@@ -412,7 +465,11 @@ fn alike(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {
     };
     match (ours, theirs) {
         (Value::Integer(a), Value::Integer(b)) => {
-            a == b || near.is_some_and(|n| *a > 0 && *b > 0 && (a - b).abs() <= n)
+            const YEAR_S: i64 = 365 * 86_400;
+            let age_ms =
+                norms.iter().find_map(|n| if let Norm::Aged(ms) = n { Some(*ms) } else { None });
+            let more = age_ms.filter(|_| *a > YEAR_S).map_or(0, |ms| ms + 60_000);
+            a == b || near.is_some_and(|n| *a > 0 && *b > 0 && (a - b).abs() <= n + more)
         }
         (Value::Array(a), Value::Array(b))
         | (Value::Set(a), Value::Set(b))

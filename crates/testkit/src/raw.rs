@@ -6,6 +6,7 @@
 //! The functions named `try_*` return errors; the others panic with the command that failed.
 
 use crate::time::{Instant, sleep};
+use crate::transcript::Transcript;
 use crate::{Value, access, line};
 use ochre_net::client::Stream;
 use ochre_os::net::Socket;
@@ -14,6 +15,7 @@ use std::io::{self, ErrorKind};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The default reply timeout. Long, because a loaded two-core machine stalls a process for seconds;
@@ -24,6 +26,8 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Client {
     inner: ochre_net::client::Client,
+    /// The transcript that gets the requests and the replies, or that the replies come from.
+    pub(crate) transcript: Option<Arc<Mutex<Transcript>>>,
     patience: Duration,
     /// The reply to AUTH is still unread. It is read lazily, because the server may be stalled.
     logs_in: bool,
@@ -67,7 +71,22 @@ impl Client {
     }
 
     fn over(stream: Stream) -> Client {
-        Client { inner: ochre_net::client::Client::new(stream), patience: PATIENCE, logs_in: false }
+        let inner = ochre_net::client::Client::new(stream);
+        Client { inner, transcript: None, patience: PATIENCE, logs_in: false }
+    }
+
+    /// A client of a reference server, or of its transcript alone if there is no `port`.
+    pub(crate) fn of_reference(
+        port: Option<u16>,
+        transcript: Option<Arc<Mutex<Transcript>>>,
+    ) -> Client {
+        let unconnected =
+            || Client::over(Stream::Unix(UnixStream::pair().expect("sockets").0.into()));
+        Client { transcript, ..port.map_or_else(unconnected, Client::connect) }
+    }
+
+    fn transcript(&self) -> Option<MutexGuard<'_, Transcript>> {
+        Some(self.transcript.as_ref()?.lock().expect("no other client has panicked"))
     }
 
     /// Sets the reply timeout.
@@ -131,11 +150,17 @@ impl Client {
     pub fn try_send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<()> {
         let mut out = Vec::new();
         push_command(&mut out, args);
-        self.inner.send(&out)
+        self.try_send_raw(&out)
     }
 
     /// Sends raw bytes.
     pub fn try_send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if let Some(mut transcript) = self.transcript() {
+            transcript.note_request(bytes);
+            if transcript.age_ms().is_some() {
+                return Ok(());
+            }
+        }
         self.inner.send(bytes)
     }
 
@@ -164,6 +189,9 @@ impl Client {
 
     /// Reads the next reply, or returns `None` after `wait`.
     pub fn reply_within(&mut self, wait: Duration) -> io::Result<Option<Value>> {
+        if let Some(mut played) = self.transcript().filter(|it| it.age_ms().is_some()) {
+            return Ok(Some(played.play()));
+        }
         let deadline = Instant::now() + wait;
         match self.pass_login(deadline)? {
             Filled::Some => {}
@@ -172,6 +200,9 @@ impl Client {
         }
         loop {
             if let Some(value) = self.inner.received_reply()? {
+                if let Some(mut transcript) = self.transcript() {
+                    transcript.note_reply(&value);
+                }
                 return Ok(Some(value));
             }
             match self.fill(deadline)? {

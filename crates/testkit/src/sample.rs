@@ -69,15 +69,21 @@ const ADD_INDEXED: &str = "
     HSET doc:# text 'a b word#' n # tag t# v abcdefgh";
 const INDEXED_MAX: usize = 500;
 
-const NUMBERS: &str = "1 0 2 -1 1 3 10 -5 100 0.5 1000000 -1000000 2147483648 9223372036854775807 \
+const NUMBERS: &str = "1 0 2 -1 1 3 10 -5 100 0.5 19.99 -0 1152921504606846976 1000000 -1000000 2147483648 9223372036854775807 \
     -9223372036854775808 18446744073709551615 1e308 inf -inf nan";
 const WORDS: &str = "1 m1 2 0 - + * $ > (1 [m -inf +inf 1-1 a word1 n @n text g u8 #1 avg COUNT SUM \
-    abcdefgh \"s\" [1,2] {\"k\":{}} m* 9223372036854775807 1000000";
+    abcdefgh \"s\" [1,2] {\"k\":{}} m* 19.99 9223372036854775807 1000000";
 const PATHS: &str = "$ . $.a $.a[*] $..n $.n $.text $.o $.o.t $.a[0,0] $..* $.a[?(@.n>1)] $.new";
 const QUERIES: &str = "* a word* @n:[0,9] @tag:{t1} -a|b %word% \"a\" *=>[KNN";
 
 /// Creates each of [`KEYS`] with about `size` elements, and the indexes `idx` and `jdx`.
 pub fn fill(client: &mut Client, size: usize) {
+    fill_with(client, size, |_| true);
+}
+
+/// Like [`fill`], with only the commands whose names are `chosen`.
+pub fn fill_with(client: &mut Client, size: usize, chosen: impl Fn(&str) -> bool) {
+    let is_chosen = |line: &&str| line.split_whitespace().next().is_some_and(&chosen);
     let mut lines = vec![CREATE.to_owned()];
     for number in 1..=size {
         let indexed = if number <= INDEXED_MAX { ADD_INDEXED } else { "" };
@@ -85,7 +91,7 @@ pub fn fill(client: &mut Client, size: usize) {
     }
     lines.push("XREADGROUP GROUP g c COUNT 2 STREAMS stream >".to_owned());
     for batch in lines.chunks(100) {
-        let commands = batch.iter().flat_map(|it| it.lines()).filter(|it| !it.is_empty());
+        let commands = batch.iter().flat_map(|it| it.lines()).filter(is_chosen);
         let commands = Vec::from_iter(commands);
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| push_command(&mut bytes, &line::words(command)));
@@ -132,7 +138,9 @@ impl Choices<'_> {
 pub struct Row {
     /// The name, with a bar before a subcommand.
     pub name: String,
-    /// The flags of COMMAND INFO, joined by spaces.
+    /// The group of COMMAND DOCS.
+    pub group: String,
+    /// The flags and the tips of COMMAND INFO, joined by spaces.
     pub flags: String,
     /// The one of [`KEYS`] that suits the command, if any.
     pub key: Option<&'static str>,
@@ -170,7 +178,8 @@ pub fn rows(client: &mut Client) -> Vec<Row> {
             continue;
         }
         let info = client.cmd(&["COMMAND", "INFO", name]);
-        let flags = items(items(items(Some(&info)).first()).get(2));
+        let facts = items(items(Some(&info)).first());
+        let flags = [items(facts.get(2)), items(facts.get(7))].concat();
         let family = match name.split_once('.') {
             Some((prefix, _)) => prefix,
             None if group == "module" => "vectors",
@@ -178,6 +187,7 @@ pub fn rows(client: &mut Client) -> Vec<Row> {
         };
         rows.push(Row {
             name: name.to_owned(),
+            group: group.to_owned(),
             flags: Vec::from_iter(flags.iter().map(|flag| text(Some(flag)))).join(" "),
             key: KEYS.into_iter().find(|key| *key == family),
             arguments: items(field(&pair[1], "arguments")).to_vec(),

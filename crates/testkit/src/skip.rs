@@ -56,6 +56,6 @@ pub fn may_use(tool: &str, is_installed: bool) -> bool {
     is_installed
 }
 
-fn is_tier(name: &str) -> bool {
+pub(crate) fn is_tier(name: &str) -> bool {
     std::env::var_os("OCHRE_TIER").is_some_and(|tier| tier == name)
 }

@@ -5,7 +5,7 @@
 //! saved with these parts, where `:d` marks a double:
 //!
 //! ```text
-//! sum, count, last   value:d
+//! sum, count*, last  value:d
 //! avg                sum:d  count:d  1 if the sum is a mean
 //! min, max, range    max:d  min:d
 //! first              value:d  1 if empty
@@ -40,13 +40,19 @@ pub(crate) enum Aggregator {
     VarS,
     /// The time-weighted average: the mean height of the line through the samples.
     Twa,
+    CountNan,
+    CountAll,
 }
 
-use Aggregator::{Avg, Count, First, Last, Max, Min, Range, StdP, StdS, Sum, Twa, VarP, VarS};
+use Aggregator::{
+    Avg, Count, CountAll, CountNan, First, Last, Max, Min, Range, StdP, StdS, Sum, Twa, VarP, VarS,
+};
 
 impl Aggregator {
-    pub(crate) const ALL: [Self; 13] =
-        [Min, Max, Sum, Avg, Count, First, Last, Range, StdP, StdS, VarP, VarS, Twa];
+    pub(crate) const ALL: [Self; 15] = [
+        Min, Max, Sum, Avg, Count, First, Last, Range, StdP, StdS, VarP, VarS, Twa, CountNan,
+        CountAll,
+    ];
 
     pub(crate) fn parse(word: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|it| is(word, it.name()))
@@ -67,7 +73,20 @@ impl Aggregator {
             VarP => "var.p",
             VarS => "var.s",
             Twa => "twa",
+            CountNan => "countnan",
+            CountAll => "countall",
         }
+    }
+
+    /// Whether a sample with this value exists for the aggregator. NaN does only for two of them.
+    #[inline]
+    pub(crate) fn takes(self, value: f64) -> bool {
+        !value.is_nan() || matches!(self, CountNan | CountAll)
+    }
+
+    /// The result for a bucket without samples, where it does not depend on other buckets.
+    pub(crate) fn of_nothing(self) -> f64 {
+        if matches!(self, Sum | Count | CountNan | CountAll) { 0.0 } else { f64::NAN }
     }
 }
 
@@ -122,8 +141,12 @@ impl Accumulator {
     #[inline]
     pub(crate) fn add(&mut self, sample: Sample) {
         let value = sample.value;
+        if !self.aggregator.takes(value) {
+            return;
+        }
         match self.aggregator {
-            Count => {}
+            Count | CountAll => {}
+            CountNan => self.sum += f64::from(value.is_nan()),
             Sum => self.sum += value,
             Avg => self.add_to_average(value),
             Min => self.min = lower(self.min, value),
@@ -177,7 +200,8 @@ impl Accumulator {
     pub(crate) fn try_add_block(&mut self, block: &Summary) -> bool {
         let is_exact = !self.is_mean && self.sum.abs() <= EXACT_SUM_MAX && self.sum.fract() == 0.0;
         match (self.aggregator, block.exact_sum) {
-            (Count, _) => {}
+            _ if block.has_nan => return false,
+            (Count | CountAll | CountNan, _) => {}
             (Sum | Avg, Some(sum)) if is_exact => self.sum += sum,
             (Min | Max | Range, _) => {
                 (self.min, self.max) = (lower(self.min, block.min), higher(self.max, block.max));
@@ -194,8 +218,8 @@ impl Accumulator {
     /// The result for the samples so far. There must be at least one.
     pub(crate) fn value(&self) -> f64 {
         match self.aggregator {
-            Count => self.count as f64,
-            Sum => self.sum,
+            Count | CountAll => self.count as f64,
+            Sum | CountNan => self.sum,
             Avg if self.is_mean => self.sum,
             Avg => self.sum / self.count as f64,
             Min => self.min,
@@ -229,8 +253,8 @@ impl Accumulator {
         let flag = |flag: bool| Integer(flag.into());
         let (start, end) = bucket.map_or((0, 0), |it| (it.first, it.end()));
         let parts: &[Part<'_>] = match self.aggregator {
-            Count => &[Double(self.count as f64)],
-            Sum => &[Double(self.sum)],
+            Count | CountAll => &[Double(self.count as f64)],
+            Sum | CountNan => &[Double(self.sum)],
             Avg => &[Double(self.sum), Double(self.count as f64), flag(self.is_mean)],
             Min | Max | Range => &[Double(self.max), Double(self.min)],
             First => &[Double(self.kept.value), flag(self.count == 0)],
@@ -257,10 +281,11 @@ impl Accumulator {
     /// Reads what [`Accumulator::save`] has written.
     pub(crate) fn load(aggregator: Aggregator, next: NextPart<'_>) -> Result<Self, Corrupt> {
         let time = |part: Part<'_>| Time::try_from(part.integer()?).map_err(|_| Corrupt);
-        let mut it = Self::new(aggregator);
+        // Some aggregators do not save their count.
+        let mut it = Self { count: 1, ..Self::new(aggregator) };
         match aggregator {
-            Count => it.count = next()?.double()? as u64,
-            Sum => it.sum = next()?.double()?,
+            Count | CountAll => it.count = next()?.double()? as u64,
+            Sum | CountNan => it.sum = next()?.double()?,
             Avg => {
                 (it.sum, it.count) = (next()?.double()?, next()?.double()? as u64);
                 it.is_mean = next()?.integer()? != 0;

@@ -35,6 +35,7 @@ pub(crate) struct Summary {
     pub(crate) count: usize,
     pub(crate) first: Sample,
     pub(crate) last: Sample,
+    pub(crate) has_nan: bool,
     /// The extremes, without NaN.
     pub(crate) min: f64,
     pub(crate) max: f64,
@@ -65,6 +66,7 @@ impl Block {
             count: samples.len(),
             first: samples[0],
             last: samples[samples.len() - 1],
+            has_nan: values().any(f64::is_nan),
             min: values().fold(f64::MAX, lower),
             max: values().fold(f64::MIN, higher),
             exact_sum: is_exact.then(|| values().sum()),

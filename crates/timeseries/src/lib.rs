@@ -31,7 +31,7 @@ use ochre_command::module::Module;
 
 /// The registration of this family.
 pub static MODULE: Module = Module {
-    listed: Some(("timeseries", 11202)),
+    listed: Some(("timeseries", 80_800)),
     types: &[&series::SERIES],
     commands: &[commands::COMMANDS],
     renamed: Some(commands::renamed),

@@ -52,6 +52,8 @@ pub(crate) struct Query {
     /// FILTER_BY_VALUE: the lowest and the highest value.
     pub(crate) values: Option<(f64, f64)>,
     pub(crate) aggregation: Option<Aggregation>,
+    /// The aggregators after the first one. Each gives every bucket one more value.
+    pub(crate) more: Vec<Aggregator>,
 }
 
 /// The arguments that belong to AGGREGATION.
@@ -96,6 +98,26 @@ impl Query {
         buckets.finish()
     }
 
+    /// All aggregators, in the order of their values.
+    pub(crate) fn aggregators(&self) -> Vec<Aggregator> {
+        self.aggregation.iter().map(|it| it.aggregator).chain(self.more.iter().copied()).collect()
+    }
+
+    /// Computes the values of all aggregators, for each bucket that has any.
+    pub(crate) fn run_all(&self, input: Input<'_>) -> Result<Vec<(Time, Vec<f64>)>, Stop> {
+        let aggregators = self.aggregators();
+        let nothing = Vec::from_iter(aggregators.iter().map(|it| it.of_nothing()));
+        let mut rows = BTreeMap::new();
+        for (column, aggregator) in aggregators.into_iter().enumerate() {
+            let aggregation = self.aggregation.map(|it| Aggregation { aggregator, ..it });
+            for sample in (Self { aggregation, ..self.clone() }).run(input)? {
+                token::check()?;
+                rows.entry(sample.time).or_insert_with(|| nothing.clone())[column] = sample.value;
+            }
+        }
+        Ok(self.order.of(rows.into_iter()).take(self.count).collect())
+    }
+
     fn scan(&self, input: Input<'_>, sink: &mut impl Sink) -> Result<(), Stop> {
         let (from, to) = (self.from.max(input.floor), self.to);
         // A client may have written beyond the open bucket.
@@ -125,7 +147,8 @@ impl Query {
     }
 
     fn includes(&self, sample: Sample) -> bool {
-        self.values.is_none_or(|(min, max)| (min..=max).contains(&sample.value))
+        self.aggregation.is_none_or(|it| it.aggregator.takes(sample.value))
+            && self.values.is_none_or(|(min, max)| (min..=max).contains(&sample.value))
             && self.times.as_ref().is_none_or(|times| times.binary_search(&sample.time).is_ok())
     }
 
@@ -268,13 +291,12 @@ impl Buckets<'_> {
             token::check()?;
             token::reserve(size_of_val(self.results.as_slice()))?;
             let value = match self.aggregation.aggregator {
-                Aggregator::Sum | Aggregator::Count => 0.0,
                 Aggregator::Last => previous.value,
                 Aggregator::Twa => {
                     let (near, far) = self.edges(bucket);
                     (interpolate(previous, next, near) + interpolate(previous, next, far)) / 2.0
                 }
-                _ => f64::NAN,
+                other => other.of_nothing(),
             };
             start = self.report(bucket, value);
         }
@@ -312,13 +334,10 @@ impl Reduction {
         Self { reducer, by_time: BTreeMap::new() }
     }
 
-    /// Adds the results of one series. NaN stands for an empty bucket, and does not count.
+    /// Adds the results of one series.
     pub(crate) fn add(&mut self, results: &[Sample]) {
         for sample in results {
-            let state = self.by_time.entry(sample.time).or_insert(Accumulator::new(self.reducer));
-            if !sample.value.is_nan() {
-                state.add(*sample);
-            }
+            self.by_time.entry(sample.time).or_insert(Accumulator::new(self.reducer)).add(*sample);
         }
     }
 

@@ -49,7 +49,8 @@ pub(crate) struct Source<'a> {
 impl Rule {
     /// The value of the open bucket so far.
     pub(crate) fn latest(&self) -> Option<Sample> {
-        Some(Sample { time: self.open?.first, value: self.state.value() })
+        let open = self.open.filter(|_| !self.state.is_empty())?;
+        Some(Sample { time: open.first, value: self.state.value() })
     }
 
     /// Takes the source's newest sample. Returns the bucket that this closes. O(1).
@@ -107,7 +108,7 @@ impl Rule {
     }
 
     /// Makes the bucket of the newest sample the open one.
-    fn reopen(&mut self, source: Source<'_>) {
+    pub(crate) fn reopen(&mut self, source: Source<'_>) {
         self.open = source.samples.last().map(|last| self.grid.bucket(last.time));
         let state = self.open.map(|bucket| self.gather(source, bucket));
         self.state = state.unwrap_or(Accumulator::new(self.state.aggregator()));
@@ -128,7 +129,7 @@ impl Rule {
     fn gather(&self, Source { samples, floor }: Source<'_>, bucket: Bucket) -> Accumulator {
         let mut state = Accumulator::new(self.state.aggregator());
         samples.each(bucket.first.max(floor), bucket.last, |sample| {
-            if state.is_empty() {
+            if state.is_empty() && !sample.value.is_nan() {
                 let before = || samples.last_within(floor, bucket.first - 1);
                 state.add_edge(bucket.first, sample, before);
             }

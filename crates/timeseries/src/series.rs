@@ -23,7 +23,11 @@ pub(crate) static SERIES: ModuleType = ModuleType {
     encoding: "raw",
     rdb: RdbName { name: "TSDB-TYPE", version: 8 },
     is_portable: true,
-    load: |next| Ok(Box::new(payload::load(next)?)),
+    load: |next| {
+        let mut series = payload::load(next)?;
+        series.after_load();
+        Ok(Box::new(series))
+    },
 };
 
 /// The values that CHUNK_SIZE may have in RedisTimeSeries.
@@ -65,6 +69,7 @@ impl Policy {
             Self::Block => Err(Refusal::Duplicate),
             Self::Last => Ok(new),
             Self::First => Ok(old),
+            _ if old.is_nan() != new.is_nan() => Err(Refusal::NotANumber),
             Self::Min => Ok(lower(old, new)),
             Self::Max => Ok(higher(old, new)),
             Self::Sum => Ok(old + new),
@@ -102,6 +107,8 @@ impl Default for Settings {
 pub(crate) enum Refusal {
     TooOld,
     Duplicate,
+    /// The policy would have to combine NaN with a number.
+    NotANumber,
     /// It is too near to the newest sample, which has this time.
     Ignored(Time),
 }
@@ -190,6 +197,15 @@ impl Series {
             change.map(|change| (rule.destination.clone(), change))
         });
         changes.collect()
+    }
+
+    /// Computes the open buckets anew if they may hold only NaN. A file does not tell that.
+    pub(crate) fn after_load(&mut self) {
+        if self.samples.last().is_some_and(|last| last.value.is_nan()) {
+            let source = Source { samples: &self.samples, floor: self.floor() };
+            let open = self.links.rules_mut().iter_mut().filter(|rule| rule.open.is_some());
+            open.for_each(|rule| rule.reopen(source));
+        }
     }
 
     /// Removes the samples from `from` to `to` and runs the rules. Also returns their number.

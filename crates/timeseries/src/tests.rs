@@ -34,7 +34,16 @@ fn query(from: Time, to: Time, order: Order, buckets: Option<(Aggregator, Grid)>
         offset: 0,
         reports_empty: false,
     });
-    Query { from, to, order, count: usize::MAX, times: None, values: None, aggregation }
+    Query {
+        from,
+        to,
+        order,
+        count: usize::MAX,
+        times: None,
+        values: None,
+        aggregation,
+        more: Vec::new(),
+    }
 }
 
 /// Samples in a form in which NaN equals itself.

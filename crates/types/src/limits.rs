@@ -13,7 +13,7 @@ use ochre_base::module_settings::ModuleSettings;
 use crate::stream::BlockLimit;
 
 /// Conversion thresholds of all collection types.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Limits {
     /// Maximum fields of a hash that is a listpack.
     pub hash_max_listpack_entries: usize,

@@ -102,6 +102,15 @@ fn version(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
     let numbers = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     say!("  {family} {version}");
+    let compat = match *family {
+        "Valkey" => Some("valkey-9"),
+        _ if numbers <= (7, 0) => Some("redis-7.0"),
+        _ if numbers < (8, 0) => Some("redis-7.2"),
+        _ => None,
+    };
+    findings.notes.extend(compat.map(|compat| {
+        format!("Ochre answers as Redis 8.8 by default. For the replies that your clients know, set: compat {compat}")
+    }));
     if numbers > *newest || numbers < (6, 2) {
         findings.unchecked.insert(format!(
             "{family} {version} is not among the versions that Ochre is tested with"

@@ -82,6 +82,7 @@ impl Settings {
             log_timestamp_format: TimestampFormat::of(
                 config.int(const { id("log-timestamp-format") }),
             ),
+            log_hides_keys: config.boolean(const { id("hide-user-data-from-log") }),
             syslog_enabled: config.boolean(const { id("syslog-enabled") }),
             syslog_ident: text_of(config.text(const { id("syslog-ident") })),
             syslog_facility: config.int(const { id("syslog-facility") }) as i32,
@@ -138,6 +139,7 @@ impl Settings {
             append_name: text_of(config.text(const { id("appendfilename") })),
             aof_keeps_history: config.boolean(const { id("aof-disable-auto-gc") }),
             aof_timestamps: config.boolean(const { id("aof-timestamp-enabled") }),
+            aof_has_snapshot: config.boolean(const { id("aof-use-rdb-preamble") }),
             key_load_delay: config.int(const { id("key-load-delay") }),
             key_save_delay: config.int(const { id("rdb-key-save-delay") }),
             aof_load_truncated: config.boolean(const { id("aof-load-truncated") }),

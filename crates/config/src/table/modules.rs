@@ -24,11 +24,6 @@ const fn analysis(name: &'static str, kind: Kind, default: &'static str) -> Dire
     row(name, kind, default, "Changes how text is indexed.").later("another analysis of text")
 }
 
-/// A default for the filters that an addition creates.
-const fn filters(name: &'static str, kind: Kind, default: &'static str) -> Directive {
-    row(name, kind, default, "A default of new filters.").later("other defaults for filters")
-}
-
 pub(super) const ROWS: &[Directive] = &[
     row(
         "search-timeout",
@@ -68,7 +63,7 @@ pub(super) const ROWS: &[Directive] = &[
         "-1",
         "Largest count in LIMIT of FT.AGGREGATE.",
     )
-    .inert("an aggregation is limited to 512 MB instead"),
+    .inert("`command-memory-limit` bounds an aggregation"),
     row(
         "search-cursor-max-idle",
         count(1, i64::MAX, "ms"),
@@ -115,31 +110,52 @@ pub(super) const ROWS: &[Directive] = &[
         count(48, 1 << 20, "bytes"),
         "4096",
         "CHUNK_SIZE of a new time series.",
-    )
-    .inert("samples are kept in blocks of 512"),
+    ),
     row(
         "ts-encoding",
         Kind::Choice(&[("compressed", 0), ("uncompressed", 1)]),
         "compressed",
         "ENCODING of a new time series.",
-    )
-    .inert("a series is compressed unless its own command says otherwise"),
+    ),
     row("ts-num-threads", number(1, 16), "3", "Threads for queries by label in a cluster.")
         .inert("such queries run on one server only"),
     row("ts-compaction-policy", Kind::Text, "", "Compaction rules of new time series.")
         .later("automatic compaction rules"),
-    row("ts-ignore-max-time-diff", ANY, "0", "IGNORE of a new time series.")
-        .later("a default for IGNORE"),
-    row("ts-ignore-max-val-diff", Kind::Text, "0", "IGNORE of a new time series.")
-        .later("a default for IGNORE"),
-    filters("bf-error-rate", Kind::Text, "0.01"),
-    filters("bf-expansion-factor", ANY, "2"),
-    filters("bf-initial-size", ANY, "100"),
-    filters("cf-bucket-size", ANY, "2"),
-    filters("cf-expansion-factor", ANY, "1"),
-    filters("cf-initial-size", ANY, "1024"),
-    filters("cf-max-expansions", ANY, "32"),
-    filters("cf-max-iterations", ANY, "20"),
+    row(
+        "ts-ignore-max-time-diff",
+        count(0, i64::MAX, "ms"),
+        "0",
+        "The time of IGNORE for a new time series.",
+    ),
+    row("ts-ignore-max-val-diff", Kind::Real, "0", "The value of IGNORE for a new time series."),
+    row(
+        "bf-error-rate",
+        Kind::Rate,
+        "0.01",
+        "Error rate of a new Bloom filter; more than 0.25 counts as 0.25.",
+    ),
+    row(
+        "bf-expansion-factor",
+        number(0, 1 << 15),
+        "2",
+        "Growth of a new Bloom filter; 0 for none.",
+    ),
+    row("bf-initial-size", count(1, 1 << 20, "items"), "100", "Capacity of a new Bloom filter."),
+    row("cf-bucket-size", count(1, 255, "items"), "2", "Size of a bucket of a new cuckoo filter."),
+    row(
+        "cf-expansion-factor",
+        number(0, 1 << 15),
+        "1",
+        "Growth of a new cuckoo filter; 0 for none.",
+    ),
+    row("cf-initial-size", count(2, 1 << 20, "items"), "1024", "Capacity of a new cuckoo filter."),
+    row("cf-max-expansions", number(1, 65_535), "32", "Most tables of a cuckoo filter."),
+    row(
+        "cf-max-iterations",
+        number(1, 65_535),
+        "20",
+        "Most moves of one insertion into a new cuckoo filter.",
+    ),
 ];
 
 /// One argument of a `loadmodule` line.
@@ -200,6 +216,7 @@ pub fn argument_value(id: Id, value: &[u8]) -> &[u8] {
 
 pub(crate) fn settings(config: &Config) -> ModuleSettings {
     let size = |id| usize::try_from(config.int(id)).unwrap_or(usize::MAX);
+    let real = |id| ochre_base::num::parse_f64(config.text(id)).expect("a checked number");
     ModuleSettings {
         query_timeout_ms: config.int(const { id("search-timeout") }) as u64,
         fails_on_timeout: config.int(const { id("search-on-timeout") }) == 1,
@@ -209,5 +226,17 @@ pub(crate) fn settings(config: &Config) -> ModuleSettings {
         results_max: size(const { id("search-max-search-results") }),
         retention_ms: config.int(const { id("ts-retention-policy") }),
         duplicate_policy: size(const { id("ts-duplicate-policy") }),
+        chunk_bytes: size(const { id("ts-chunk-size-bytes") }) as u64 / 8 * 8,
+        compresses_series: size(const { id("ts-encoding") }) == 0,
+        ignored_ms: config.int(const { id("ts-ignore-max-time-diff") }),
+        ignored_value: real(const { id("ts-ignore-max-val-diff") }),
+        bloom_error: real(const { id("bf-error-rate") }).min(0.25),
+        bloom_capacity: size(const { id("bf-initial-size") }) as u64,
+        bloom_expansion: size(const { id("bf-expansion-factor") }) as u32,
+        cuckoo_capacity: size(const { id("cf-initial-size") }) as u64,
+        cuckoo_bucket_size: size(const { id("cf-bucket-size") }) as u16,
+        cuckoo_iterations: size(const { id("cf-max-iterations") }) as u16,
+        cuckoo_expansion: size(const { id("cf-expansion-factor") }) as u16,
+        cuckoo_tables_max: size(const { id("cf-max-expansions") }),
     }
 }

@@ -41,8 +41,12 @@ pub(super) const ROWS: &[Directive] = &[
     row("syslog-enabled", Kind::Bool, "no", "Log to the system's logger as well.").immutable(),
     row("syslog-ident", Kind::Text, "redis", "Name in the system's log.").immutable(),
     row("syslog-facility", FACILITIES, "local0", "Facility in the system's log.").immutable(),
-    row("hide-user-data-from-log", Kind::Bool, "no", "Keep keys and values out of the log.")
-        .inert("keys and values are never logged"),
+    row(
+        "hide-user-data-from-log",
+        Kind::Bool,
+        "no",
+        "Keep the names of keys out of the log. Values are never logged.",
+    ),
     row(
         "slowlog-log-slower-than",
         count(-1, i64::MAX, "us"),

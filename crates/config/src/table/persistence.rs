@@ -107,8 +107,7 @@ pub(super) const ROWS: &[Directive] = &[
         Kind::Bool,
         "yes",
         "Begin a rewritten append-only file with a snapshot.",
-    )
-    .inert(NO_AOF),
+    ),
     row("aof-timestamp-enabled", Kind::Bool, "no", "Write the time into the append-only file."),
     row(
         "aof-rewrite-incremental-fsync",

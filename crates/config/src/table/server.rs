@@ -35,7 +35,7 @@ pub(super) const ROWS: &[Directive] = &[
     row(
         "compat",
         Kind::Choice(&[("redis-7.0", 0), ("redis-7.2", 1), ("redis-8", 2), ("valkey-9", 3)]),
-        "redis-7.2",
+        "redis-8",
         "Server whose version to report, and whose behaviour to follow where they differ. Commands \
          that came later can be called whatever it says.",
     ),

@@ -19,10 +19,10 @@
 //! | [`concurrency`] | guarantees while many clients run at once |
 //! | [`peers`] | compatibility with Redis and Valkey as a whole |
 //!
-//! Most tests are scripts (see `ochre_testkit::oracle`) that run against Ochre and Debian's
-//! redis-server 7.0.15. They compare reply by reply, in RESP2 and RESP3, and for both encodings of
-//! a type. Features that Redis 7.0 lacks are compared with Valkey 9.1 or Redis 8.0 in the second
-//! tier (see `ochre_testkit::skip`). Lines with `==>` pin a reply where the families differ.
+//! Most tests are scripts (see `ochre_testkit::oracle`) that run against Ochre and Redis 8.8, or
+//! Redis Stack for its modules. They compare reply by reply, in RESP2 and RESP3, and for both encodings
+//! of a type. The first tier reads the reference's replies from `transcripts/`. Tests that need a real
+//! process use Debian's redis-server 7.0. Lines with `==>` pin a reply.
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -57,7 +57,10 @@ use ochre_testkit::{Client, Program};
 #[global_allocator]
 static ALLOCATOR: ochre_server::Allocator = ochre_server::Allocator;
 
-/// The release that scripts are compared with by default.
+/// The server that judges the default of `compat`.
+const REDIS: Program = Program::Redis("redis88");
+
+/// The release of Debian's redis-server.
 const REDIS7_VERSION: &str = "7.0.15";
 
 /// Directives that make every collection leave its packed form at once.
@@ -79,32 +82,45 @@ fn redis7_pair(options: &[&str]) -> Pair {
     };
     // Any patch release is acceptable, but other minor versions behave differently.
     assert!(version.starts_with("7.0."), "redis-server is {version}, not {REDIS7_VERSION}");
-    Pair::start(&Program::Redis7, options)
+    Pair::start_as(&Program::Redis7, options, compat_of(&Program::Redis7))
+}
+
+/// The options with which Ochre answers as this server does.
+fn compat_of(reference: &Program) -> &'static [&'static str] {
+    match reference {
+        Program::Redis7 => &["--compat", "redis-7.0"],
+        Program::Redis("redis72" | "redis-stack") => &["--compat", "redis-7.2"],
+        Program::Valkey9 => &["--compat", "valkey-9"],
+        _ => &[],
+    }
+}
+
+/// Pairs Ochre with a reference server or its transcript.
+fn recorded_pair(reference: &Program, options: &[&str]) -> Pair {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
+    Pair::recorded(&folder, reference, options, compat_of(reference))
+}
+
+/// Pairs Ochre's defaults with Redis 8.8 or its transcript.
+fn redis_pair(options: &[&str]) -> Pair {
+    recorded_pair(&REDIS, options)
 }
 
 /// Runs a script in both protocols with the default thresholds.
 fn check(script: &str) {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     both_protocols(&mut pair, script, "");
     pair.finish();
 }
 
 /// Runs a script in both protocols, with the default thresholds and with tiny ones.
 fn check_encodings(script: &str) {
-    let mut pair = redis7_pair(&[]);
-    both_protocols(&mut pair, script, "packed");
-    tiny_thresholds(&mut pair);
-    both_protocols(&mut pair, script, "unpacked");
-    pair.finish();
+    check_with(&REDIS, script);
 }
 
-/// Runs a script of commands that Redis 7.0 lacks against a newer peer, in both protocols and both
-/// encodings; records a skip if the peer is not available.
-fn check_newer(oracle: &Program, script: &str) {
-    if !oracle.is_available() {
-        return;
-    }
-    let mut pair = Pair::start(oracle, &[]);
+/// Like [`check_encodings`], with another reference.
+fn check_with(reference: &Program, script: &str) {
+    let mut pair = recorded_pair(reference, &[]);
     both_protocols(&mut pair, script, "packed");
     tiny_thresholds(&mut pair);
     both_protocols(&mut pair, script, "unpacked");
@@ -113,7 +129,7 @@ fn check_newer(oracle: &Program, script: &str) {
 
 /// Runs a script whose replies are all pinned, in one protocol.
 fn check_pinned(resp: Resp, script: &str) {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = Pair::start(&Program::Redis7, &[]);
     pair.restart(resp, "pinned");
     pair.script(script);
     pair.finish();

@@ -73,6 +73,16 @@ impl Filter {
         compat: Compat,
         known: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Self> {
+        // Redis lists nobody for an ID that no client can have.
+        if let [word, ids @ ..] = args
+            && is(word, "id")
+            && compat != Compat::Valkey9
+            && let Some(ids @ [_, ..]) =
+                ids.iter().map(|id| parse_i64(id)).collect::<Option<Vec<_>>>().as_deref()
+        {
+            let test = Test::Id(ids.iter().filter_map(|id| u64::try_from(*id).ok()).collect());
+            return Ok(Self { rules: vec![Rule { test, negated: false }], skip: None });
+        }
         let mut filter =
             Self::parse_kill(args, me, compat, known).map_err(|error| match error {
                 error if error == BAD_ID && compat != Compat::Valkey9 => {

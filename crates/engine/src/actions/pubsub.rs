@@ -131,6 +131,11 @@ pub fn relay(engine: &Engine, kind: Kind, channel: &[u8], payload: &[u8]) {
     post(engine, (&engine.channels.publisher(), u64::MAX), kind, channel, payload);
 }
 
+/// Publishes a message that no command has sent, such as an event of a sentinel.
+pub fn announce(engine: &Engine, channel: &[u8], payload: &[u8]) {
+    post(engine, (&engine.channels.publisher(), u64::MAX), Kind::Channel, channel, payload);
+}
+
 /// Delivers a command's notices.
 pub(crate) fn send(engine: &Engine, publisher: &Publisher<'_>, notices: &[(u64, Notice)]) {
     for (horizon, notice) in notices {

@@ -127,7 +127,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "reply",
         3,
-        ALWAYS.union(Flags::NO_MULTI),
+        ALWAYS.union(Flags::SETS_REPLY_MODE),
         reply,
         ("3.2.0", "Chooses whether replies are sent.", "ON | OFF | SKIP"),
     ),

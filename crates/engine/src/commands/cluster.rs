@@ -52,7 +52,6 @@ const BAD_SLOT: ReplyError = ReplyError::fixed("ERR Invalid or out of range slot
 const MANAGES: Flags =
     Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING).union(Flags::ALL_KEYS);
 const MOVES: Flags = Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING);
-const LOOKS: Flags = Flags::STALE;
 const COUNTS: Flags = Flags::STALE.union(Flags::ALL_KEYS);
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
 const CHANGES: &[&str] = &["nondeterministic_output"];
@@ -132,7 +131,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "count-failure-reports",
         3,
-        Flags::ADMIN.union(Flags::STALE),
+        Flags::ADMIN.union(ANY_TIME),
         "3.0.0",
         "Counts the nodes that report another as failing.",
         "node-id",
@@ -178,9 +177,9 @@ const SUBCOMMANDS: &[SessionRow] = &[
     ),
     // Unlike other HELP subcommands, this one is refused outside cluster mode.
     sub("help", 2, ANY_TIME, "5.0.0", "Explains the subcommands.", ""),
-    sub("info", 2, LOOKS, "3.0.0", "Tells the cluster's state.", "").tips(CHANGES),
-    sub("keyslot", 3, LOOKS, "3.0.0", "Tells the slot of a key.", "key"),
-    sub("links", 2, LOOKS, "7.0.0", "Lists the connections to other nodes.", "").tips(CHANGES),
+    sub("info", 2, ANY_TIME, "3.0.0", "Tells the cluster's state.", "").tips(CHANGES),
+    sub("keyslot", 3, ANY_TIME, "3.0.0", "Tells the slot of a key.", "key"),
+    sub("links", 2, ANY_TIME, "7.0.0", "Lists the connections to other nodes.", "").tips(CHANGES),
     sub(
         "meet",
         -4,
@@ -197,9 +196,9 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Moves slots to other nodes with all of their keys at once.",
         "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [SLOTSRANGE ...]",
     ).databases(Databases::All),
-    sub("myid", 2, LOOKS, "3.0.0", "Tells this node's id.", ""),
-    sub("myshardid", 2, LOOKS, "7.2.0", "Tells the id of this node's shard.", "").tips(CHANGES),
-    sub("nodes", 2, LOOKS, "3.0.0", "Lists all nodes, as their files have them.", "").tips(CHANGES),
+    sub("myid", 2, ANY_TIME, "3.0.0", "Tells this node's id.", ""),
+    sub("myshardid", 2, ANY_TIME, "7.2.0", "Tells the id of this node's shard.", "").tips(CHANGES),
+    sub("nodes", 2, ANY_TIME, "3.0.0", "Lists all nodes, as their files have them.", "").tips(CHANGES),
     sub(
         "rebalance",
         -2,
@@ -212,7 +211,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "replicas",
         3,
-        Flags::ADMIN.union(Flags::STALE),
+        Flags::ADMIN.union(ANY_TIME),
         "5.0.0",
         "Lists the replicas of a node.",
         "node-id",
@@ -256,7 +255,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "slaves",
         3,
-        Flags::ADMIN.union(Flags::STALE),
+        Flags::ADMIN.union(ANY_TIME),
         "3.0.0",
         "Lists the replicas of a node.",
         "node-id",

@@ -199,9 +199,10 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let follows = cx.engine.primary_link.is_on();
     let zone = Some(cx.runtime().settings.availability_zone.clone());
     let zone = zone.filter(|zone| !zone.is_empty());
-    let mode = cx.engine.cluster.mode();
+    let mode = cx.engine.mode();
+    let is_sentinel = cx.engine.is_sentinel();
     let mut reply = cx.reply();
-    reply.map(7 + usize::from(zone.is_some()));
+    reply.map(7 - usize::from(is_sentinel) + usize::from(zone.is_some()));
     reply.bulk("server");
     reply.bulk(compat.server_name());
     reply.bulk("version");
@@ -212,10 +213,15 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     reply.integer(id);
     reply.bulk("mode");
     reply.bulk(mode);
-    reply.bulk("role");
-    reply.bulk(if follows { "replica" } else { "master" });
-    reply.bulk("modules");
-    module::write_list(&mut reply);
+    if is_sentinel {
+        reply.bulk("modules");
+        reply.empty_array();
+    } else {
+        reply.bulk("role");
+        reply.bulk(if follows { "replica" } else { "master" });
+        reply.bulk("modules");
+        module::write_list(&mut reply);
+    }
     if let Some(zone) = zone {
         reply.bulk("availability_zone");
         reply.bulk(zone);

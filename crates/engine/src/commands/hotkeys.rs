@@ -164,10 +164,11 @@ fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn stop(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let now_ms = cx.worker.now.unix_ms;
     end_when_due(cx.engine, now_ms);
-    if !end(cx.engine, now_ms) {
-        return Err(ReplyError::fixed("ERR no hotkey tracking session is in progress"));
+    if end(cx.engine, now_ms) {
+        cx.reply().ok();
+    } else {
+        cx.reply().null();
     }
-    cx.reply().ok();
     Ok(())
 }
 

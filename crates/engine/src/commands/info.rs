@@ -11,7 +11,7 @@ use crate::actions::survey::{Reach, survey};
 use crate::commands::keysizes::{self, KeySizes};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
-use crate::report::{self, SECTIONS, Section, Shown};
+use crate::report::{self, Section, Shown};
 use crate::request::admit::{self, Scope};
 use crate::state::registry::Row;
 
@@ -43,8 +43,8 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 Shown::ByName => false,
             }
     };
-    let sections = Vec::from_iter(SECTIONS.iter().filter(is_wanted));
-    let (engine, names_sizes) = (cx.engine, names("keysizes"));
+    let sections = Vec::from_iter(report::sections(cx.engine).iter().filter(is_wanted));
+    let (engine, names_sizes) = (cx.engine, names("keysizes") && !cx.engine.is_sentinel());
     let is_admitted = match () {
         () if cx.held.is_some() => true,
         // A scan of all keys is a slow command itself, and waits for its turn.

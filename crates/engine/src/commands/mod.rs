@@ -23,6 +23,7 @@ pub mod recorder;
 pub mod replication;
 pub mod scripting;
 mod search_config;
+mod sentinel;
 pub mod server;
 pub mod table;
 mod tracking;

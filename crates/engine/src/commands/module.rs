@@ -56,7 +56,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 /// Name and version number of each module whose commands are built in.
 pub(crate) fn built_in() -> Vec<(&'static str, i64)> {
     let others = ochre_modules::all().iter().filter_map(|module| module.listed);
-    [("bf", 20_807)].into_iter().chain(others).collect()
+    [("bf", 80_800)].into_iter().chain(others).collect()
 }
 
 fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

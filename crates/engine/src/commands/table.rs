@@ -8,6 +8,7 @@ use ochre_command::spec::{
 };
 
 use super::TABLES;
+use super::sentinel;
 use crate::context::SessionFn;
 use crate::state::registry::{Registry, Row};
 
@@ -94,26 +95,43 @@ pub fn runs_in_engine(_: &mut ochre_command::Ctx<'_>) -> ochre_command::Result {
     Err(ochre_command::ReplyError::fixed("ERR this command has no data handler"))
 }
 
-fn build() -> Registry {
+/// The rows that run in the engine, for a sentinel or for a server.
+fn session_rows(of_sentinel: bool) -> Vec<&'static SessionRow> {
+    let rows = TABLES.iter().copied().flatten();
+    if !of_sentinel {
+        return rows.collect();
+    }
+    let is_shared =
+        |row: &&SessionRow| sentinel::SHARED.split(' ').any(|name| name == row.spec.name);
+    rows.filter(is_shared).chain(sentinel::COMMANDS).collect()
+}
+
+fn build(of_sentinel: bool) -> Registry {
     let spec =
         |row: &SessionRow| CommandSpec { flags: row.spec.flags | Flags::SESSION, ..row.spec };
-    let rows = TABLES.iter().copied().flatten();
+    let rows = session_rows(of_sentinel).into_iter();
     let specs: Vec<_> =
         rows.map(|row| (spec(row), row.subcommands.iter().map(spec).collect())).collect();
     let modules = ochre_modules::all().iter().flat_map(|module| module.commands);
-    Registry::new(&Vec::from_iter(ochre_families::TABLES.iter().chain(modules).copied()), &specs)
+    let data = ochre_families::TABLES.iter().chain(modules).copied().filter(|_| !of_sentinel);
+    let mut registry = Registry::new(&Vec::from_iter(data), &specs);
+    registry.is_of_sentinel = of_sentinel;
+    registry
 }
 
 /// The command table without renames. All servers of a process share it.
 pub fn standard() -> &'static Registry {
-    static STANDARD: LazyLock<Registry> = LazyLock::new(build);
+    static STANDARD: LazyLock<Registry> = LazyLock::new(|| build(false));
     &STANDARD
 }
 
-/// The command table after these `rename-command` directives. The error has the index of the first
+/// The command table of a server or of a sentinel, after these `rename-command` directives. The error has the index of the first
 /// invalid directive, and the reason.
-pub fn renamed(renames: &[(Vec<u8>, Vec<u8>)]) -> Result<Registry, (usize, &'static str)> {
-    let mut registry = build();
+pub fn renamed(
+    renames: &[(Vec<u8>, Vec<u8>)],
+    of_sentinel: bool,
+) -> Result<Registry, (usize, &'static str)> {
+    let mut registry = build(of_sentinel);
     for (at, (old, new)) in renames.iter().enumerate() {
         registry.rename(old, new).map_err(|why| (at, why))?;
     }
@@ -122,13 +140,16 @@ pub fn renamed(renames: &[(Vec<u8>, Vec<u8>)]) -> Result<Registry, (usize, &'sta
 
 /// The handler of a row that runs as [`crate::state::registry::Run::Server`].
 pub(crate) fn handler(registry: &Registry, row: &Row) -> SessionFn {
-    static HANDLERS: LazyLock<Vec<SessionFn>> = LazyLock::new(|| {
-        let rows = TABLES.iter().copied().flatten();
-        rows.flat_map(|row| std::iter::once(row).chain(row.subcommands))
-            .map(|row| row.run)
-            .collect()
+    static HANDLERS: LazyLock<[Vec<SessionFn>; 2]> = LazyLock::new(|| {
+        [false, true].map(|of_sentinel| {
+            let rows = session_rows(of_sentinel).into_iter();
+            rows.flat_map(|row| std::iter::once(row).chain(row.subcommands))
+                .map(|row| row.run)
+                .collect()
+        })
     });
-    HANDLERS[usize::from(row.id) + HANDLERS.len() - registry.rows().len()]
+    let handlers = &HANDLERS[usize::from(registry.is_of_sentinel)];
+    handlers[usize::from(row.id) + handlers.len() - registry.rows().len()]
 }
 
 #[cfg(test)]
@@ -137,7 +158,7 @@ mod tests {
 
     #[test]
     fn renamed_commands() {
-        let mut table = build();
+        let mut table = build(false);
         let id = |table: &Registry, words: &[&[u8]]| table.resolve_called(words).map(|row| row.id);
         let get = id(&table, &[b"get"]);
         let config_get = id(&table, &[b"config", b"get"]);
@@ -182,7 +203,7 @@ mod tests {
 
     #[test]
     fn every_row_is_found_by_its_name_in_any_case() {
-        let table = build();
+        let table = build(false);
         for row in table.rows() {
             let upper = row.full_name.to_uppercase();
             assert_eq!(table.by_full_name(upper.as_bytes()).map(|r| r.id), Some(row.id));

@@ -24,6 +24,7 @@ use crate::request::detach;
 use crate::request::gate::{self, Gate, Request};
 use crate::request::handler::{self, Call};
 use crate::request::run;
+use crate::session::ReplyMode;
 use crate::session::{Multi, Watch};
 use crate::state::registry::{Row, Run};
 use crate::worker::Caller;
@@ -208,8 +209,19 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     }
     let start = cx.out.buffer().len();
     cx.reply().array(commands.len());
+    // As in Redis, CLIENT REPLY acts on the rest of the array, which may therefore stay incomplete.
+    let sets_reply_mode = flags.contains(Flags::SETS_REPLY_MODE);
+    let retract_if_silent = |cx: &mut Context<'_>, from| {
+        if sets_reply_mode && matches!(cx.session.reply_mode, ReplyMode::Off | ReplyMode::Skip) {
+            cx.out.retract(from);
+        }
+    };
+    retract_if_silent(cx, start);
+    cx.session.keeps_reply = sets_reply_mode;
     for command in &commands {
+        let before = cx.out.buffer().len();
         locked = run_one(cx, locked, command);
+        retract_if_silent(cx, before);
         if cx.worker.is_abandoned {
             cx.out.retract(start);
             return Some(());

@@ -13,7 +13,7 @@ use ochre_observe::words::shown;
 use ochre_observe::{fields, parts};
 use ochre_pubsub::Kind;
 
-use super::{Observed, SECTIONS, Shown, build};
+use super::{Observed, Shown, build};
 use crate::actions::survey::{Reach, survey};
 use crate::engine::{Engine, LogKind};
 use crate::maintenance::prefixes;
@@ -106,7 +106,7 @@ fn cluster(engine: &Engine, out: &mut Report) {
 
 /// The default sections and `Health`, and with `commands` also `Commandstats`.
 fn report(engine: &'static Engine, now: Now, commands: bool) -> Report {
-    let sections = SECTIONS
+    let sections = super::sections(engine)
         .iter()
         .filter(|it| it.shown != Shown::All || (commands && it.title == "Commandstats"));
     build(engine, now, &Vec::from_iter(sections), || survey(engine, Reach::Within(0)))
@@ -132,6 +132,9 @@ pub fn scrape(engine: &'static Engine, format: Format) -> String {
     const WALK_EVERY_MS: i64 = 600_000;
     let (now, runtime) = (engine.host.now(), engine.runtime().0);
     let mut report = report(engine, now, true);
+    if engine.is_sentinel() {
+        return Scrape::new(&report, format).finish();
+    }
     for name in (0..runtime.databases.min(DBS)).map(|index| format!("db{index}")) {
         if report.get(&name).is_none() {
             report.add(name, parts!("keys": 0, "expires": 0));
@@ -170,6 +173,9 @@ pub fn readiness(engine: &Engine) -> Result<(), String> {
     Err(match () {
         () if engine.is_stopping() || engine.shutdown.is_on() => {
             "the server is shutting down".into()
+        }
+        () if engine.sentinel.get().is_some_and(|it| it.is_tilted()) => {
+            "the sentinel is in TILT mode".into()
         }
         () if engine.loading.is_on() => "the server is loading its data".into(),
         () if is_replica && link.state != LinkState::Connected => {

@@ -82,7 +82,7 @@ impl Section {
 
 /// All sections, in INFO's order.
 #[rustfmt::skip]
-pub const SECTIONS: &[Section] = &[
+const SECTIONS: &[Section] = &[
     Section::new("Server",       Shown::Default, FACTS,        process::server),
     Section::new("Clients",      Shown::Default, KEYS,         activity::clients),
     Section::new("Memory",       Shown::Default, KEYS | FACTS, process::memory),
@@ -99,6 +99,27 @@ pub const SECTIONS: &[Section] = &[
     Section::new("Keyspace",     Shown::Default, KEYS,         activity::keyspace),
     Section::new("Health",       Shown::ByName,  FACTS,        health::section),
 ];
+
+/// The sections of a sentinel.
+#[rustfmt::skip]
+const SENTINEL_SECTIONS: &[Section] = &[
+    Section::new("Server",   Shown::Default, FACTS, process::server),
+    Section::new("Clients",  Shown::Default, 0,     activity::clients),
+    Section::new("Stats",    Shown::Default, 0,     activity::stats),
+    Section::new("CPU",      Shown::Default, FACTS, process::cpu),
+    Section::new("Sentinel", Shown::Default, 0,     sentinel),
+];
+
+fn sentinel(server: &Observed, out: &mut Report) {
+    if let Some(sentinel) = server.engine.sentinel.get() {
+        sentinel.describe(out);
+    }
+}
+
+/// The sections that this process has, in INFO's order.
+pub fn sections(engine: &Engine) -> &'static [Section] {
+    if engine.is_sentinel() { SENTINEL_SECTIONS } else { SECTIONS }
+}
 
 /// Builds a report of these sections. `count_keys` is called if one of them shows key counts.
 pub fn build(

@@ -181,7 +181,10 @@ fn finish(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
         cluster::route::end_asking(cx, row);
     }
     let session = &cx.session;
-    if session.reply_mode != ReplyMode::On || session.replica.is_some() || session.import.is_some()
+    if session.reply_mode != ReplyMode::On
+        || session.keeps_reply
+        || session.replica.is_some()
+        || session.import.is_some()
     {
         suppress_reply(cx, row, start);
     }
@@ -409,6 +412,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
         }
         return;
     }
+    let keeps_reply = std::mem::take(&mut cx.session.keeps_reply);
     match cx.session.reply_mode {
         ReplyMode::On => return,
         ReplyMode::Off => {}
@@ -420,7 +424,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     }
     // A confirmation of SUBSCRIBE and similar is a push, not a reply.
     const LISTENS: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT);
-    if !row.is_some_and(|row| row.spec.flags.contains(LISTENS)) {
+    if !keeps_reply && !row.is_some_and(|row| row.spec.flags.contains(LISTENS)) {
         cx.out.retract(start);
     }
 }

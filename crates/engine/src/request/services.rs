@@ -144,7 +144,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
                     service.expire(data);
                 }
                 if owes_definitions {
-                    service.log_definitions(data);
+                    service.as_commands(&mut |words| data.effect(words.iter()));
                 }
             }
         });

@@ -104,7 +104,7 @@ impl Acl {
 
     /// Version of the users.
     #[inline]
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 

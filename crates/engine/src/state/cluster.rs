@@ -65,11 +65,6 @@ impl Cluster {
         self.handle().is_none_or(|handle| handle.has_lease(now_ms) && handle.view().is_ok)
     }
 
-    /// The server mode as INFO and HELLO report it.
-    pub fn mode(&self) -> &'static str {
-        if self.is_on() { "cluster" } else { "standalone" }
-    }
-
     /// Waits until the bus thread has applied the current directives, so that the next command sees
     /// their effect.
     pub(crate) fn take_settings(&self) {

@@ -23,6 +23,7 @@ pub mod primary_link;
 pub mod registry;
 pub mod replicas;
 pub mod scripts;
+pub mod sentinel;
 pub mod services;
 pub mod shutdown;
 pub mod slot_migration;

@@ -60,6 +60,8 @@ impl std::fmt::Debug for Row {
 /// The command table.
 #[derive(Debug)]
 pub struct Registry {
+    /// This is the smaller table of a sentinel.
+    pub is_of_sentinel: bool,
     rows: Vec<Row>,
     slots: Vec<(u64, u64, RowId)>,
     long: Vec<RowId>,
@@ -102,6 +104,7 @@ impl Registry {
     /// server commands get the last ids, in order.
     pub fn new(data: &[&[CommandSpec]], server: &[(CommandSpec, Vec<CommandSpec>)]) -> Self {
         let mut table = Self {
+            is_of_sentinel: false,
             rows: Vec::new(),
             slots: Vec::new(),
             long: Vec::new(),

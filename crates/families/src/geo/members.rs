@@ -161,8 +161,9 @@ fn geohash(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn geopos(ctx: &mut Ctx<'_>) -> Result {
+    let compat = ctx.data.env.compat;
     each_member(ctx, |reply, score| match score {
-        Some(score) => write_position(reply, geohash::decode(score)),
+        Some(score) => write_position(reply, geohash::decode(score), compat),
         None => reply.null_array(),
     })
 }

@@ -1,12 +1,12 @@
 //! Geo commands, which store locations as sorted set members with geohash scores. [`members`]
 //! handles individual members, and [`search`] handles area queries.
 //!
-//! Coordinates are returned with up to 17 decimals and distances with 4, as Redis and Valkey print
-//! them.
+//! Distances are returned with 4 decimals. Coordinates have up to 17, but in Redis 8 their shortest form.
 //!
 //! Source: documentation of the geo commands of Redis 7.2, and of BYPOLYGON of Valkey 9.1; texts,
 //! order of checks and digits as redis-server 7.0.15.
 
+use ochre_base::compat::Compat;
 use ochre_command::Reply;
 use ochre_command::args::{float, is};
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
@@ -49,13 +49,16 @@ fn write_distance(reply: &mut Reply<'_>, distance: f64) {
 }
 
 /// Writes longitude and latitude.
-fn write_position(reply: &mut Reply<'_>, at: Position) {
+fn write_position(reply: &mut Reply<'_>, at: Position, compat: Compat) {
     reply.array(2);
-    write_coordinate(reply, at.longitude);
-    write_coordinate(reply, at.latitude);
+    write_coordinate(reply, at.longitude, compat);
+    write_coordinate(reply, at.latitude, compat);
 }
 
-fn write_coordinate(reply: &mut Reply<'_>, value: f64) {
+fn write_coordinate(reply: &mut Reply<'_>, value: f64, compat: Compat) {
+    if compat == Compat::Redis8 {
+        return reply.double(value);
+    }
     let text = format!("{value:.17}");
     let text = match text.trim_end_matches('0').trim_end_matches('.') {
         "-0" => "0",

@@ -449,6 +449,7 @@ fn matches<'a>(set: ZsetRef<'a>, area: &Area, query: &Query) -> Vec<Match<'a>> {
 }
 
 fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
+    let compat = ctx.data.env.compat;
     let args = ctx.args;
     let target = (form == Form::Store).then(|| ctx.key(1));
     let source = ctx.key(form.source());
@@ -464,7 +465,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
         let reply = &mut ctx.reply;
         reply.array(found.len());
         for one in &found {
-            write_match(reply, one, &query);
+            write_match(reply, one, &query, compat);
         }
         return Ok(());
     };
@@ -483,7 +484,12 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     Ok(())
 }
 
-fn write_match(reply: &mut ochre_command::Reply<'_>, one: &Match<'_>, query: &Query) {
+fn write_match(
+    reply: &mut ochre_command::Reply<'_>,
+    one: &Match<'_>,
+    query: &Query,
+    compat: Compat,
+) {
     let options = [query.with_distance, query.with_hash, query.with_position];
     let extra = options.into_iter().filter(|on| *on).count();
     if extra > 0 {
@@ -497,7 +503,7 @@ fn write_match(reply: &mut ochre_command::Reply<'_>, one: &Match<'_>, query: &Qu
         reply.integer(bits_of(one.entry.score) as i64);
     }
     if query.with_position {
-        write_position(reply, one.place);
+        write_position(reply, one.place, compat);
     }
 }
 

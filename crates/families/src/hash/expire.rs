@@ -23,6 +23,7 @@ use ochre_command::{Ctx, Key};
 use ochre_types::hash::{EXPIRE_AT_MS_MAX, Field};
 use smallvec::SmallVec;
 
+use super::mistakes::{Form, worded};
 use super::{
     Names, READ_FAST, READS, UPDATES, WRITE_FAST, hash_mut, now_ms, read_hash,
     removed_by_past_time, tell_fields,
@@ -270,10 +271,11 @@ fn hpexpireat(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
-    let (words, fields) = options_and_fields(ctx.args, 3, 1)?;
-    let (condition, fields) = (Condition::parse(&words)?, fields?);
+    let (words, fields) = worded(ctx, Form::Expire, options_and_fields(ctx.args, 3, 1))?;
+    let condition = worded(ctx, Form::Expire, Condition::parse(&words))?;
+    let fields = worded(ctx, Form::Expire, fields)?;
     let moment = ctx.now().unix_ms;
-    let at = form.parse(ctx.arg(2), moment, ctx.name())?;
+    let at = worded(ctx, Form::Expire, form.parse(ctx.arg(2), moment, ctx.name()))?;
     let is_past = at <= ctx.expiry_now();
     let (key, now) = (ctx.key(1), now_ms(ctx));
 
@@ -368,7 +370,7 @@ fn hpexpiretime(ctx: &mut Ctx<'_>) -> Result {
 
 /// Replies with each field's expiry, converted by `say`.
 fn ask(ctx: &mut Ctx<'_>, say: impl Fn(Millis) -> i64) -> Result {
-    let fields = fields_at_two(ctx.args, outcome::SYNTAX)?;
+    let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, outcome::SYNTAX))?;
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let hash = read_hash(&mut ctx.data, key)?;
     ctx.reply.array(fields.len());
@@ -384,7 +386,7 @@ fn ask(ctx: &mut Ctx<'_>, say: impl Fn(Millis) -> i64) -> Result {
 }
 
 fn hpersist(ctx: &mut Ctx<'_>) -> Result {
-    let fields = fields_at_two(ctx.args, NUMFIELDS)?;
+    let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let reply = &mut ctx.reply;
     let mut touched: Names<'_> = SmallVec::new();

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use super::expire::{
     NUMFIELDS, TimeForm, fields_at_two, log_expiry, log_persist, options_and_fields,
 };
+use super::mistakes::{Form, worded};
 use super::read::write_values;
 use super::{
     GROW_FAST, INSERTS, Names, UPDATES_READS, WRITE_FAST, hash_mut, hash_view, log_removal,
@@ -103,16 +104,9 @@ struct Options<'a> {
     fields: Only,
 }
 
-/// The command whose options are read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verb {
-    Get,
-    Set,
-}
-
 impl<'a> Options<'a> {
     /// Parses the options before FIELDS.
-    fn parse(words: &'a [&'a [u8]], verb: Verb) -> Result<Self> {
+    fn parse(words: &'a [&'a [u8]], form: Form) -> Result<Self> {
         let mut options = Self { expiry: Expiry::Unsaid, key: Only::Always, fields: Only::Always };
         let mut rest = Cursor::new(words, 0);
         while rest.left() > 0 {
@@ -122,25 +116,25 @@ impl<'a> Options<'a> {
                 ("exat", TimeForm::EXAT),
                 ("pxat", TimeForm::PXAT),
             ];
-            if let Some((_, form)) = time.into_iter().find(|(word, _)| rest.take(word)) {
+            if let Some((_, unit)) = time.into_iter().find(|(word, _)| rest.take(word)) {
                 let given = rest.need()?;
                 match options.expiry {
                     Expiry::Unsaid => {}
-                    Expiry::At(other, _) if other == form => {}
+                    Expiry::At(other, _) if other == unit => {}
                     _ => return Err(outcome::SYNTAX),
                 }
-                options.expiry = Expiry::At(form, given);
-            } else if verb == Verb::Get && rest.take("persist") {
+                options.expiry = Expiry::At(unit, given);
+            } else if form == Form::Get && rest.take("persist") {
                 options.keep(Expiry::Persist)?;
-            } else if verb == Verb::Set && rest.take("keepttl") {
+            } else if form == Form::Set && rest.take("keepttl") {
                 options.keep(Expiry::Keep)?;
-            } else if verb == Verb::Set && rest.take("nx") {
+            } else if form == Form::Set && rest.take("nx") {
                 options.key.choose(Only::IfAbsent)?;
-            } else if verb == Verb::Set && rest.take("xx") {
+            } else if form == Form::Set && rest.take("xx") {
                 options.key.choose(Only::IfPresent)?;
-            } else if verb == Verb::Set && rest.take("fnx") {
+            } else if form == Form::Set && rest.take("fnx") {
                 options.fields.choose(Only::IfAbsent)?;
-            } else if verb == Verb::Set && rest.take("fxx") {
+            } else if form == Form::Set && rest.take("fxx") {
                 options.fields.choose(Only::IfPresent)?;
             } else {
                 return Err(outcome::SYNTAX);
@@ -167,8 +161,9 @@ impl<'a> Options<'a> {
 }
 
 fn hgetex(ctx: &mut Ctx<'_>) -> Result {
-    let (words, fields) = options_and_fields(ctx.args, 2, 1)?;
-    let (options, fields) = (Options::parse(&words, Verb::Get)?, fields?);
+    let (words, fields) = worded(ctx, Form::Get, options_and_fields(ctx.args, 2, 1))?;
+    let options = worded(ctx, Form::Get, Options::parse(&words, Form::Get))?;
+    let fields = worded(ctx, Form::Get, fields)?;
     let (key, now) = (ctx.key(1), now_ms(ctx));
     if options.expiry == Expiry::Unsaid {
         let hash = read_hash(&mut ctx.data, key)?;
@@ -179,7 +174,7 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
         let values = fields.iter().filter_map(|field| hash.value(field, now));
         token::reserve(values.map(|value| value.text(&mut [0; 20]).len()).sum())?;
     }
-    let at = options.time(ctx)?;
+    let at = worded(ctx, Form::Get, options.time(ctx))?;
     let is_past = at.is_some_and(|at| at <= ctx.expiry_now());
 
     let reply = &mut ctx.reply;
@@ -232,8 +227,9 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hsetex(ctx: &mut Ctx<'_>) -> Result {
-    let (words, pairs) = options_and_fields(ctx.args, 2, 2)?;
-    let (options, pairs) = (Options::parse(&words, Verb::Set)?, pairs?);
+    let (words, pairs) = worded(ctx, Form::Set, options_and_fields(ctx.args, 2, 2))?;
+    let options = worded(ctx, Form::Set, Options::parse(&words, Form::Set))?;
+    let pairs = worded(ctx, Form::Set, pairs)?;
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let is_there = match ctx.data.peek(key) {
         None => false,
@@ -248,7 +244,7 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(0);
         return Ok(());
     }
-    let at = options.time(ctx)?;
+    let at = worded(ctx, Form::Set, options.time(ctx))?;
     let hash = ctx.data.peek(key).map(hash_view).transpose()?;
     if !fields_allow(hash, options.fields, pairs, now) {
         ctx.reply.integer(0);
@@ -386,7 +382,7 @@ fn set_keeping(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
 }
 
 fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
-    let fields = fields_at_two(ctx.args, NUMFIELDS)?;
+    let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let reply = &mut ctx.reply;
     let mut gone: Names<'_> = SmallVec::new();

@@ -24,6 +24,7 @@ use smallvec::SmallVec;
 pub mod expire;
 pub mod get_set;
 pub mod increment;
+mod mistakes;
 pub mod read;
 pub mod write;
 

@@ -27,6 +27,7 @@ const FAR: &str = "1800000000000";
 fn in_each_form(check: impl Fn(&mut Bench)) {
     for entries in [512, 0] {
         let mut bench = Bench::new();
+        bench.compat = ochre_base::compat::Compat::Valkey9;
         bench.limits.hash_max_listpack_entries = entries;
         check(&mut bench);
     }

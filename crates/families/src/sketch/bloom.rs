@@ -143,6 +143,25 @@ fn make(options: Options) -> Result<Bloom> {
     Bloom::new(options).map_err(|TooLarge| NO_MEMORY)
 }
 
+/// The options that the directives give a new filter. The log names them, because a replay may have others.
+fn defaults(ctx: &Ctx<'_>) -> Options {
+    let settings = &ctx.data.env.limits.modules;
+    Options {
+        error: settings.bloom_error,
+        capacity: settings.bloom_capacity,
+        expansion: settings.bloom_expansion,
+        ..Options::default()
+    }
+}
+
+/// The words that state how a filter grows.
+fn growth(options: Options) -> String {
+    match options.expansion {
+        0 => "NONSCALING".to_owned(),
+        factor => format!("EXPANSION {factor}"),
+    }
+}
+
 fn reserve(ctx: &mut Ctx<'_>) -> Result {
     let error = rate(ctx.arg(2))?;
     let capacity = capacity(ctx.arg(3))?;
@@ -158,14 +177,18 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
             return Err(UNKNOWN);
         }
     }
-    let expansion =
-        if scales { given.unwrap_or(Options::default().expansion) } else { fixed(given)? };
+    let expansion = if scales { given.unwrap_or(defaults(ctx).expansion) } else { fixed(given)? };
     let key = ctx.key(1);
     if is_there::<Bloom>(&mut ctx.data, key)? {
         return Err(ITEM_EXISTS);
     }
-    let bloom = make(Options { error, capacity, expansion, ..Options::default() })?;
-    put(&mut ctx.data, key, bloom, "bf.reserve")?;
+    let options = Options { error, capacity, expansion, ..defaults(ctx) };
+    put(&mut ctx.data, key, make(options)?, "bf.reserve")?;
+    let growth = growth(options);
+    ctx.data.effect(
+        Vec::from_iter(ctx.args[..4].iter().copied().chain(growth.split(' ').map(str::as_bytes)))
+            .iter(),
+    );
     ctx.reply.ok();
     Ok(())
 }
@@ -199,9 +222,17 @@ fn add_to(
         }
         return Ok(added);
     }
-    let mut bloom = make(options.ok_or(NOT_FOUND)?)?;
+    let options = options.ok_or(NOT_FOUND)?;
+    let mut bloom = make(options)?;
     let added = add_all(&mut bloom, items);
     put(&mut ctx.data, key, bloom, "bf.add")?;
+    let Options { capacity, error, tightening, .. } = options;
+    let mut text = format!("CAPACITY {capacity} ERROR {error:e} {}", growth(options));
+    if tightening != Options::default().tightening {
+        text = format!("{text} TIGHTENING {tightening:e}");
+    }
+    let words = Vec::from_iter(text.split(' ').map(str::as_bytes));
+    ctx.data.effect([&[b"BF.INSERT", key.name], &words[..], &[b"ITEMS"], items].concat().iter());
     Ok(added)
 }
 
@@ -224,7 +255,7 @@ fn reply_added(reply: &mut Reply<'_>, results: Vec<Added>) {
 
 fn add(ctx: &mut Ctx<'_>) -> Result {
     let (key, items) = (ctx.key(1), &ctx.args[2..]);
-    for added in add_to(ctx, key, Some(Options::default()), items)? {
+    for added in add_to(ctx, key, Some(defaults(ctx)), items)? {
         ctx.reply.boolean(added.map_err(no_room)?);
     }
     Ok(())
@@ -232,13 +263,13 @@ fn add(ctx: &mut Ctx<'_>) -> Result {
 
 fn madd(ctx: &mut Ctx<'_>) -> Result {
     let (key, items) = (ctx.key(1), &ctx.args[2..]);
-    let added = add_to(ctx, key, Some(Options::default()), items)?;
+    let added = add_to(ctx, key, Some(defaults(ctx)), items)?;
     reply_added(&mut ctx.reply, added);
     Ok(())
 }
 
 fn insert(ctx: &mut Ctx<'_>) -> Result {
-    let mut options = Options::default();
+    let mut options = defaults(ctx);
     let (mut given, mut scale_to) = (None, None);
     let (mut scales, mut creates, mut sized) = (true, true, false);
     let mut cursor = Cursor::new(ctx.args, 2);
@@ -270,7 +301,7 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
     if items.is_empty() {
         return Err(wrong_arity(ctx.name()));
     }
-    if !creates && sized {
+    if !creates && sized && ctx.data.env.compat == Compat::Valkey9 {
         return Err(SYNTAX);
     }
     options.expansion = if scales { given.unwrap_or(options.expansion) } else { fixed(given)? };
@@ -364,8 +395,11 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         facts.truncate(5);
     }
     if let Some(word) = ctx.args.get(2) {
-        let (.., fact) = facts.iter().find(|(name, ..)| is(word, name)).ok_or(BAD_INFO)?;
-        if !is_valkey {
+        let (_, title, fact) = facts.iter().find(|(name, ..)| is(word, name)).ok_or(BAD_INFO)?;
+        if !is_valkey && ctx.reply.is_resp3() {
+            ctx.reply.map(1);
+            ctx.reply.status(title);
+        } else if !is_valkey {
             ctx.reply.array(1);
         }
         reply_fact(&mut ctx.reply, fact);

@@ -10,7 +10,7 @@
 
 use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::data::Class;
-use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
+use ochre_command::outcome::{ReplyError, Result, wrong_arity};
 use ochre_command::spec::{CommandSpec, Extent, Flags};
 use ochre_command::{Ctx, Key};
 use ochre_types::sketch::cuckoo::{AddError, Options};
@@ -154,8 +154,38 @@ fn make(options: Options) -> Result<Cuckoo> {
     Cuckoo::new(options).map_err(|TooLarge| NO_MEMORY)
 }
 
+/// The options that the directives give a new filter.
+fn defaults(ctx: &Ctx<'_>) -> Options {
+    let settings = &ctx.data.env.limits.modules;
+    Options {
+        capacity: settings.cuckoo_capacity.max(2 * u64::from(settings.cuckoo_bucket_size)),
+        bucket_size: settings.cuckoo_bucket_size,
+        max_iterations: settings.cuckoo_iterations,
+        expansion: settings.cuckoo_expansion,
+    }
+}
+
+/// Logs a new filter with all its options, because a replay may have other defaults.
+fn log_reserve(ctx: &mut Ctx<'_>, key: Key<'_>, options: Options) {
+    let Options { capacity, bucket_size, max_iterations, expansion } = options;
+    let text = format!(
+        "{capacity} BUCKETSIZE {bucket_size} MAXITERATIONS {max_iterations} EXPANSION {expansion}"
+    );
+    let words = [b"CF.RESERVE", key.name].into_iter().chain(text.split(' ').map(str::as_bytes));
+    ctx.data.effect(Vec::from_iter(words).iter());
+}
+
+/// Logs the items that were added. A replay has no limit on tables, so it must not see the others.
+fn log_added(ctx: &mut Ctx<'_>, key: Key<'_>, items: &[&[u8]], added: &[Added]) {
+    let mut words = vec![&b"CF.INSERT"[..], key.name, b"NOCREATE", b"ITEMS"];
+    words.extend(
+        items.iter().zip(added).filter(|(_, added)| **added == Ok(true)).map(|(item, _)| *item),
+    );
+    ctx.data.effect(words.iter());
+}
+
 fn reserve(ctx: &mut Ctx<'_>) -> Result {
-    let mut options = Options { capacity: capacity(ctx.arg(2))?, ..Options::default() };
+    let mut options = Options { capacity: capacity(ctx.arg(2))?, ..defaults(ctx) };
     let mut cursor = Cursor::new(ctx.args, 3);
     while let Some(word) = cursor.take_next() {
         if is(word, "bucketsize") {
@@ -173,6 +203,7 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
         return Err(ITEM_EXISTS);
     }
     put(&mut ctx.data, key, make(options)?, "cf.reserve")?;
+    log_reserve(ctx, key, options);
     ctx.reply.ok();
     Ok(())
 }
@@ -180,12 +211,12 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
 /// Whether each item was added, or why not.
 type Added = std::result::Result<bool, AddError>;
 
-fn add_all(cuckoo: &mut Cuckoo, items: &[&[u8]], repeat: Repeat) -> Vec<Added> {
+fn add_all(cuckoo: &mut Cuckoo, items: &[&[u8]], repeat: Repeat, tables_max: usize) -> Vec<Added> {
     let add = |item: &&[u8]| {
         if repeat == Repeat::Never && cuckoo.contains(item) {
             return Ok(false);
         }
-        cuckoo.add(item).map(|()| true)
+        cuckoo.add_within(item, tables_max).map(|()| true)
     };
     items.iter().map(add).collect()
 }
@@ -198,22 +229,30 @@ fn add_to(
     items: &[&[u8]],
     repeat: Repeat,
 ) -> Result<Vec<Added>> {
-    let added = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| Ok(add_all(cuckoo, items, repeat)))?;
+    let env = ctx.data.env;
+    let tables_max = if env.is_obeyed { usize::MAX } else { env.limits.modules.cuckoo_tables_max };
+    let added = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| {
+        Ok(add_all(cuckoo, items, repeat, tables_max))
+    })?;
     if let Some(added) = added {
         if added.contains(&Ok(true)) {
             ctx.data.changed(key, Class::Module, "cf.add");
+            log_added(ctx, key, items, &added);
         }
         return Ok(added);
     }
-    let mut cuckoo = make(options.ok_or(NOT_FOUND)?)?;
-    let added = add_all(&mut cuckoo, items, repeat);
+    let options = options.ok_or(NOT_FOUND)?;
+    let mut cuckoo = make(options)?;
+    let added = add_all(&mut cuckoo, items, repeat, tables_max);
     put(&mut ctx.data, key, cuckoo, "cf.add")?;
+    log_reserve(ctx, key, options);
+    log_added(ctx, key, items, &added);
     Ok(added)
 }
 
 fn add_one(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
     let (key, items) = (ctx.key(1), &ctx.args[2..]);
-    for added in add_to(ctx, key, Some(Options::default()), items, repeat)? {
+    for added in add_to(ctx, key, Some(defaults(ctx)), items, repeat)? {
         ctx.reply.boolean(added.map_err(|error| match error {
             AddError::Full => FULL,
             AddError::GrownOut => GROWN_OUT,
@@ -231,8 +270,8 @@ fn addnx(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn insert_with(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
-    let mut options = Options::default();
-    let (mut creates, mut sized) = (true, false);
+    let mut options = defaults(ctx);
+    let mut creates = true;
     let mut cursor = Cursor::new(ctx.args, 2);
     loop {
         let word = cursor.take_next().ok_or_else(|| wrong_arity(ctx.name()))?;
@@ -240,7 +279,7 @@ fn insert_with(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
             break;
         } else if is(word, "capacity") {
             let arg = cursor.take_next().ok_or_else(|| wrong_arity(ctx.name()))?;
-            (options.capacity, sized) = (capacity(arg)?, true);
+            options.capacity = capacity(arg)?;
         } else if is(word, "nocreate") {
             creates = false;
         } else {
@@ -250,9 +289,6 @@ fn insert_with(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
     let items = cursor.rest();
     if items.is_empty() {
         return Err(wrong_arity(ctx.name()));
-    }
-    if sized && !creates {
-        return Err(SYNTAX);
     }
     let key = ctx.key(1);
     let added = add_to(ctx, key, creates.then_some(options), items, repeat)?;

@@ -15,6 +15,8 @@
 //!
 //! Source: documentation of SORT of Redis 7.2; texts and order of checks as redis-server 7.0.15.
 
+use ochre_base::compat::Compat;
+use ochre_base::num::parse_f64;
 use ochre_base::token;
 use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
@@ -165,6 +167,9 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     const BAD_WEIGHT: ReplyError =
         ReplyError::fixed("ERR One or more scores can't be converted into double");
     let mut query = Query::parse(ctx.args, may_store)?;
+    // Newer servers refuse an empty weight and leading blanks, but an older primary has accepted them.
+    let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_obeyed;
+    let weight = |text: &[u8]| if is_strict { parse_f64(text) } else { order::weight(text) };
     let key = ctx.key(1);
     let (elements, is_set) = load(ctx, key, query.keeps_order && query.descending)?;
     if is_set && query.keeps_order && (query.target.is_some() || !ctx.may_block) {
@@ -179,7 +184,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
         match (&query.by, query.alpha) {
             (None, true) => elements.by_bytes(range, order),
             (None, false) => {
-                let weights = elements.iter().map(order::weight).collect::<Option<Vec<f64>>>();
+                let weights = elements.iter().map(weight).collect::<Option<Vec<f64>>>();
                 elements.by_weight(&weights.ok_or(BAD_WEIGHT)?, range, order)
             }
             (Some(by), true) => {
@@ -195,7 +200,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
                     token::check()?;
                     text.clear();
                     let found = by.append(&mut ctx.data, element, &mut text);
-                    let weight = if found { order::weight(&text) } else { Some(0.0) };
+                    let weight = if found { weight(&text) } else { Some(0.0) };
                     weights.push(weight.ok_or(BAD_WEIGHT)?);
                 }
                 elements.by_weight(&weights, range, order)

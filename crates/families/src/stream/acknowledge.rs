@@ -7,9 +7,10 @@ use ochre_command::outcome::{ReplyError, Result, SYNTAX};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family, KeySpec};
 use ochre_types::stream::{Deleted, Pending, Released, StreamId};
 
+use super::counted_ids_or;
 use super::delete::{references_and_ids, report_deletions};
 use super::effects::{self, Claimed};
-use super::{Absent, DELETES, UPDATE, UPDATES, counted_ids, edit, edit_group, ids};
+use super::{Absent, DELETES, UPDATE, UPDATES, edit, edit_group, ids};
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
@@ -112,7 +113,9 @@ impl GiveBack {
         let mut cursor = Cursor::new(args, 4);
         while cursor.left() > 0 {
             if ids.is_none() && cursor.take("ids") {
-                ids = Some(counted_ids(&mut cursor)?);
+                let bad_count = ReplyError::fixed("ERR numids must be a positive integer");
+                let mismatch = ReplyError::fixed("ERR number of IDs doesn't match numids");
+                ids = Some(counted_ids_or(&mut cursor, bad_count, mismatch)?);
             } else if cursor.left() > 1 && cursor.take("retrycount") {
                 let count = int(cursor.need()?)?;
                 retries = Some(Some(count).filter(|count| *count >= 0).ok_or(NEGATIVE)?);
@@ -132,7 +135,7 @@ fn xnack(ctx: &mut Ctx<'_>) -> Result {
         () if super::is_any(word, &["silent"]) => Mode::Silent,
         () if super::is_any(word, &["fail"]) => Mode::Fail,
         () if super::is_any(word, &["fatal"]) => Mode::Fatal,
-        () => return Err(SYNTAX),
+        () => return Err(ReplyError::fixed("ERR mode must be SILENT, FAIL, or FATAL")),
     };
     let request = GiveBack::parse(ctx.args)?;
     give_back(ctx, mode, request)

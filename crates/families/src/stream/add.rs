@@ -224,7 +224,7 @@ fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
         }
     }
     if duration.is_none() && count.is_none() {
-        return Err(SYNTAX);
+        return Err(ReplyError::fixed("ERR At least one parameter must be specified"));
     }
     let key = ctx.key(1);
     let (effect, _) = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
@@ -246,8 +246,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>) -> Result {
 /// XIDMPRECORD with its producer at argument `at`.
 fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
     const EMPTY: ReplyError = ReplyError::fixed("ERR pid and iid must be non-empty");
-    const NO_ENTRY: ReplyError =
-        ReplyError::fixed("ERR The specified stream ID does not exist in the stream");
+    const NO_ENTRY: ReplyError = ReplyError::fixed("ERR No such message in stream");
     const OTHER: ReplyError =
         ReplyError::fixed("ERR The pid/iid pair already maps to a different stream ID");
     let (key, producer, message) = (ctx.key(1), ctx.arg(at), ctx.arg(at + 1));

@@ -1,5 +1,6 @@
 //! XGROUP: creating, repositioning and deleting consumer groups, and managing their consumers.
 
+use ochre_base::compat::Compat;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
@@ -106,6 +107,12 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// The counter for a group of `stream`. Redis 8 lets it not exceed the entries that were added.
+    fn entries_read_of(&self, stream: &Stream, compat: Compat) -> Option<i64> {
+        let most = if compat == Compat::Redis8 { stream.entries_added as i64 } else { i64::MAX };
+        self.entries_read.map(|count| count.min(most))
+    }
 }
 
 /// Parses a group's last-delivered ID. `$` means the stream's last ID. Only SETID accepts `-` and
@@ -124,13 +131,15 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     let (key, name, at) = (ctx.key(2), ctx.arg(3), ctx.arg(4));
     let absent = if options.create { Absent::Create } else { Absent::Leave };
     let args = ctx.args;
+    let compat = ctx.data.env.compat;
     let is_there = ctx.data.find(key).is_some();
     edit(&mut ctx.data, key, absent, |stream, _, _| {
         if args.len() > 8 {
             // An option is repeated. Redis and Valkey detect that only at this point.
             return Err(bad_subcommand("XGROUP", args[1]));
         }
-        let group = Group::new(position(at, stream, false)?, options.entries_read);
+        let group =
+            Group::new(position(at, stream, false)?, options.entries_read_of(stream, compat));
         if stream.add_group(name, group) { Ok(()) } else { Err(EXISTS) }
     })?
     .ok_or(NO_KEY)?;
@@ -162,14 +171,16 @@ fn setid(ctx: &mut Ctx<'_>) -> Result {
     let options = Options::parse(ctx.args, false)?;
     let (name, at) = (ctx.arg(3), ctx.arg(4));
     let args = ctx.args;
+    let compat = ctx.data.env.compat;
     change(ctx, Some(name), |stream| {
         if !matches!(args.len(), 5 | 7) {
             return Err(bad_subcommand("XGROUP", args[1]));
         }
         let id = position(at, stream, true)?;
+        let entries_read = options.entries_read_of(stream, compat);
         if let Some(group) = stream.group_mut(name) {
             group.last_id = id;
-            group.entries_read = options.entries_read;
+            group.entries_read = entries_read;
         }
         Ok(())
     })?;

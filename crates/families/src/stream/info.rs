@@ -3,10 +3,12 @@
 //! `radix-tree-keys` is the number of blocks; `radix-tree-nodes` is computed as Redis' index would
 //! have it.
 
+use ochre_base::compat::Compat;
 use ochre_command::args::{int, is};
 use ochre_command::outcome::{self, NO_SUCH_KEY, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group as Family, KeySpec};
 use ochre_command::{Ctx, Reply};
+use ochre_types::limits::Limits;
 use ochre_types::stream::{Consumer, Group, Stream, StreamEntry, StreamId};
 
 use super::{
@@ -64,16 +66,21 @@ fn full(args: &[&[u8]]) -> Result<Option<usize>> {
 fn stream(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(2);
     let args = ctx.args;
+    let env = ctx.data.env;
     let stream = read(&mut ctx.data, key)?.ok_or(NO_SUCH_KEY)?;
     let reply = &mut ctx.reply;
     let full = full(args)?;
-    let idempotence = if stream.idempotence().is_some() { 6 } else { 0 };
+    let is_redis_8 = env.compat == Compat::Redis8;
+    let idempotence = if is_redis_8 || stream.idempotence().is_some() { 6 } else { 0 };
     let own = if full.is_some() { 2 } else { 3 };
     reply.map(7 + idempotence + own);
     counters(reply, stream);
+    if idempotence > 0 {
+        idempotence_counters(reply, stream, env.limits);
+    }
     match full {
         None => brief(reply, stream),
-        Some(max) => in_full(reply, stream, max),
+        Some(max) => in_full(reply, stream, max, is_redis_8),
     }
     Ok(())
 }
@@ -105,14 +112,21 @@ fn counters(reply: &mut Reply<'_>, stream: &Stream) {
     stream_id(reply, "max-deleted-entry-id", stream.max_deleted_id);
     number(reply, "entries-added", stream.entries_added as i64);
     stream_id(reply, "recorded-first-entry-id", stream.first_id());
-    if let Some(seen) = stream.idempotence() {
-        number(reply, "idmp-duration", i64::from(seen.duration_s));
-        number(reply, "idmp-maxsize", i64::from(seen.max_count));
-        number(reply, "pids-tracked", seen.producer_count() as i64);
-        number(reply, "iids-tracked", seen.message_count() as i64);
-        number(reply, "iids-added", seen.added as i64);
-        number(reply, "iids-duplicates", seen.duplicates as i64);
-    }
+}
+
+fn idempotence_counters(reply: &mut Reply<'_>, stream: &Stream, limits: &Limits) {
+    let seen = stream.idempotence();
+    let duration_s = seen.map_or(limits.stream_idmp_duration_s, |it| it.duration_s);
+    number(reply, "idmp-duration", duration_s.into());
+    number(
+        reply,
+        "idmp-maxsize",
+        seen.map_or(limits.stream_idmp_max_count, |it| it.max_count).into(),
+    );
+    number(reply, "pids-tracked", seen.map_or(0, |it| it.producer_count() as i64));
+    number(reply, "iids-tracked", seen.map_or(0, |it| it.message_count() as i64));
+    number(reply, "iids-added", seen.map_or(0, |it| it.added as i64));
+    number(reply, "iids-duplicates", seen.map_or(0, |it| it.duplicates as i64));
 }
 
 fn brief(reply: &mut Reply<'_>, stream: &Stream) {
@@ -128,7 +142,7 @@ fn brief(reply: &mut Reply<'_>, stream: &Stream) {
     end("last-entry", stream.last());
 }
 
-fn in_full(reply: &mut Reply<'_>, stream: &Stream, max: usize) {
+fn in_full(reply: &mut Reply<'_>, stream: &Stream, max: usize, shows_nacked: bool) {
     reply.bulk("entries");
     let mark = reply.deferred();
     let mut count = 0;
@@ -140,13 +154,17 @@ fn in_full(reply: &mut Reply<'_>, stream: &Stream, max: usize) {
     reply.bulk("groups");
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
-        reply.map(7);
+        reply.map(7 + usize::from(shows_nacked));
         reply.bulk("name");
         reply.bulk(name);
         stream_id(reply, "last-delivered-id", group.last_id);
         known_number(reply, "entries-read", group.entries_read);
         known_number(reply, "lag", stream.lag(group));
         number(reply, "pel-count", group.pending_count() as i64);
+        if shows_nacked {
+            let owned: usize = group.consumers().map(|(_, it)| it.pending_count()).sum();
+            number(reply, "nacked-count", (group.pending_count() - owned) as i64);
+        }
         all_pending(reply, group, max);
         reply.bulk("consumers");
         reply.array(group.consumers().len());

@@ -202,9 +202,18 @@ fn counted_ids(options: &mut Cursor<'_>) -> Result<Vec<StreamId>> {
     const BAD_COUNT: ReplyError = ReplyError::fixed("ERR Number of IDs must be a positive integer");
     const MISMATCH: ReplyError =
         ReplyError::fixed("ERR The `numids` parameter must match the number of arguments");
-    let count = int_or(options.need()?, BAD_COUNT)?;
-    let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or(BAD_COUNT)?;
-    let words = options.take_slice(count).map_err(|_| MISMATCH)?;
+    counted_ids_or(options, BAD_COUNT, MISMATCH)
+}
+
+/// Like [`counted_ids`], with other errors.
+fn counted_ids_or(
+    options: &mut Cursor<'_>,
+    bad_count: ReplyError,
+    mismatch: ReplyError,
+) -> Result<Vec<StreamId>> {
+    let count = int_or(options.need()?, bad_count.clone())?;
+    let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or(bad_count)?;
+    let words = options.take_slice(count).map_err(|_| mismatch)?;
     ids(words)
 }
 

@@ -129,7 +129,7 @@ fn claiming_reads() {
     let both = bench.run("XREADGROUP GROUP g e CLAIM 500 STREAMS s >");
     assert!(both.starts_with("*1|*2|$1|s|*2|*4|$3|3-0|*2|$1|a|$1|3|:-1|:4|*4|$3|2-0|"), "{both}");
     assert!(bench.run("XNACK s none FAIL IDS 1 1").starts_with("-NOGROUP"));
-    assert_eq!(bench.run("XNACK s g FOO IDS 1 1"), "-ERR syntax error|");
+    assert_eq!(bench.run("XNACK s g FOO IDS 1 1"), "-ERR mode must be SILENT, FAIL, or FATAL|");
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn repeated_messages_add_nothing() {
     assert!(bench.run("XIDMPRECORD s p m 1000-1").starts_with("-ERR"));
     assert_eq!(bench.run("XCFGSET s IDMP-DURATION 5 IDMP-MAXSIZE 7"), "+OK|");
     assert_eq!(bench.run("XCFGSET none IDMP-DURATION 5"), "-ERR no such key|");
-    assert_eq!(bench.run("XCFGSET s"), "-ERR syntax error|");
+    assert_eq!(bench.run("XCFGSET s"), "-ERR At least one parameter must be specified|");
     assert!(bench.run("XCFGSET s IDMP-MAXSIZE 0").starts_with("-ERR IDMP-MAXSIZE"));
     assert!(bench.run("XINFO STREAM s").contains("$13|idmp-duration|:5|$12|idmp-maxsize|:7|"));
     assert!(bench.run("XADD s IDMP p m 9-9 a 1").contains("IDMP/IDMPAUTO can be"));

@@ -1,6 +1,7 @@
 //! Several strings at once: MGET, MSET, MSETNX, MSETEX. All their keys are locked together, so each is
 //! atomic.
 
+use ochre_base::compat::Compat;
 use ochre_command::args::int_or;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -119,13 +120,16 @@ fn msetnx(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn msetex(ctx: &mut Ctx<'_>) -> Result {
-    const BAD_COUNT: ReplyError = ReplyError::fixed("ERR invalid numkeys value or out of range");
-    let count = int_or(ctx.args[1], BAD_COUNT)?;
+    let is_valkey = ctx.data.env.compat == Compat::Valkey9;
+    let text = |valkey, redis| ReplyError::fixed(if is_valkey { valkey } else { redis });
+    let bad_count = text("ERR invalid numkeys value or out of range", "ERR invalid numkeys value");
+    let count = int_or(ctx.args[1], bad_count.clone())?;
     if !(1..=i64::from(i32::MAX)).contains(&count) {
-        return Err(BAD_COUNT);
+        return Err(bad_count);
     }
     let end = 2 + 2 * count as usize;
-    let pairs = ctx.args.get(2..end).ok_or(outcome::SYNTAX)?;
+    let too_few = text("ERR syntax error", "ERR wrong number of key-value pairs");
+    let pairs = ctx.args.get(2..end).ok_or(too_few)?;
     let (pairs, _) = pairs.as_chunks::<2>();
     let options = Options::parse(ctx.args, end, Syntax::MsetEx)?;
     let expiry = options.expiry.resolve(ctx.now().unix_ms, ctx.name())?;
@@ -220,14 +224,14 @@ mod tests {
     #[test]
     fn msetex_errors() {
         let mut bench = Bench::new();
-        let count = "-ERR invalid numkeys value or out of range|";
+        let count = "-ERR invalid numkeys value|";
         let syntax = "-ERR syntax error|";
         for (line, error) in [
             ("MSETEX 0 a 1", count),
             ("MSETEX x a 1", count),
             ("MSETEX -1 a 1", count),
             ("MSETEX 99999999999999 a 1", count),
-            ("MSETEX 2 a 1", syntax),
+            ("MSETEX 2 a 1", "-ERR wrong number of key-value pairs|"),
             ("MSETEX 1 a 1 b", syntax),
             ("MSETEX 1 a 1 NX XX", syntax),
             ("MSETEX 1 a 1 GET", syntax),

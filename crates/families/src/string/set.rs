@@ -8,6 +8,7 @@ use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::is;
 use ochre_command::data::Class;
+use ochre_command::outcome::ReplyError;
 use ochre_command::outcome::{self, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
@@ -226,6 +227,8 @@ fn delifeq(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn delex(ctx: &mut Ctx<'_>) -> Result {
+    const NO_STRING: ReplyError =
+        ReplyError::fixed("ERR Key should be of string type if conditions are specified");
     let key = ctx.key(1);
     let condition = match ctx.args[2..] {
         [] => Condition::Always,
@@ -233,7 +236,7 @@ fn delex(ctx: &mut Ctx<'_>) -> Result {
         _ => return Err(outcome::wrong_arity(ctx.name())),
     };
     condition.check()?;
-    let met = ctx.data.find(key).is_some() && meets(ctx, key, condition)?;
+    let met = ctx.data.find(key).is_some() && meets(ctx, key, condition).or(Err(NO_STRING))?;
     delete_if(ctx, key, met);
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ochre_command::args::Cursor;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
@@ -15,6 +16,7 @@ use crate::document::{Edits, Json};
 use crate::merge;
 use crate::node::{self, Kind, Node, Number};
 use crate::path::{Addition, Path};
+use crate::precision::Precision;
 
 /// Specs of the commands in this file.
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -22,7 +24,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         SINCE,
         "Stores a JSON value at a path.",
         LINEAR,
-        "key path value [NX | XX]",
+        "key path value [NX | XX] [FPHA <FP16 | BF16 | FP32 | FP64>]",
     ),
     grows("json.mset", -4, mset).keys(&[KeySpec::range(1, -1, 3, UPDATE)]).docs(
         SINCE,
@@ -59,15 +61,27 @@ enum Condition {
 }
 
 fn set(ctx: &mut Ctx<'_>) -> Result {
-    let condition = match ctx.args[4..] {
-        [] => Condition::Any,
-        [word] if is(word, "nx") => Condition::New,
-        [word] if is(word, "xx") => Condition::Existing,
-        _ => return Err(SYNTAX),
-    };
+    let mut condition = Condition::Any;
+    let mut precision = None;
+    let mut options = Cursor::new(ctx.args, 4);
+    while let Some(word) = options.take_next() {
+        if is(word, "nx") && condition == Condition::Any {
+            condition = Condition::New;
+        } else if is(word, "xx") && condition == Condition::Any {
+            condition = Condition::Existing;
+        } else if is(word, "fpha") && precision.is_none() {
+            precision = Some(Precision::parse(options.need()?)?);
+        } else {
+            return Err(SYNTAX);
+        }
+    }
     let (key, max) = (ctx.key(1), ctx.data.env.string_max);
     let old = peek(&mut ctx.data, key)?;
-    let (new, path) = (value(ctx.args[3])?, Path::parse(ctx.args[2])?);
+    let mut new = value(ctx.args[3])?;
+    if let Some(precision) = precision {
+        new = new.rounded(precision)?;
+    }
+    let path = Path::parse(ctx.args[2])?;
     match (old, condition) {
         (None, Condition::Existing) => ctx.reply.null(),
         (None, _) if !path.is_root() => return Err(NOT_AT_ROOT),

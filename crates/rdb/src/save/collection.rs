@@ -1,5 +1,6 @@
 //! Saving lists, sets, sorted sets and hashes.
 
+use ochre_base::backlen::{Backlen, DISPUTED_FROM, has_two_forms};
 use ochre_base::num::{F64_TEXT_MAX, format_f64};
 use ochre_types::form::Named;
 use ochre_types::hash::{Field, HashRef};
@@ -38,7 +39,8 @@ pub(super) fn put_page(out: &mut Vec<u8>, bytes: &[u8], dialect: &Dialect) {
         return put_string(out, &ziplist(packed::iter(bytes)), dialect);
     }
     let older = dialect.version() <= Dialect::REDIS_7_0.version();
-    if bytes.len() > if older { PLAIN_ABOVE_7_0 } else { PLAIN_ABOVE }
+    let plain_above = if older { PLAIN_ABOVE_7_0 } else { PLAIN_ABOVE };
+    if (bytes.len() > plain_above || !has_one_form(bytes))
         && let Some((Entry::Str(text), after)) = packed::entry_at(bytes, 0)
         && after == bytes.len()
     {
@@ -47,6 +49,12 @@ pub(super) fn put_page(out: &mut Vec<u8>, bytes: &[u8], dialect: &Dialect) {
     }
     put_len(out, container::PACKED);
     put_listpack(out, bytes.len(), packed::iter(bytes), dialect);
+}
+
+/// Whether all servers read the same listpack of these packed elements: see [`ochre_base::backlen`].
+fn has_one_form(bytes: &[u8]) -> bool {
+    let is_disputed = |entry| matches!(entry, Entry::Str(text) if has_two_forms(text.len()));
+    bytes.len() < DISPUTED_FROM || !packed::iter(bytes).any(is_disputed)
 }
 
 /// Encodes a ziplist whose entries are all strings. See `load/ziplist.rs` for the layout.
@@ -79,7 +87,8 @@ fn put_listpack<'a>(
     entries: impl Iterator<Item = Entry<'a>>,
     dialect: &Dialect,
 ) {
-    let mut listpack = Writer::with_capacity(about + about / 8);
+    let mut listpack =
+        Writer::with_capacity(about + about / 8, dialect.backlen.unwrap_or(Backlen::Short));
     entries.for_each(|entry| listpack.push(entry));
     put_string(out, &listpack.finish(), dialect);
 }
@@ -91,7 +100,9 @@ pub(super) fn set(out: &mut Vec<u8>, set: SetRef<'_>, dialect: &Dialect) -> u8 {
             put_string(out, &intset(set), dialect);
             kind::SET_INTSET
         }
-        SetRef::Packed(bytes, Named::Small) if dialect.version() > Dialect::REDIS_7_0.version() => {
+        SetRef::Packed(bytes, Named::Small)
+            if dialect.version() > Dialect::REDIS_7_0.version() && has_one_form(bytes) =>
+        {
             put_listpack(out, bytes.len(), packed::iter(bytes), dialect);
             kind::SET_LISTPACK
         }
@@ -132,8 +143,13 @@ fn int_width(n: i64) -> usize {
 /// Appends a sorted set; returns its type.
 pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u8 {
     match zset {
-        ZsetRef::Packed(bytes, Named::Small) if dialect.has_listpacks() => {
-            let mut listpack = Writer::with_capacity(bytes.len() + bytes.len() / 2);
+        ZsetRef::Packed(bytes, Named::Small)
+            if dialect.has_listpacks() && zset.iter().all(|it| !has_two_forms(it.member.len())) =>
+        {
+            let mut listpack = Writer::with_capacity(
+                bytes.len() + bytes.len() / 2,
+                dialect.backlen.unwrap_or(Backlen::Short),
+            );
             let mut room = [0; F64_TEXT_MAX];
             for entry in zset.iter() {
                 listpack.push(Entry::of(entry.member));
@@ -157,7 +173,7 @@ pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u
 /// Appends a hash; returns its type.
 pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u8 {
     match hash {
-        HashRef::Packed(bytes, Named::Small) if dialect.has_listpacks() => {
+        HashRef::Packed(bytes, Named::Small) if dialect.has_listpacks() && has_one_form(bytes) => {
             put_listpack(out, bytes.len(), packed::iter(bytes), dialect);
             kind::HASH_LISTPACK
         }
@@ -171,7 +187,7 @@ pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u
             }
             kind::VALKEY_HASH_EXPIRY
         }
-        HashRef::PackedEx(bytes, Named::Small) => {
+        HashRef::PackedEx(bytes, Named::Small) if has_one_form(bytes) => {
             put_triples(out, hash, bytes.len(), dialect);
             kind::HASH_LISTPACK_EXPIRY
         }
@@ -211,7 +227,8 @@ fn earliest(hash: HashRef<'_>) -> u64 {
 fn put_triples(out: &mut Vec<u8>, hash: HashRef<'_>, about: usize, dialect: &Dialect) {
     let mut fields: Vec<Field<'_>> = hash.iter(0).collect();
     fields.sort_by_key(|field| field.expire_at_ms.unwrap_or(u64::MAX));
-    let mut listpack = Writer::with_capacity(about + about / 8);
+    let mut listpack =
+        Writer::with_capacity(about + about / 8, dialect.backlen.unwrap_or(Backlen::Short));
     for field in &fields {
         listpack.push(field.name);
         listpack.push(field.value);

@@ -48,7 +48,7 @@ pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, dialect: &Dialect) -> u8 
 /// Appends a block.
 pub(super) fn put_block(out: &mut Vec<u8>, block: &Block, dialect: &Dialect) {
     put_string(out, &id_bytes(block.master()), dialect);
-    put_string(out, &block.listpack(), dialect);
+    put_string(out, &block.listpack_in(dialect.backlen), dialect);
 }
 
 /// Appends the stream metadata between the blocks and the groups.

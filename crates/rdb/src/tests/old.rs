@@ -1,5 +1,6 @@
 //! Legacy encodings, built by hand from the format's description.
 
+use ochre_base::backlen::Backlen;
 use ochre_types::limits::Limits;
 
 use super::{facts, loaded, stream, with_footer};
@@ -19,7 +20,7 @@ fn text(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 fn listpack(texts: &[&str]) -> Vec<u8> {
-    let mut writer = Writer::with_capacity(0);
+    let mut writer = Writer::with_capacity(0, Backlen::Wide);
     texts.iter().for_each(|text| writer.push(Entry::of(text.as_bytes())));
     writer.finish()
 }

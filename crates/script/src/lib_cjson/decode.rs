@@ -109,6 +109,11 @@ impl Decoder<'_> {
 
     fn array(&mut self, depth: i32) -> Native<Value> {
         let table = self.descend(depth)?;
+        if self.settings.marks_arrays {
+            let meta = self.lua.create_table_from([(super::ARRAY_MARK, true)]).map_err(broken)?;
+            meta.set_readonly(true);
+            table.set_metatable(Some(meta)).map_err(broken)?;
+        }
         let mut token = self.token()?;
         if matches!(token.0, Token::ArrayEnd) {
             return Ok(Value::Table(table));

@@ -48,6 +48,8 @@ enum Reader {
 struct Form {
     /// The server version whose format is written.
     server: Compat,
+    /// The version that the file bears.
+    version: &'static str,
     dialect: Dialect,
     /// The explicitly requested format, if any. Values that its readers cannot load are rejected.
     strict: Option<&'static str>,
@@ -71,13 +73,13 @@ impl Form {
             }
         };
         let server = if asked == readers.named { readers.server() } else { settings.compat };
-        let dialect = dialect.compress(settings.rdb_compression);
+        let dialect = dialect.read_by(readers).compress(settings.rdb_compression);
         let strict = asked.map(|server| match server {
             Compat::Redis70 => "redis-7.0",
             Compat::Redis72 => "redis-7.2",
             Compat::Redis8 => "redis-8",
             Compat::Valkey9 => "valkey-9",
         });
-        Self { server, dialect, strict }
+        Self { server, version: readers.version_of(server), dialect, strict }
     }
 }

@@ -24,9 +24,12 @@ use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_os::thread;
+use ochre_rdb::Dialect;
 use ochre_rdb::{Content, IoSink, RdbWriter};
 use ochre_replication::lineage::{Lineage, Point};
+use ochre_resp::push_command;
 
+use super::aof::command_base;
 use super::capture::{Encoded, Records};
 use super::load::LINEAGE_FIELD;
 use super::share::Share;
@@ -105,9 +108,20 @@ pub(super) fn write_base(
     at_cut: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<Replacement> {
     let mut switched = Ok(());
-    let cut = Cut::take(Reader::AofBase, engine, now, || switched = at_cut());
+    let mut definitions = Vec::new();
+    let cut = Cut::take(Reader::AofBase, engine, now, || {
+        switched = at_cut();
+        for service in engine.services.all().iter().filter(|_| !settings.aof_has_snapshot) {
+            service.as_commands(&mut |words| push_command(&mut definitions, words));
+        }
+    });
     switched.inspect_err(|_| cut.abandon(engine))?;
-    cut.write(engine, settings, path, true)?.finish()
+    if settings.aof_has_snapshot {
+        return cut.write(engine, settings, path, true)?.finish();
+    }
+    let dialect = cut.form.dialect.common();
+    let snapshot = cut.write(engine, settings, &path.with_extension("rdb"), true)?;
+    command_base::translate(engine, &snapshot, path, &dialect, &definitions)
 }
 
 /// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
@@ -392,9 +406,13 @@ impl Cut {
     }
 }
 
-/// Writes an empty RDB as the base file of a new AOF.
+/// Writes a file without keys as the base file of a new AOF.
 pub(super) fn empty(engine: &'static Engine, path: &Path, now: Now) -> io::Result<Replacement> {
-    without_keys(engine, path, now, Reader::AofBase, true)?.finish()
+    if engine.runtime().0.settings.aof_has_snapshot {
+        return without_keys(engine, path, now, Reader::AofBase, true)?.finish();
+    }
+    let snapshot = without_keys(engine, &path.with_extension("rdb"), now, Reader::AofBase, true)?;
+    command_base::translate(engine, &snapshot, path, &Dialect::REDIS_7_0, &[])
 }
 
 /// Writes a file without keys.
@@ -441,7 +459,7 @@ fn header(
 ) -> io::Result<()> {
     let (ctime, used) = ((now.unix_ms / 1000).to_string(), ochre_base::memory::used().to_string());
     let mut facts: Vec<(&[u8], &[u8])> = vec![
-        (form.server.version_fact().as_bytes(), form.server.server_version().as_bytes()),
+        (form.server.version_fact().as_bytes(), form.version.as_bytes()),
         (b"redis-bits", b"64"),
         (b"ctime", ctime.as_bytes()),
         (b"used-mem", used.as_bytes()),

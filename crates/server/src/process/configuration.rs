@@ -7,6 +7,7 @@ use std::path::Path;
 use ochre_config::parse::{self, Files};
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Surroundings, Value, table};
+use ochre_engine::state::registry::Registry;
 use ochre_os::thread;
 
 use crate::process::{container, enter_folder, log, reason, text_file};
@@ -64,7 +65,7 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec
         parse::load(&mut config, &text, &Disk).map_err(|error| error.report(REPORTED_AS))?;
     check_renames(&loaded.renames)?;
     config.set_renames(loaded.renames);
-    check_users(&config, &loaded.users)?;
+    check_users(&config, &loaded.users, ochre_engine::commands::table::standard())?;
     config.set_users(loaded.users);
     prepare(&mut config)?;
     Ok((config, loaded.notices))
@@ -81,7 +82,7 @@ pub(crate) fn fatal(line: &str, message: &str) -> String {
 
 /// Checks that each `rename-command` names an existing command and an unused new name.
 fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
-    ochre_engine::commands::table::renamed(lines).map(drop).map_err(|(at, why)| {
+    ochre_engine::commands::table::renamed(lines, false).map(drop).map_err(|(at, why)| {
         let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
         let words = lines.get(at).map(|(old, new)| format!("{} \"{}\"", text(old), text(new)));
         fatal(&format!("rename-command {}", words.unwrap_or_default()), why)
@@ -89,7 +90,11 @@ fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
 }
 
 /// Checks that the `user` directives are valid and not combined with an ACL file.
-pub(crate) fn check_users(config: &Config, lines: &[Vec<Vec<u8>>]) -> Result<(), String> {
+pub(crate) fn check_users(
+    config: &Config,
+    lines: &[Vec<Vec<u8>>],
+    commands: &Registry,
+) -> Result<(), String> {
     let settings = Settings::of(config);
     if !lines.is_empty() && settings.aclfile.is_some() {
         return Err(fatal(
@@ -100,12 +105,7 @@ pub(crate) fn check_users(config: &Config, lines: &[Vec<Vec<u8>>]) -> Result<(),
              configuration, but not both.",
         ));
     }
-    ochre_engine::state::acl::check_lines(
-        ochre_engine::commands::table::standard(),
-        lines,
-        &settings,
-    )
-    .map_err(|error| {
+    ochre_engine::state::acl::check_lines(commands, lines, &settings).map_err(|error| {
         let words = lines.get(error.at).map(|words| words.join(&b' ')).unwrap_or_default();
         fatal(&format!("user {}", String::from_utf8_lossy(&words)), &error.message)
     })

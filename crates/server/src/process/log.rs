@@ -40,6 +40,7 @@ struct Rules {
     file: Option<PathBuf>,
     zone: TimeZone,
     syslog: Option<Syslog>,
+    hides_keys: bool,
 }
 
 /// The log of one server.
@@ -60,6 +61,7 @@ impl Log {
             file: None,
             zone: TimeZone::UTC,
             syslog: None,
+            hides_keys: false,
         };
         Self { rules: Mutex::new(rules), writer: OnceLock::new() }
     }
@@ -131,6 +133,7 @@ pub(crate) fn configure(settings: &Settings) {
         rules.level = settings.log_level;
         rules.format = settings.log_format;
         rules.stamps = settings.log_timestamp_format;
+        rules.hides_keys = settings.log_hides_keys;
         rules.file.clone_from(&settings.logfile);
     });
 }
@@ -138,6 +141,15 @@ pub(crate) fn configure(settings: &Settings) {
 /// Sets the minimum log level.
 pub(crate) fn set_level(level: LogLevel) {
     with(|log| log.rules().level = level);
+}
+
+/// The name of a key as the log may show it: escaped and shortened, or hidden.
+pub(crate) fn key(name: &[u8]) -> String {
+    const SHOWN_BYTES: usize = 128;
+    if with(|log| log.rules().hides_keys) {
+        return "*redacted*".to_owned();
+    }
+    String::from_utf8_lossy(&name[..name.len().min(SHOWN_BYTES)]).escape_debug().to_string()
 }
 
 /// Whether a log file can be written to.
@@ -340,7 +352,15 @@ mod tests {
     use jiff::tz::Offset;
 
     fn rules(format: LogFormat, stamps: TimestampFormat, zone: TimeZone) -> Rules {
-        Rules { level: LogLevel::Debug, format, stamps, file: None, zone, syslog: None }
+        Rules {
+            level: LogLevel::Debug,
+            format,
+            stamps,
+            file: None,
+            zone,
+            syslog: None,
+            hides_keys: false,
+        }
     }
 
     #[test]

@@ -1,332 +1,221 @@
-//! The sentinel's event loop: drives sockets and timers, and executes the state machine's outputs.
+//! The sentinel's state machine on real sockets, files and processes.
 //!
-//! Outputs are executed in order, and a command's reply is sent after them. State is therefore
-//! persisted before it is announced.
+//! Its own thread drives it for the links and the timers, and an event loop for a client's command. One
+//! lock serves both. Whoever holds it executes all outputs in order, and a command's reply is sent
+//! after them. State is therefore persisted before it is announced.
 //!
-//! Limits: `maxclients` clients. Timers: the state machine says when it wants to be called next, at most 100 ms later.
+//! Lock: taken before the engine's locks for users and channels, and with no other lock held.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_acl::{Context, Users};
 use ochre_base::clock::Now;
-use ochre_base::glob::{Case, matches};
+use ochre_command::args::is;
 use ochre_config::snapshot::LogLevel;
-use ochre_config::{Config, Settings};
-use ochre_engine::state::registry::Registry;
-use ochre_net::socket::Socket;
-use ochre_os::poll::{Events, Poll, Token};
-use ochre_os::process::{SIGINT, SIGTERM, Signals};
+use ochre_engine::actions::pubsub;
+use ochre_engine::engine::Engine;
+use ochre_engine::state::sentinel;
+use ochre_observe::report::Report;
+use ochre_observe::{fields, parts};
+use ochre_os::poll::{Events, Poll, Registry, Token};
+use ochre_os::sync::Mutex;
 use ochre_resp::Reply;
 use ochre_sentinel::config::LOG_LEVELS;
 use ochre_sentinel::{Level, LinkId, Output, Sentinel};
 
-use super::client::{Client, Request};
+use super::file;
 use super::link::{Link, News};
-use super::report::Published;
 use super::scripts::Scripts;
-use super::{acl, file, start, table};
-use crate::process::clock::Clock;
-use crate::process::{log, open_files, reason};
-use crate::sockets::listening::{Early, FIRST_TOKEN, Listening};
-use crate::sockets::tls;
-use crate::web::metrics::Metrics;
-use crate::web::port::Port;
-
-/// File descriptors reserved for outbound links.
-const LINKS: u32 = 1000;
-
-/// Runs the sentinel state machine over real sockets, files and processes.
-pub(super) struct Driver {
-    pub(super) clock: &'static Clock,
-    pub(super) settings: Settings,
-    pub(super) path: PathBuf,
-    pub(super) machine: Sentinel,
-    pub(super) registry: Registry,
-    pub(super) users: Users,
-    /// Users have changed since the file was written.
-    pub(super) users_changed: bool,
-    /// `loglevel` was set since the start.
-    level_changed: bool,
-    poll: Poll,
-    listening: &'static Listening,
-    pub(super) clients: BTreeMap<u64, Client>,
-    next_client: u64,
-    links: BTreeMap<LinkId, Link>,
-    /// Links whose last handshake failure has already been logged.
-    strangers: BTreeSet<LinkId>,
-    scripts: Scripts,
-    signals: Signals,
-    is_stopping: bool,
-    /// The last write of the configuration file failed.
-    pub(super) unsaved: bool,
-    pub(super) run_id: String,
-    pub(super) connections: u64,
-    pub(super) commands: u64,
-    pub(super) published: Published,
-    metrics: Port,
-}
+use crate::process::{instance, log, reason};
+use crate::sockets::tls::Tls;
 
 /// The levels in the order of [`LOG_LEVELS`].
 const LEVELS: [LogLevel; 5] =
     [LogLevel::Debug, LogLevel::Verbose, LogLevel::Notice, LogLevel::Warning, LogLevel::Nothing];
+/// The subcommands of an operator that change the configuration file.
+const KEPT: [&str; 5] = ["set", "monitor", "remove", "reset", "flushconfig"];
+/// The subcommands that may cast a vote.
+const VOTES: [&str; 2] = ["is-master-down-by-addr", "is-primary-down-by-addr"];
 
-fn client_token(id: u64) -> Token {
-    Token((id as usize) << 1)
+/// A running sentinel.
+pub(crate) struct Watcher(Mutex<Driver>);
+
+struct Driver {
+    engine: &'static Engine,
+    tls: &'static Tls,
+    path: PathBuf,
+    machine: Sentinel,
+    registry: Registry,
+    links: BTreeMap<LinkId, Link>,
+    /// Links whose last handshake failure has already been logged.
+    strangers: BTreeSet<LinkId>,
+    scripts: Scripts,
+    /// The version of the users that the file has.
+    saved_users: u64,
+    /// The level that SENTINEL CONFIG SET has chosen, as an index of [`LEVELS`].
+    level: Option<usize>,
+    /// The last write of the configuration file failed.
+    unsaved: bool,
 }
 
-fn link_token(id: LinkId) -> Token {
-    Token((id as usize) << 1 | 1)
+impl std::fmt::Debug for Watcher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Watcher").finish_non_exhaustive()
+    }
 }
 
-impl Driver {
-    /// Opens the sockets, and writes the state for the first time.
-    pub(super) fn new(
-        clock: Clock,
-        config: Config,
+impl Watcher {
+    /// Writes the state for the first time, attaches the sentinel to the engine, and starts its thread.
+    pub(crate) fn start(
+        engine: &'static Engine,
+        tls: &'static Tls,
         machine: Sentinel,
-        early: Early,
-    ) -> Result<Self, String> {
-        let settings = Settings::of(&config);
-        let path = config.file().map(std::path::Path::to_owned).ok_or("no configuration file")?;
-        if let Err(most) = open_files::allow(settings.maxclients + LINKS, 1) {
-            log::warning(&format!(
-                "The open file limit allows only about {most} connections. Increase 'ulimit -n'."
-            ));
-        }
-        let poll = Poll::new().map_err(|error| reason(&error))?;
-        let registry = poll.registry().try_clone().map_err(|error| reason(&error))?;
-        // Shared with the TLS reload thread for the life of the process.
-        let listening: &'static Listening = Box::leak(Box::new(Listening::new(registry)));
-        let accepts = tls::Tls::prepare(&settings)
-            .map_err(|_| "Failed to configure TLS. Check logs for more info.".to_owned())?;
-        listening.tls.put(accepts);
-        listening.adopt(early);
-        listening.change(&settings).map_err(|_| {
-            format!("Failed listening on port {} (TCP), aborting.", machine.globals().port)
-        })?;
-        let registry = Registry::new(&[table::COMMANDS], &[]);
-        let context = context(&registry, &settings);
-        let users = acl::load(&settings, config.users(), context)?;
-        let signals = Signals::catch(&[SIGINT, SIGTERM]).map_err(|error| reason(&error))?;
-        let clock: &'static Clock = Box::leak(Box::new(clock));
-        let mut driver = Self {
-            clock,
-            settings,
-            path,
+    ) -> anyhow::Result<&'static Self> {
+        let poll = Poll::new()?;
+        let path = engine.config.lock().file().map(std::path::Path::to_owned);
+        let mut driver = Driver {
+            engine,
+            tls,
+            path: path.expect("a sentinel starts only with a file"),
             machine,
-            registry,
-            users,
-            users_changed: false,
-            level_changed: false,
-            poll,
-            listening,
-            clients: BTreeMap::new(),
-            next_client: 1,
+            registry: poll.registry().try_clone()?,
             links: BTreeMap::new(),
             strangers: BTreeSet::new(),
             scripts: Scripts::default(),
-            signals,
-            is_stopping: false,
+            saved_users: engine.acl.version(),
+            level: None,
             unsaved: false,
-            run_id: start::random_hex(20)?,
-            connections: 0,
-            commands: 0,
-            published: Published { clock, latest: Arc::default() },
-            metrics: Port::default(),
         };
-        if driver.settings.web.console.port != 0 {
-            return Err(
-                "A sentinel has no console. Set console-port on the servers that it watches."
-                    .into(),
-            );
-        }
-        driver.publish_report();
-        let site = Metrics(driver.published.clone());
-        driver.metrics.change(&driver.settings.web.metrics, (clock, &listening.tls), site)?;
         driver.save();
-        if driver.unsaved {
-            return Err("The configuration file cannot be written. Exiting...".to_owned());
-        }
+        anyhow::ensure!(!driver.unsaved, "The configuration file cannot be written. Exiting...");
         log::notice(&format!("Sentinel ID is {}", driver.machine.globals().myid));
         driver.machine.announce_start();
         driver.perform();
-        Ok(driver)
+        let watcher: &'static Self = Box::leak(Box::new(Self(Mutex::new(driver))));
+        engine.sentinel.get_or_init(|| watcher);
+        instance::spawn("sentinel", move || watcher.run(engine, poll))?;
+        Ok(watcher)
     }
 
-    pub(super) fn now(&self) -> Now {
-        self.clock.now()
+    /// Writes the state for the last time. The engine has stopped.
+    pub(crate) fn finish(&self) {
+        self.0.lock().save();
     }
 
-    pub(super) fn now_ms(&self) -> i64 {
+    fn run(&self, engine: &Engine, mut poll: Poll) {
+        let mut events = Events::with_capacity(256);
+        let mut next_tick = 0;
+        let mut wait_ms = 0;
+        loop {
+            if let Err(error) = poll.poll(&mut events, Some(Duration::from_millis(wait_ms)))
+                && error.kind() != io::ErrorKind::Interrupted
+            {
+                return engine
+                    .host
+                    .fail(&format!("The sentinel cannot wait for its links: {error}"));
+            }
+            let mut driver = self.0.lock();
+            if engine.is_stopping() {
+                return;
+            }
+            for event in events.iter() {
+                driver.on_link(event.token.0 as LinkId);
+            }
+            if driver.now_ms() >= next_tick {
+                next_tick = driver.tick();
+            }
+            wait_ms = (next_tick - driver.now_ms()).clamp(0, 100) as u64;
+        }
+    }
+}
+
+impl sentinel::Sentinel for Watcher {
+    fn command(&self, args: &[&[u8]], reply: &mut Reply<'_>) {
+        let driver = &mut *self.0.lock();
+        driver.machine.at(driver.now());
+        let start = reply.len();
+        match args {
+            [_] => driver.machine.role(reply),
+            [name, channel, text] if is(name, "publish") => {
+                driver.machine.publish(channel, text, reply);
+            }
+            _ => driver.machine.command(args, reply),
+        }
+        let is_one_of = |names: &[&str]| {
+            args.get(1).is_some_and(|word| names.iter().any(|name| is(word, name)))
+        };
+        let mut is_saved = driver.perform();
+        // A repeated request changes nothing, but its reply tells of the vote that was not saved.
+        let names_candidate =
+            is_one_of(&VOTES) && args.last().is_some_and(|candidate| *candidate != b"*");
+        if is_saved && names_candidate && driver.unsaved {
+            driver.save();
+            is_saved = !driver.unsaved;
+        }
+        // An unsaved vote could be cast twice, and an operator's changes must survive a restart.
+        if !is_saved && (is_one_of(&VOTES) || is_one_of(&KEPT)) {
+            reply.truncate(start);
+            reply.error("ERR Failed to save config file. Check server logs.");
+        }
+    }
+
+    fn describe(&self, out: &mut Report) {
+        let status = self.0.lock().machine.status();
+        fields!(out,
+            "sentinel_masters": status.primaries.len(),
+            "sentinel_tilt": status.tilt_ms.is_some(),
+            "sentinel_tilt_since_seconds": status.tilt_ms.map_or(-1, |ms| ms / 1000),
+            "sentinel_running_scripts": status.running_scripts,
+            "sentinel_scripts_queue_length": status.queued_scripts,
+            "sentinel_simulate_failure_flags": status.simulated_failures,
+        );
+        for (at, it) in status.primaries.iter().enumerate() {
+            let line = parts!(
+                "name": it.name, "status": it.state, "address": it.address,
+                "slaves": it.replicas, "sentinels": it.sentinels,
+            );
+            out.add(format!("master{at}"), line);
+        }
+    }
+
+    fn is_tilted(&self) -> bool {
+        self.0.lock().machine.tilt_ms().is_some()
+    }
+}
+
+impl Driver {
+    fn now(&self) -> Now {
+        self.engine.host.now()
+    }
+
+    fn now_ms(&self) -> i64 {
         (self.now().mono_us / 1000) as i64
     }
 
-    /// Runs until shutdown.
-    pub(super) fn run(mut self) -> Result<(), String> {
-        let mut events = Events::with_capacity(256);
-        let mut next_tick = 0;
-        while !self.is_stopping && self.signals.take().is_none() {
-            let wait = (next_tick - self.now_ms()).clamp(0, 100) as u64;
-            match self.poll.poll(&mut events, Some(Duration::from_millis(wait))) {
-                Err(error) if error.kind() != io::ErrorKind::Interrupted => {
-                    return Err(format!("waiting for sockets: {error}"));
-                }
-                _ => {}
-            }
-            for event in events.iter() {
-                self.on_event(event.token);
-            }
-            if self.now_ms() >= next_tick {
-                let delay = self.machine.tick(self.now());
-                self.perform();
-                for (job, ending) in self.scripts.ended() {
-                    self.machine.script_ended(self.now(), job, ending);
-                }
-                self.perform();
-                next_tick = self.now_ms() + delay;
-                // An edge-triggered listener may still have pending connections.
-                self.accept_all();
-                self.publish_report();
-                self.close_idle();
-                self.close_overdue();
-                let steady_ms = self.now().steady_ms;
-                self.listening.tls.reload_when_due(&self.settings.tls, steady_ms);
-            }
-            self.flush_clients();
+    /// Does the periodic work. Returns the time of the next call.
+    fn tick(&mut self) -> i64 {
+        let delay = self.machine.tick(self.now());
+        self.perform();
+        for (job, ending) in self.scripts.ended() {
+            self.machine.script_ended(self.now(), job, ending);
         }
-        self.save();
-        Ok(())
-    }
-
-    /// Requests that the sentinel's event loop exit.
-    pub(super) fn shut_down(&mut self) {
-        self.is_stopping = true;
-    }
-
-    fn on_event(&mut self, token: Token) {
-        match token.0 {
-            FIRST_TOKEN.. => self.accept(token.0),
-            number if number & 1 == 1 => self.on_link((number >> 1) as LinkId),
-            number => self.on_client((number >> 1) as u64),
-        }
-    }
-
-    // Clients.
-
-    fn accept_all(&mut self) {
-        for token in FIRST_TOKEN..FIRST_TOKEN + 40 {
-            self.accept(token);
-        }
-    }
-
-    fn accept(&mut self, token: usize) {
-        loop {
-            match self.listening.accept(token) {
-                Ok(Some(socket)) => self.welcome(socket),
-                Ok(None) => return,
-                Err(error) => {
-                    log::verbose(&format!("Accepting client connection: {}", reason(&error)));
-                    return;
-                }
-            }
-        }
-    }
-
-    fn welcome(&mut self, mut socket: Socket) {
-        self.connections += 1;
-        let context = context(&self.registry, &self.settings);
-        let user = self.users.default_user(context);
-        if self.clients.len() >= self.settings.maxclients as usize {
-            // The client is closed even if this write fails.
-            drop(socket.write(b"-ERR max number of clients reached\r\n"));
-            return;
-        }
-        if self.settings.protected_mode && user.needs_no_password() && !socket.is_local() {
-            drop(socket.write(
-                b"-DENIED Ochre Sentinel is running in protected mode and no password is set for the \
-                  default user: connections are only accepted from the loopback interface.\r\n",
-            ));
-            return;
-        }
-        self.next_client += 1;
-        let id = self.next_client;
-        let ready = socket
-            .prepare(self.settings.tcp_keepalive_s)
-            .and_then(|()| socket.register(self.poll.registry(), client_token(id)));
-        if let Err(error) = ready {
-            log::verbose(&format!("Failed to set up a client socket: {}", reason(&error)));
-            return;
-        }
-        let now_ms = self.now_ms();
-        self.clients.insert(id, Client::new(id, socket, user, now_ms));
-        self.on_client(id);
-    }
-
-    fn on_client(&mut self, id: u64) {
-        let Some(client) = self.clients.get_mut(&id) else { return };
-        match client.read() {
-            Ok(open) => {
-                self.run_requests(id);
-                if !open {
-                    self.clients.remove(&id);
-                }
-            }
-            Err(error) => {
-                log::verbose(&format!("Closing client connection: {}", reason(&error)));
-                self.clients.remove(&id);
-            }
-        }
-    }
-
-    fn run_requests(&mut self, id: u64) {
-        loop {
-            let Some(client) = self.clients.get_mut(&id) else { return };
-            if client.closing {
-                return;
-            }
-            match client.next_request() {
-                Request::Nothing => return,
-                Request::Command(words) => {
-                    let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                    self.run_command(id, &args);
-                }
-            }
-        }
-    }
-
-    fn flush_clients(&mut self) {
-        self.clients.retain(|_, client| match client.flush() {
-            Ok(stays) => stays,
-            Err(error) => {
-                log::verbose(&format!("Closing client connection: {}", reason(&error)));
-                false
-            }
-        });
-    }
-
-    fn close_idle(&mut self) {
-        let (now_ms, timeout_s) = (self.now_ms(), self.settings.timeout_s as i64);
-        if timeout_s > 0 {
-            self.clients.retain(|_, client| {
-                client.is_listening() || now_ms - client.active_ms <= timeout_s * 1000
-            });
-        }
+        self.perform();
+        self.close_overdue();
+        self.now_ms() + delay
     }
 
     // Links.
 
     fn open(&mut self, id: LinkId, ip: &str, port: u16) {
-        let place = (self.poll.registry(), link_token(id));
+        let place = (&self.registry, Token(id as usize));
         let now_ms = self.now_ms();
-        let route = (ip, port, self.settings.bind_source.as_deref());
-        let opened = match self.settings.tls.replication {
+        let settings = &self.engine.runtime().0.settings;
+        let route = (ip, port, settings.bind_source.as_deref());
+        let opened = match settings.tls.replication {
             false => Link::open(route, None, place, now_ms),
             true => self
-                .listening
                 .tls
                 .connector(ip)
                 .and_then(|connector| Link::open(route, Some(&connector), place, now_ms)),
@@ -385,7 +274,7 @@ impl Driver {
     // State machine outputs.
 
     /// Executes all outputs in order. Returns false if the state could not be saved.
-    pub(super) fn perform(&mut self) -> bool {
+    fn perform(&mut self) -> bool {
         let mut saved = true;
         loop {
             let outputs = self.machine.outputs();
@@ -425,36 +314,34 @@ impl Driver {
     }
 
     /// Writes the state to the file.
-    pub(super) fn save(&mut self) {
-        let lines = self.users_changed.then(|| acl::lines(&self.users, &self.settings));
+    fn save(&mut self) {
+        let settings = &self.engine.runtime().0.settings;
+        let version = self.engine.acl.version();
+        let has_new_users = version != self.saved_users && settings.aclfile.is_none();
+        let users = has_new_users.then(|| self.engine.acl.users().lines(settings.compat));
         let level = self.machine.globals().log_level;
-        if level != self.settings.log_level as usize {
-            // CONFIG SET changed the level, so persist it.
-            self.settings.log_level = LEVELS.get(level).copied().unwrap_or(LogLevel::Notice);
-            log::set_level(self.settings.log_level);
-            self.level_changed = true;
+        if level != self.level.unwrap_or(settings.log_level as usize) {
+            log::set_level(LEVELS.get(level).copied().unwrap_or(LogLevel::Notice));
+            self.level = Some(level);
         }
-        let level = self.level_changed.then(|| LOG_LEVELS.get(level).copied()).flatten();
-        let result = file::save(&self.path, &self.machine, lines.as_deref(), level);
+        let level = self.level.and_then(|level| LOG_LEVELS.get(level).copied());
+        let result = file::save(&self.path, &self.machine, users.as_deref(), level);
         self.machine.stored(result.is_ok());
+        self.unsaved = result.is_err();
         match result {
             Ok(()) => {
-                self.unsaved = false;
-                self.users_changed = false;
+                self.saved_users = version;
                 log::notice("Sentinel new configuration saved on disk");
             }
-            Err(error) => {
-                self.unsaved = true;
-                log::warning(&format!(
-                    "WARNING: Sentinel was not able to save the new configuration on disk!!!: {}",
-                    reason(&error)
-                ));
-            }
+            Err(error) => log::warning(&format!(
+                "WARNING: Sentinel was not able to save the new configuration on disk!!!: {}",
+                reason(&error)
+            )),
         }
     }
 
     /// Logs an event, and publishes it.
-    fn tell(&mut self, level: Level, name: &str, text: &str) {
+    fn tell(&self, level: Level, name: &str, text: &str) {
         let line = if name.is_empty() { text.to_owned() } else { format!("{name} {text}") };
         match level {
             Level::Debug => log::notice(&line),
@@ -463,33 +350,7 @@ impl Driver {
             Level::Warning => log::warning(&line),
         }
         if !name.is_empty() && level > Level::Debug {
-            self.publish(name.as_bytes(), text.as_bytes());
+            pubsub::announce(self.engine, name.as_bytes(), text.as_bytes());
         }
     }
-
-    fn publish(&mut self, channel: &[u8], text: &[u8]) {
-        for client in self.clients.values_mut() {
-            if client.channels.contains(channel) {
-                let mut reply = Reply::new(&mut client.output, client.protocol);
-                reply.push(3);
-                for part in [b"message", channel, text] {
-                    reply.bulk(part);
-                }
-            }
-            for pattern in &client.patterns {
-                if matches(pattern, channel, Case::Sensitive) {
-                    let mut reply = Reply::new(&mut client.output, client.protocol);
-                    reply.push(4);
-                    for part in [b"pmessage", pattern.as_slice(), channel, text] {
-                        reply.bulk(part);
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// The context for parsing ACL rules.
-pub(super) fn context<'a>(registry: &'a Registry, settings: &Settings) -> Context<'a> {
-    Context { commands: registry, all_channels: settings.acl_all_channels, terse: false }
 }

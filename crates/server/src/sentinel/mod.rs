@@ -1,26 +1,23 @@
 //! Sentinel mode: the process around the state machine of `ochre-sentinel`.
 //!
-//! One thread does everything: it accepts clients, runs their commands, keeps links to servers and other sentinels, and
-//! lets the state machine act about fifteen times a second. Nothing of the data plane runs in this mode.
+//! A sentinel is the ordinary server with one event loop, a smaller command table and no data. So its
+//! clients, users, ports and metrics are those of a server. One more thread keeps the links to servers and
+//! other sentinels, and lets the state machine act about fifteen times a second.
 //!
-//! - [`start`]: arguments and configuration; - [`driver`]: the event loop; - [`link`](mod@link):
-//!   outbound links;
-//! - [`client`]: connections of clients; - [`commands`], [`acl`], [`table`]: commands;
-//! - [`report`]: INFO and the metrics;
-//! - [`scripts`]: child processes; - [`file`](mod@file): the configuration file, which holds the state.
+//! - [`start`]: arguments and configuration;
+//! - [`driver`]: the state machine with its links, and its thread;
+//! - [`link`](mod@link): outbound links;
+//! - [`scripts`]: child processes;
+//! - [`file`](mod@file): the configuration file, which holds the state.
 //!
 //! Failure: a configuration error is printed and exits with code 1. A failure to save the state is
 //! logged, and a vote that cannot be saved is not cast.
 
-mod acl;
-mod client;
-mod commands;
 mod driver;
 mod file;
 mod link;
-mod report;
 mod scripts;
 mod start;
-mod table;
 
-pub(crate) use start::{is_asked_for, run};
+pub(crate) use driver::Watcher;
+pub(crate) use start::{is_asked_for, machine, run};

@@ -5,21 +5,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::process::ExitCode;
 
-use ochre_base::hash;
+use ochre_base::clock::Now;
 use ochre_config::parse::{self, Loaded};
 use ochre_config::{Config, Settings, Surroundings, Value, table};
-use ochre_engine::version::{OCHRE, REPORTED};
+use ochre_engine::commands;
 use ochre_sentinel::addr::Host;
 use ochre_sentinel::config::{Globals, myid_of};
 use ochre_sentinel::{Mutation, Sentinel};
 
-use super::driver::Driver;
-use crate::process::background::{self, PidFile};
-use crate::process::clock::Clock;
 use crate::process::configuration::{Disk, REPORTED_AS, check_users, fatal, prepare};
-use crate::process::supervise::Manager;
-use crate::process::{log, reason, show_logo};
-use crate::sockets::listening::Early;
+use crate::process::reason;
+use crate::start::running::Purpose;
+use crate::start::serve;
 
 /// The default port of a sentinel.
 const PORT: i64 = 26379;
@@ -45,13 +42,7 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
         Ok((config, loaded)) => {
             crate::process::title::take(&config, "[sentinel]", &folder);
             crate::process::crash::install();
-            match serve(config, &loaded) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(error) => {
-                    log::warning(&error);
-                    ExitCode::FAILURE
-                }
-            }
+            serve::serve(config, &loaded.notices, false, Purpose::Sentinel(&loaded), &folder)
         }
         Err(text) => {
             eprintln!("{}", text.trim_end());
@@ -87,10 +78,21 @@ fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {
     let text = parse::joined(&text, b"", &parse::options_text(&options));
     let loaded = parse::load_sentinel(&mut config, &text, &Disk)
         .map_err(|error| error.report(REPORTED_AS))?;
-    if !loaded.renames.is_empty() {
-        return Err(fatal("", "renaming commands is not supported in sentinel mode"));
+    let commands =
+        commands::table::renamed(&loaded.renames, true).map_err(|(_, why)| fatal("", why))?;
+    config.set_renames(loaded.renames.clone());
+    check_users(&config, &loaded.users, &commands)?;
+    // The file may come from a server. A sentinel has no data.
+    config.replace(const { table::id("io-threads") }, Value::Int(1));
+    config.replace(const { table::id("save") }, Value::Save(Vec::new()));
+    config.replace(const { table::id("appendonly") }, Value::Bool(false));
+    config.replace(const { table::id("cluster-enabled") }, Value::Bool(false));
+    config.replace(const { table::id("maxmemory") }, Value::Memory(0));
+    if Settings::of(&config).web.console.port != 0 {
+        return Err(
+            "A sentinel has no console. Set console-port on the servers that it watches.".into()
+        );
     }
-    check_users(&config, &loaded.users)?;
     config.set_users(loaded.users.clone());
     prepare(&mut config)?;
     Ok((config, loaded))
@@ -111,7 +113,7 @@ impl Host for Machine {
     }
 }
 
-pub(super) fn random_hex(bytes: usize) -> Result<String, String> {
+fn random_hex(bytes: usize) -> Result<String, String> {
     let mut random = vec![0; bytes];
     ochre_os::random::fill(&mut random)
         .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
@@ -124,40 +126,23 @@ fn announced_port(settings: &Settings) -> u16 {
     if by_tls || settings.port == 0 { settings.tls.port } else { settings.port }
 }
 
-fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
-    let settings = Settings::of(&config);
-    let manager = Manager::find(settings.supervised, |name| std::env::var(name).ok());
-    let background = settings.daemonize && manager == Manager::Nobody;
-    let mut early = Early::default();
-    if background {
-        early = Early::open(&settings);
-        background::daemonize().map_err(|error| format!("Failed to daemonize: {error}"))?;
-    }
-    log::written_by(log::Writer::Sentinel);
-    log::notice("oO0OoO0OoO0Oo Ochre is starting oO0OoO0OoO0Oo");
-    log::notice(&format!(
-        "Ochre version={OCHRE}, redis version={REPORTED}, bits={}, pid={}, just started",
-        usize::BITS,
-        ochre_os::process::id()
-    ));
-    log::notice("Configuration loaded");
-    manager.begin();
-    let mut seed = [0; 8];
-    ochre_os::random::fill(&mut seed)
-        .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
-    let seed = u64::from_le_bytes(seed);
-    hash::seed(seed);
+/// Builds the state machine from the `sentinel` lines of the configuration.
+pub(crate) fn machine(
+    loaded: &Loaded,
+    settings: &Settings,
+    now: Now,
+    seed: u64,
+) -> Result<Sentinel, String> {
     let lines: Vec<_> = loaded.sentinel.iter().map(|(_, words)| words.clone()).collect();
     let myid = match myid_of(&lines) {
         Some(myid) => myid,
         None => random_hex(20)?,
     };
-    let port = announced_port(&settings);
+    let port = announced_port(settings);
     let mut globals = Globals::new(myid, port);
     globals.password = String::from_utf8_lossy(&settings.requirepass).into_owned();
     globals.log_level = settings.log_level as usize;
-    let clock = Clock::new();
-    let mut machine = Sentinel::new(globals, Box::new(Machine), seed, clock.now());
+    let mut machine = Sentinel::new(globals, Box::new(Machine), seed, now);
     machine.plant(ochre_os::simulation::planted().and_then(Mutation::named));
     machine.load(&lines).map_err(|(at, wrong)| {
         let (number, words) = loaded.sentinel.get(at).cloned().unwrap_or_default();
@@ -167,21 +152,5 @@ fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
         );
         fatal("", &text)
     })?;
-    log::notice(&format!("Running mode=sentinel, port={port}."));
-    if settings.always_show_logo {
-        show_logo("sentinel", i64::from(port));
-    }
-    let driver = Driver::new(clock, config, machine, early)?;
-    // Write the PID file only after binding, because it may belong to a running sentinel.
-    let pid_file = settings.pidfile.or(background.then(|| background::DEFAULT_PID_FILE.into()));
-    let pid_file = pid_file.and_then(|path| PidFile::write(&path));
-    manager.ready();
-    let result = driver.run();
-    manager.stopping();
-    if let Some(file) = pid_file {
-        file.remove();
-    }
-    result?;
-    log::warning("Ochre Sentinel is now ready to exit, bye bye...");
-    Ok(())
+    Ok(machine)
 }

@@ -84,7 +84,7 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
             let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
             title::take(&config, mode, &folder);
             crate::process::crash::install();
-            serve::serve(config, &notices, bare, &recovery, &folder)
+            serve::serve(config, &notices, bare, running::Purpose::Data(&recovery), &folder)
         }
         Err(text) => {
             eprintln!("{}", text.trim_end());
@@ -102,7 +102,7 @@ fn extract(args: &[OsString]) -> ExitCode {
         let (folder, options) = args.split_first().ok_or("the held directory is missing")?;
         let (config, _) = load(defaults()?, options)?;
         let settings = Settings::of(&config);
-        let parts = running::assemble(config, &settings, &Manager::Nobody);
+        let parts = running::assemble(config, &settings, &Manager::Nobody, false);
         aof::extract::run(parts.map_err(|error| error.to_string())?.engine, folder.as_ref())
     };
     run().inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)

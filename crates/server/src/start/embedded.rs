@@ -187,7 +187,7 @@ fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
         config,
         &settings,
         &Manager::Nobody,
-        &Default::default(),
+        running::Purpose::Data(&Default::default()),
         (Early::default(), || ()),
     )
     .map_err(|error| error.to_string())

@@ -158,7 +158,11 @@ impl Process {
     /// Attaches the engine, which is constructed later than the host.
     pub(crate) fn attach(&self, engine: &'static Engine) {
         self.engine.get_or_init(|| engine);
-        log::written_by(log::Writer::Server(engine));
+        log::written_by(if engine.is_sentinel() {
+            log::Writer::Sentinel
+        } else {
+            log::Writer::Server(engine)
+        });
         if let Some(instance) = instance::current() {
             instance.attach(engine);
         } else {

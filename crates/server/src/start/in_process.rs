@@ -94,7 +94,7 @@ fn engine(threads: usize) -> anyhow::Result<Parts> {
     let settings = Settings::of(&config);
     // Match the server's default.
     HugePages::begin();
-    assemble(config, &settings, &Manager::Nobody)
+    assemble(config, &settings, &Manager::Nobody, false)
 }
 
 /// A benchmark client that runs its own commands on the engine.

@@ -12,4 +12,4 @@ mod host;
 #[cfg(feature = "in-process")]
 mod in_process;
 pub(crate) mod running;
-mod serve;
+pub(crate) mod serve;

@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
 use ochre_disk as disk;
 use ochre_engine::actions::acl;
@@ -29,10 +30,26 @@ use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
 use crate::process::{allocator, instance, log, reason, show_logo, signals, unfinished_snapshot};
+use crate::sentinel::{self, Watcher};
 use crate::sockets::listening::{Early, Listening};
 use crate::sockets::tls::Tls;
 use crate::start::host::Process;
 use crate::{cluster, link};
+
+/// What a process is started for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Purpose<'a> {
+    /// To hold data, which may come from a recovery.
+    Data(&'a Recovery),
+    /// To be a sentinel with this configuration.
+    Sentinel(&'a Loaded),
+}
+
+impl Purpose<'_> {
+    pub(crate) fn is_sentinel(self) -> bool {
+        matches!(self, Self::Sentinel(_))
+    }
+}
 
 /// A server that has no threads yet.
 pub(crate) struct Parts {
@@ -50,6 +67,7 @@ pub(crate) fn assemble(
     config: Config,
     settings: &Settings,
     manager: &Manager,
+    is_sentinel: bool,
 ) -> anyhow::Result<Parts> {
     let seed = u64::from_le_bytes(random_bytes()?);
     // Clients see random numbers, such as node IDs, so the hash function has a seed of its own.
@@ -85,9 +103,9 @@ pub(crate) fn assemble(
     let host = Process::new(shared, settings, run_id, manager);
     let host: &'static Process = Box::leak(Box::new(host));
     let registry = match config.renames() {
-        [] => commands::table::standard(),
+        [] if !is_sentinel => commands::table::standard(),
         renames => {
-            let renamed = commands::table::renamed(renames);
+            let renamed = commands::table::renamed(renames, is_sentinel);
             Box::leak(Box::new(renamed.map_err(|(_, why)| anyhow::anyhow!(why))?))
         }
     };
@@ -123,6 +141,7 @@ pub(crate) struct Running {
     pub(crate) shared: &'static Shared,
     pub(crate) host: &'static Process,
     backups: Option<Backups>,
+    watcher: Option<&'static Watcher>,
     manager: Manager,
     unixsocket: Option<PathBuf>,
 }
@@ -133,21 +152,27 @@ pub(crate) fn start(
     config: Config,
     settings: &Settings,
     manager: &Manager,
-    recovery: &Recovery,
+    purpose: Purpose<'_>,
     (early, listens): (Early, impl FnOnce()),
 ) -> anyhow::Result<Running> {
-    let Parts { engine, shared, host, polls, seed } = assemble(config, settings, manager)?;
+    let Parts { engine, shared, host, polls, seed } =
+        assemble(config, settings, manager, purpose.is_sentinel())?;
     let mut running = Running {
         engine,
         shared,
         host,
         backups: None,
+        watcher: None,
         manager: manager.clone(),
         unixsocket: settings.unixsocket.clone(),
     };
     let begun = running.listen(settings, early, polls.len()).and_then(|()| {
         listens();
-        running.begin(settings, recovery, (polls, seed))
+        running.prepare(settings)?;
+        match purpose {
+            Purpose::Data(recovery) => running.begin(settings, recovery, (polls, seed)),
+            Purpose::Sentinel(loaded) => running.watch(settings, loaded, (polls, seed)),
+        }
     });
     if let Err(error) = begun {
         running.stop_loops();
@@ -174,6 +199,7 @@ impl Running {
         shared.pool.join();
         self.host.close_web();
         self.backups.into_iter().for_each(Backups::finish);
+        self.watcher.into_iter().for_each(Watcher::finish);
         shared.aof.finish(engine);
         // There is such a file only if a background save is running.
         drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
@@ -200,7 +226,7 @@ impl Running {
     fn listen(&self, settings: &Settings, early: Early, loops: usize) -> anyhow::Result<()> {
         let listening = &self.shared.listening;
         let port = if settings.port == 0 { settings.tls.port } else { settings.port };
-        let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
+        let mode = if settings.cluster.enabled { "cluster" } else { self.engine.mode() };
         log::notice(&format!("Running mode={mode}, port={port}, {loops} event loops."));
         if settings.always_show_logo {
             show_logo(mode, i64::from(port));
@@ -212,6 +238,33 @@ impl Running {
         open_all(listening, settings, port)
     }
 
+    /// Loads the users, and catches the signals.
+    fn prepare(&self, settings: &Settings) -> anyhow::Result<()> {
+        let engine = self.engine;
+        acl::load_at_start(engine, settings).map_err(|reason| {
+            anyhow::anyhow!("Aborting Ochre startup because of ACL errors: {reason}")
+        })?;
+        if instance::owns_process() {
+            signals::watch(engine, &self.shared.clock)?;
+        }
+        Ok(())
+    }
+
+    /// Starts as a sentinel.
+    fn watch(
+        &mut self,
+        settings: &Settings,
+        loaded: &Loaded,
+        (polls, seed): (Vec<LoopPoll>, u64),
+    ) -> anyhow::Result<()> {
+        let machine = sentinel::machine(loaded, settings, self.shared.clock.now(), seed)
+            .map_err(anyhow::Error::msg)?;
+        self.watcher = Some(Watcher::start(self.engine, &self.shared.listening.tls, machine)?);
+        self.start_loops(polls, seed)?;
+        self.manager.ready();
+        Ok(())
+    }
+
     fn begin(
         &mut self,
         settings: &Settings,
@@ -219,16 +272,10 @@ impl Running {
         (mut polls, seed): (Vec<LoopPoll>, u64),
     ) -> anyhow::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
-        acl::load_at_start(engine, settings).map_err(|reason| {
-            anyhow::anyhow!("Aborting Ochre startup because of ACL errors: {reason}")
-        })?;
         let node = match settings.cluster.enabled {
             true => Some(join_cluster(engine, shared, u64::from_le_bytes(random_bytes()?))?),
             false => None,
         };
-        if instance::owns_process() {
-            signals::watch(engine, &shared.clock)?;
-        }
         log::notice("Server initialized");
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);

@@ -1,4 +1,4 @@
-//! Runs the standalone server, from a parsed configuration to process exit.
+//! Runs a server or a sentinel, from a parsed configuration to process exit.
 //!
 //! Order: daemonize and set up supervision while single-threaded, log the banner, set process
 //! limits, then run the server ([`crate::start::running`]). The PID and socket files are removed at
@@ -13,12 +13,12 @@ use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Value, table};
 use ochre_engine::version::{OCHRE, REPORTED};
 
-use crate::persist::aof::recover::Recovery;
 use crate::process::background::{self, PidFile};
 use crate::process::supervise::Manager;
 use crate::process::{container, log, open_files};
 use crate::sockets::listening::Early;
 use crate::start::running;
+use crate::start::running::Purpose;
 
 /// Serves until shutdown and returns the exit code. `bare` means that no arguments were given;
 /// `folder` is the directory that the process was started in.
@@ -26,10 +26,10 @@ pub(crate) fn serve(
     config: Config,
     notices: &[Notice],
     bare: bool,
-    recovery: &Recovery,
+    purpose: Purpose<'_>,
     folder: &Path,
 ) -> ExitCode {
-    let ended = run(config, notices, bare, recovery);
+    let ended = run(config, notices, bare, purpose);
     match ended.and_then(|restarts| if restarts { Err(restart(folder)) } else { Ok(()) }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -55,7 +55,7 @@ fn run(
     mut config: Config,
     notices: &[Notice],
     bare: bool,
-    recovery: &Recovery,
+    purpose: Purpose<'_>,
 ) -> anyhow::Result<bool> {
     let settings = Settings::of(&config);
     let manager = Manager::find(settings.supervised, |name| std::env::var(name).ok());
@@ -64,6 +64,9 @@ fn run(
     if background {
         early = Early::open(&settings);
         background::daemonize().map_err(|error| anyhow::anyhow!("Failed to daemonize: {error}"))?;
+    }
+    if purpose.is_sentinel() {
+        log::written_by(log::Writer::Sentinel);
     }
     first_lines(bare);
     for notice in notices {
@@ -74,7 +77,7 @@ fn run(
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;
     let listens = || pid_file = write_pid_file(&settings, background);
-    let result = running::start(config, &settings, &manager, recovery, (early, listens)).and_then(
+    let result = running::start(config, &settings, &manager, purpose, (early, listens)).and_then(
         |running| {
             let engine = running.engine;
             running.wait().map(|()| engine.shutdown.restarts.load(Ordering::Relaxed))
@@ -84,7 +87,8 @@ fn run(
         file.remove();
     }
     let restarts = result?;
-    log::warning("Ochre is now ready to exit, bye bye...");
+    let name = if purpose.is_sentinel() { "Ochre Sentinel" } else { "Ochre" };
+    log::warning(&format!("{name} is now ready to exit, bye bye..."));
     Ok(restarts)
 }
 

@@ -38,6 +38,11 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
+    /// Other options of the same command.
+    pub(super) fn with_words<'b>(self, words: &'b [&'b [u8]]) -> Options<'b> {
+        Options { words, command: self.command }
+    }
+
     pub(super) fn new(ctx: &Ctx<'a>, first: usize) -> Self {
         Self { words: &ctx.args[first..], command: ctx.name() }
     }
@@ -114,8 +119,8 @@ impl Given {
     }
 
     /// A new series. `retention` is the server's default.
-    pub(super) fn into_series(self, name: &[u8], retention: Time) -> Series {
-        let settings = self.over(Settings { retention, ..Settings::default() });
+    pub(super) fn into_series(self, name: &[u8]) -> Series {
+        let settings = self.over(Settings::default());
         Series::new(name, settings, self.encoding, self.labels.unwrap_or_default())
     }
 }
@@ -164,8 +169,11 @@ pub(super) fn sample(time: &[u8], value: &[u8], now: Time) -> Result<Sample> {
     if time < 0 { Err(NEGATIVE_TIME) } else { Ok(Sample { time, value }) }
 }
 
-/// Parses a finite number in the syntax of JSON. RedisTimeSeries ignores whatever follows it.
+/// Parses NaN, or a finite number in the syntax of JSON. RedisTimeSeries ignores whatever follows it.
 fn value(text: &[u8]) -> Option<f64> {
+    if ["nan", "-nan", "+nan"].iter().any(|name| is(text, name)) {
+        return Some(f64::NAN);
+    }
     let skip =
         |at: usize, any: &[u8]| at + usize::from(text.get(at).is_some_and(|it| any.contains(it)));
     let digits = |at: usize| {

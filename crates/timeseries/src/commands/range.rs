@@ -14,6 +14,9 @@ use crate::sample::{Grid, Time};
 /// The timestamps of FILTER_BY_TS that RedisTimeSeries reads. It ignores the others.
 const TIMES_MAX: usize = 128;
 
+/// The most aggregators of one range.
+const AGGREGATORS_MAX: usize = 16;
+
 /// No sample takes fewer bytes in a reply.
 const SAMPLE_REPLY_BYTES_MIN: usize = 12;
 
@@ -31,7 +34,8 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
     let options = Options::new(ctx, at + 2);
     // A longer reply would be cut off with its connection.
     let count = count(options)?.min(ctx.reply.room() / SAMPLE_REPLY_BYTES_MIN + 1);
-    let mut aggregation = aggregation(options)?;
+    let mut more = Vec::new();
+    let mut aggregation = aggregation(options, &mut more)?;
     if let Some(word) = options.word("ALIGN")? {
         let align = match word {
             _ if word == b"-" || is(word, "start") => (ctx.arg(at) != b"-")
@@ -49,7 +53,7 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
     }
     let values = options.after("FILTER_BY_VALUE").map(values).transpose()?;
     let times = options.after("FILTER_BY_TS").map(times).transpose()?;
-    Ok(Query { from, to, order, count, times, values, aggregation })
+    Ok(Query { from, to, order, count, times, values, aggregation, more })
 }
 
 fn count(options: Options<'_>) -> Result<usize> {
@@ -79,9 +83,18 @@ pub(super) fn buckets(words: &[&[u8]]) -> Result<(Aggregator, Grid)> {
     Ok((aggregator, Grid { width, align: 0 }))
 }
 
-fn aggregation(options: Options<'_>) -> Result<Option<Aggregation>> {
+/// Parses AGGREGATION. `more` gets the aggregators after the first.
+fn aggregation(options: Options<'_>, more: &mut Vec<Aggregator>) -> Result<Option<Aggregation>> {
     let Some(at) = options.position("AGGREGATION") else { return Ok(None) };
-    let (aggregator, grid) = buckets(&options.words[at + 1..])?;
+    let [names, width, ..] = options.words[at + 1..] else { return Err(unparsable("AGGREGATION")) };
+    let mut names = names.split(|byte| *byte == b',');
+    let (aggregator, grid) = buckets(&[names.next().unwrap_or_default(), width])?;
+    for name in names {
+        if more.len() + 1 == AGGREGATORS_MAX {
+            return Err(error("Too many aggregation types"));
+        }
+        more.push(buckets(&[name, width])?.0);
+    }
     let empty = options.position("EMPTY");
     if empty.is_some_and(|it| it != at + 3 && it != at + 5) {
         return Err(error("EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag"));

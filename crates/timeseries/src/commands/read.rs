@@ -41,8 +41,7 @@ pub(super) fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
     let wants_latest = Options::new(ctx, 4).has("LATEST");
     let latest = if wants_latest { links::latest(&mut ctx.data, key)? } else { None };
     let series = existing(&mut ctx.data, key)?;
-    replies::samples(&mut ctx.reply, &query?.run(series.input(latest))?);
-    Ok(())
+    replies::range(&mut ctx.reply, &query?, series.input(latest))
 }
 
 pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {

@@ -7,7 +7,9 @@
 use std::fmt::Write;
 
 use ochre_command::Reply;
+use ochre_command::outcome::Result;
 
+use crate::query::{Input, Query};
 use crate::sample::Sample;
 
 /// A label in a reply. A selected label that the series lacks has no value.
@@ -31,11 +33,32 @@ pub(super) fn newest(reply: &mut Reply<'_>, sample: Option<Sample>) {
 fn write_sample(reply: &mut Reply<'_>, sample: Sample, text: &mut String) {
     reply.array(2);
     reply.integer(sample.time);
+    write_value(reply, sample.value, text);
+}
+
+/// Runs a range and writes its results.
+pub(super) fn range(reply: &mut Reply<'_>, query: &Query, input: Input<'_>) -> Result {
+    if query.more.is_empty() {
+        samples(reply, &query.run(input)?);
+        return Ok(());
+    }
+    let rows = query.run_all(input)?;
+    let mut text = String::new();
+    reply.array(rows.len());
+    for (time, values) in rows {
+        reply.array(1 + values.len());
+        reply.integer(time);
+        values.into_iter().for_each(|value| write_value(reply, value, &mut text));
+    }
+    Ok(())
+}
+
+fn write_value(reply: &mut Reply<'_>, value: f64, text: &mut String) {
     if reply.is_resp3() {
-        return reply.double(sample.value);
+        return reply.double(value);
     }
     text.clear();
-    format_value(sample.value, text).expect("writing to a string cannot fail");
+    format_value(value, text).expect("writing to a string cannot fail");
     reply.status(text);
 }
 

@@ -243,6 +243,9 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
         Some(expressions) => expressions,
     };
     let grouping = Grouping::parse(options)?;
+    if grouping.is_some() && !query.more.is_empty() {
+        return Err(error("GROUPBY is not allowed when multiple aggregators are specified"));
+    }
     let excerpt = |it: &Series| (it.samples().excerpt(query.from, query.to), it.floor());
     let mut found = find(&mut ctx.data, expressions, excerpt)?;
     if options.has("LATEST") {
@@ -273,10 +276,9 @@ impl Ranges<'_> {
     fn write_series(&self, reply: &mut Reply<'_>, series: &Found<Excerpt>) -> Result {
         replies::entry(reply, &series.name, if reply.is_resp3() { 3 } else { 2 });
         self.shown.write(reply, series.labels.iter());
-        let aggregator = self.query.aggregation.map(|it| it.aggregator.name());
-        write_resp3_list(reply, "aggregators", aggregator.as_slice());
-        replies::samples(reply, &self.query.run(series.input())?);
-        Ok(())
+        let names = Vec::from_iter(self.query.aggregators().into_iter().map(Aggregator::name));
+        write_resp3_list(reply, "aggregators", &names);
+        replies::range(reply, &self.query, series.input())
     }
 
     fn write_group(

@@ -15,6 +15,7 @@ use super::links::{self, Live};
 use super::options::{self, BAD_TIME, Given, Options, error};
 use super::{NO_KEY, WRONG_TYPE, range};
 use crate::sample::{Sample, Time};
+use crate::series::Settings;
 use crate::series::{Policy, Refusal, Series};
 
 const NOT_SERIES: ReplyError = ReplyError::fixed("ERR TSDB: the key is not a TSDB key");
@@ -31,14 +32,31 @@ const BEYOND_RETENTION: ReplyError = ReplyError::fixed(
 );
 
 /// Stores a new series. Returns the options that the log needs in addition.
-fn put_new(ctx: &mut Ctx<'_>, given: Given, options: Options<'_>) -> Vec<String> {
-    let (key, retention) = (ctx.key(1), ctx.data.env.limits.modules.retention_ms);
-    ctx.data.put_module(key, given.into_series(key.name, retention));
-    if options.has("RETENTION") {
-        Vec::new()
-    } else {
-        vec!["RETENTION".into(), retention.to_string()]
-    }
+fn put_new(ctx: &mut Ctx<'_>, options: Options<'_>) -> Result<Vec<String>> {
+    let env = ctx.data.env;
+    let defaults = &env.limits.modules;
+    let mut added = String::new();
+    let mut add = |name: &str, is_needed: bool, value: String| {
+        if is_needed && !options.has(name) {
+            added = format!("{added} {name} {value}");
+        }
+    };
+    add("RETENTION", true, defaults.retention_ms.to_string());
+    add(
+        "CHUNK_SIZE",
+        defaults.chunk_bytes != Settings::default().chunk_bytes,
+        defaults.chunk_bytes.to_string(),
+    );
+    add("ENCODING", !defaults.compresses_series, "UNCOMPRESSED".into());
+    // The writer of a log has left out what it ignored. A replay must not ignore more.
+    let ignores = !env.is_obeyed && (defaults.ignored_ms > 0 || defaults.ignored_value > 0.0);
+    add("IGNORE", ignores, format!("{} {:e}", defaults.ignored_ms, defaults.ignored_value));
+    let words = Vec::from_iter(
+        added.split_whitespace().map(str::as_bytes).chain(options.words.iter().copied()),
+    );
+    let key = ctx.key(1);
+    ctx.data.put_module(key, Given::parse(options.with_words(&words))?.into_series(key.name));
+    Ok(added.split_whitespace().map(String::from).collect())
 }
 
 /// Logs a command with some words in front of its options. The first occurrence of an option counts.
@@ -56,11 +74,11 @@ fn default_policy(data: &mut Data<'_>, key: Key<'_>) -> Option<Policy> {
 
 pub(super) fn create(ctx: &mut Ctx<'_>) -> Result {
     let (key, options) = (ctx.key(1), Options::new(ctx, 2));
-    let given = Given::parse(options)?;
+    Given::parse(options)?;
     if ctx.data.find(key).is_some() {
         return Err(error("key already exists"));
     }
-    let added = put_new(ctx, given, options);
+    let added = put_new(ctx, options)?;
     ctx.data.changed(key, Class::Module, "ts.create");
     log_with(&mut ctx.data, &ctx.args[..2], &added, options.words);
     ctx.reply.ok();
@@ -115,6 +133,11 @@ fn add_sample(
         Err(Refusal::Ignored(time)) => return Ok(Added::Ignored(time)),
         Err(Refusal::TooOld) => return Err(TOO_OLD),
         Err(Refusal::Duplicate) => return Err(DUPLICATE),
+        Err(Refusal::NotANumber) => {
+            return Err(error(
+                "Error at upsert, the duplicate policy cannot combine NaN with a number",
+            ));
+        }
     }
     data.changed(key, Class::Module, event);
     Ok(Added::Stored(sample.time))
@@ -131,9 +154,7 @@ pub(super) fn add(ctx: &mut Ctx<'_>) -> Result {
     let (live, mut policy, mut words) = match live_for_add(&mut ctx.data, key)? {
         Some(live) => (live, options.policy("ON_DUPLICATE")?, Vec::new()),
         // An empty series refuses no sample.
-        None => {
-            (Live::default(), Some(Policy::Block), put_new(ctx, Given::parse(options)?, options))
-        }
+        None => (Live::default(), Some(Policy::Block), put_new(ctx, options)?),
     };
     if policy.is_none() {
         policy = default_policy(&mut ctx.data, key);
@@ -205,8 +226,10 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
     let last = last.unwrap_or_default();
     if time < last.time {
         return Err(NOT_NEWEST);
+    } else if last.value.is_nan() {
+        return Err(error("cannot increment/decrement NaN value"));
     }
-    let words = given.map(|given| put_new(ctx, given, options)).unwrap_or_default();
+    let words = if given.is_some() { put_new(ctx, options)? } else { Vec::new() };
     let (live, sample) =
         (live.unwrap_or_default(), Sample { time, value: last.value + sign * amount });
     let added = add_sample(&mut ctx.data, (key, &live), sample, Some(Policy::Last), event)?;

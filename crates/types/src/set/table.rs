@@ -21,8 +21,8 @@ use crate::hash::table::{read_varint, varint_width, write_varint};
 use crate::packed::{Entry, below};
 use crate::table::{EntryRef, Lines, Stage, Table, position, prefetch};
 
-/// Cursor bit that marks a scan as being in the text table. Table cursors are below 2^48.
-const IN_TEXTS: u64 = 1 << 48;
+/// Cursor bit that marks a scan as being in the text table. Table cursors are below 2^39.
+const IN_TEXTS: u64 = 1 << 40;
 
 /// The large form of a set.
 #[derive(Debug, Default)]

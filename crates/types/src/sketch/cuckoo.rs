@@ -142,6 +142,11 @@ impl Cuckoo {
 
     /// Adds one occurrence of an item, even if it is already present.
     pub fn add(&mut self, item: &[u8]) -> Result<(), AddError> {
+        self.add_within(item, TABLES_MAX)
+    }
+
+    /// Like [`Cuckoo::add`], for a filter that may grow to so many tables.
+    pub fn add_within(&mut self, item: &[u8], tables_max: usize) -> Result<(), AddError> {
         let print = Print::of(item);
         for at in (0..self.tables.len()).rev() {
             let (first, second) = self.tables[at].buckets_of(print);
@@ -153,7 +158,7 @@ impl Cuckoo {
         if self.make_room(last, print) {
             return Ok(());
         }
-        self.grow()?;
+        self.grow(tables_max)?;
         // Every bucket of an empty table has a free slot.
         let (first, _) = self.tables[last + 1].buckets_of(print);
         self.put(last + 1, first, print.byte);
@@ -195,11 +200,11 @@ impl Cuckoo {
         false
     }
 
-    fn grow(&mut self) -> Result<(), AddError> {
+    fn grow(&mut self, tables_max: usize) -> Result<(), AddError> {
         if self.expansion == 0 {
             return Err(AddError::Full);
         }
-        if self.tables.len() >= TABLES_MAX {
+        if self.tables.len() >= tables_max {
             return Err(AddError::GrownOut);
         }
         // There is always at least one table.
@@ -370,7 +375,7 @@ impl Cuckoo {
         let first = Table::new(buckets, bucket_size, BYTES_MAX).map_err(|TooLarge| Corrupt)?;
         let mut cuckoo =
             Self { tables: vec![first], bucket_size, max_iterations, expansion, removed };
-        (1..tables).try_for_each(|_| cuckoo.grow()).map_err(|_| Corrupt)?;
+        (1..tables).try_for_each(|_| cuckoo.grow(u16::MAX.into())).map_err(|_| Corrupt)?;
         Ok(cuckoo)
     }
 

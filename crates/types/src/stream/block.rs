@@ -21,6 +21,8 @@
 //!
 //! Source: the stream values of RDB files of Redis 7.0.
 
+use ochre_base::backlen::{Backlen, DISPUTED_FROM};
+
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::id::StreamId;
@@ -361,10 +363,20 @@ impl Block {
 
     /// The block in Redis' format.
     pub fn listpack(&self) -> Vec<u8> {
+        self.listpack_in(None)
+    }
+
+    /// Like [`Block::listpack`], with one form of all backlens. Otherwise each keeps the form that it came in.
+    pub fn listpack_in(&self, backlen: Option<Backlen>) -> Vec<u8> {
+        let backlen = backlen.filter(|_| self.body.len() >= DISPUTED_FROM);
+        let changed = backlen.map(|backlen| listpack::in_form(&self.body, backlen));
         let mut counts = Vec::with_capacity(8);
         listpack::push_int(&mut counts, i64::from(self.live));
         listpack::push_int(&mut counts, i64::from(self.dead));
-        listpack::frame(&[&counts, &self.body], self.elements as usize + 2)
+        listpack::frame(
+            &[&counts, changed.as_ref().unwrap_or(&self.body)],
+            self.elements as usize + 2,
+        )
     }
 
     /// Parses a Redis listpack into a block. Validates counts, fields, ID order and backward links;

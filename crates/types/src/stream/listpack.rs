@@ -24,6 +24,8 @@
 //!
 //! Source: the listpack specification (antirez/listpack), and RDB files of Redis 7.0.
 
+use ochre_base::backlen::{Backlen, has_two_forms};
+
 use crate::packed::Entry;
 
 /// Bytes of a listpack besides its elements: header and terminator.
@@ -88,24 +90,26 @@ fn push_str(out: &mut Vec<u8>, bytes: &[u8]) {
     push_backlen(out, out.len() - start);
 }
 
-/// Bytes of the backlen of an element of `len` bytes. As in Redis, the thresholds are one below the
-/// powers of two.
-fn backlen_bytes(len: usize) -> usize {
-    match len {
-        0..=127 => 1,
-        128..=16_382 => 2,
-        16_383..=2_097_150 => 3,
-        2_097_151..=268_435_454 => 4,
-        _ => 5,
-    }
+fn push_backlen(out: &mut Vec<u8>, len: usize) {
+    Backlen::Short.push(len, out);
 }
 
-fn push_backlen(out: &mut Vec<u8>, len: usize) {
-    let count = backlen_bytes(len);
-    for i in (0..count).rev() {
-        let bits = (len >> (7 * i)) as u8 & 0x7F;
-        out.push(if i + 1 == count { bits } else { bits | 0x80 });
+/// Copies elements, and gives all their backlens one form.
+pub(super) fn in_form(elements: &[u8], backlen: Backlen) -> Vec<u8> {
+    let mut out = Vec::with_capacity(elements.len() + 1);
+    let mut at = 0;
+    while let Some((entry, next)) = read(elements, at) {
+        match entry {
+            Entry::Str(text) if has_two_forms(text.len()) => {
+                let size = 5 + text.len();
+                out.extend_from_slice(&elements[at..at + size]);
+                backlen.push(size, &mut out);
+            }
+            _ => out.extend_from_slice(&elements[at..next]),
+        }
+        at = next;
     }
+    out
 }
 
 /// Decodes the element at `at` and returns the next offset too; `None` at the end or on corrupt
@@ -142,7 +146,7 @@ pub(super) fn read(buf: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
         0xF4 => int(8)?,
         _ => return None,
     };
-    let next = at + used + backlen_bytes(used);
+    let next = at + used + Backlen::of(*rest.get(used)?).width(used);
     (next <= buf.len()).then_some((entry, next))
 }
 

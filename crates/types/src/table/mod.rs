@@ -45,6 +45,8 @@ const HOME_BITS: u32 = 6;
 const STEPS_AHEAD: usize = 10;
 /// Maximum directory depth. The prefix has 32 bits, and 2^24 segments hold 10^10 values.
 const DEPTH_MAX: u8 = 24;
+/// Every cursor of [`Table::scan`] is a multiple of this.
+pub const CURSOR_STEP: u64 = 1 << (32 - DEPTH_MAX);
 /// Buddy segments merge when together they fill less than `1 / MERGE_FILL` of a segment.
 const MERGE_FILL: usize = 4;
 

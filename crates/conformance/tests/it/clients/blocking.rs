@@ -8,7 +8,7 @@ use ochre_testkit::time::Instant;
 use ochre_testkit::{Server, Value};
 
 use crate::support::{await_blocked, strings_of};
-use crate::{at_once, check, redis7_pair};
+use crate::{at_once, check, redis_pair};
 
 #[test]
 fn served_and_not_served() {
@@ -256,7 +256,7 @@ fn arrival_order_of_a_few() {
 
 #[test]
 fn unblocking_by_id() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for (mode, name) in [("", "b"), ("TIMEOUT", "c"), ("ERROR", "d")] {
         let (ours, theirs) = pair.client(name);
         let ids = [ours.integer("CLIENT ID"), theirs.integer("CLIENT ID")];

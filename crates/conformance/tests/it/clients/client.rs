@@ -7,7 +7,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::Instant;
 use ochre_testkit::{NO_PASSWORD, Program, Server, Value};
 
-use crate::{check, check_newer, redis7_pair};
+use crate::{check, check_with, redis7_pair};
 
 #[test]
 fn names_and_ids() {
@@ -282,7 +282,7 @@ fn keys_that_clients_wait_for_are_counted_once() {
 
 #[test]
 fn client_of_newer_releases() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         CLIENT SETINFO lib-name mylib

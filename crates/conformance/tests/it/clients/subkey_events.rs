@@ -55,7 +55,7 @@ fn events_name_the_fields() {
         ("HPERSIST h FIELDS 2 n f1", "hpersist 1:h|1:n"),
         ("HGETEX h EX 100 FIELDS 1 n", "hexpire 1:h|1:n"),
         ("HGETEX h PERSIST FIELDS 1 n", "hpersist 1:h|1:n"),
-        ("HEXPIRE h 0 FIELDS 1 n", "hexpired 1:h|1:n"),
+        ("HEXPIRE h 0 FIELDS 1 n", "hdel 1:h|1:n"),
         ("HGETDEL h FIELDS 2 f1 none", "hdel 1:h|2:f1"),
         ("HMSET h a 1", "hset 1:h|1:a"),
     ] {

@@ -7,11 +7,11 @@ use ochre_testkit::oracle::Resp;
 use ochre_testkit::{Client, Server, Value};
 
 use crate::support::{debug_server, text_of};
-use crate::{check, redis7_pair};
+use crate::{check, redis_pair};
 
 /// A script whose tracking client speaks RESP3.
 fn check_resp3(script: &str) {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Three, "");
     pair.script(script);
     pair.finish();

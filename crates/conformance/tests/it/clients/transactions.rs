@@ -7,7 +7,7 @@ use ochre_testkit::time::Instant;
 use ochre_testkit::{Server, Value};
 
 use crate::support::{debug_server, text_of};
-use crate::{at_once, check, redis7_pair};
+use crate::{at_once, check, redis_pair};
 
 #[test]
 fn queue_and_run() {
@@ -270,7 +270,7 @@ fn watch() {
 
 #[test]
 fn a_full_queue_of_errors_and_results_keeps_its_order() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "long");
         pair.run(&["MULTI"], &[]);
@@ -327,4 +327,15 @@ fn watching_many_keys_takes_linear_time() {
     let began = Instant::now();
     assert_eq!(text_of(&server.client().cmd(&command)), "OK");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+}
+
+/// Redisson's atomic batch with `skipResult()`.
+#[test]
+fn a_transaction_may_turn_replies_off() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("PING");
+    client.send_raw(b"MULTI\r\nSET k 1\r\nCLIENT REPLY OFF\r\nINCR k\r\nEXEC\r\nPING\r\nCLIENT REPLY ON\r\nGET k\r\n");
+    let expected = b"+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n+OK\r\n$1\r\n2\r\n";
+    assert_eq!(client.raw(expected.len()), expected);
 }

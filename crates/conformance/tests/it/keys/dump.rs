@@ -293,11 +293,14 @@ fn seen(client: &mut Client, key: &[u8], digest: bool) -> Vec<Value> {
         }
         "stream" => {
             let info = client.cmd(&[&b"XINFO"[..], b"STREAM", key]);
-            // The number of index nodes is implementation-specific.
+            // The number of index nodes is implementation-specific, and only Redis 8.6 has producers.
+            let is_own = |name: &[u8]| {
+                ["radix", "idmp-", "pids-", "iids-"]
+                    .iter()
+                    .any(|it| name.starts_with(it.as_bytes()))
+            };
             let items = info.items().unwrap_or_default();
-            let pairs = items
-                .chunks(2)
-                .filter(|pair| !pair[0].bytes().is_some_and(|name| name.starts_with(b"radix")));
+            let pairs = items.chunks(2).filter(|pair| !pair[0].bytes().is_some_and(is_own));
             all.extend(pairs.flatten().cloned());
         }
         _ => {}

@@ -1,7 +1,6 @@
 //! Keys of any type: existence, type, rename, copy, move, databases.
 
-use crate::{check, check_newer, redis7_pair};
-use ochre_testkit::Program;
+use crate::{check, check_with, redis_pair};
 use ochre_testkit::oracle::Resp;
 
 #[test]
@@ -253,8 +252,8 @@ fn object_and_memory() {
 
 #[test]
 fn lists_and_sets_report_the_newer_encodings() {
-    check_newer(
-        &Program::Redis8,
+    check_with(
+        &crate::REDIS,
         r#"
         RPUSH l a
         ~any OBJECT ENCODING l
@@ -271,7 +270,7 @@ fn lists_and_sets_report_the_newer_encodings() {
 #[test]
 fn digest_of_equal_data_is_equal() {
     // DEBUG DIGEST is computed alike, so that data of different servers can be compared.
-    let mut pair = redis7_pair(&["--enable-debug-command", "yes"]);
+    let mut pair = redis_pair(&["--enable-debug-command", "yes"]);
     pair.restart(Resp::Two, "digest");
     pair.script(
         r#"

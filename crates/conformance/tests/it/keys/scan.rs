@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_testkit::{Client, Program, Server, Value};
 
-use crate::{check, check_newer};
+use crate::{check, check_with};
 
 #[test]
 fn options() {
@@ -184,7 +184,7 @@ fn zscan_while_growing_and_shrinking() {
 
 #[test]
 fn scans_without_values_or_scores() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         HSET h a 1
@@ -194,4 +194,25 @@ fn scans_without_values_or_scores() {
         ~code SSCAN h 0 NOVALUES
         "#,
     );
+}
+
+#[test]
+fn a_script_may_keep_a_cursor_as_a_number() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let mut client = server.client();
+    let script =
+        "for i = 1, 20000 do redis.call('SET', i, 1) redis.call('SADD', 's', i, 'm' .. i) end
+        local function walk(...)
+            local words, cursor, seen = {...}, 0, 0
+            local at = #words + 1
+            repeat
+                words[at] = tostring(cursor)
+                local reply = redis.call(unpack(words))
+                cursor, seen = tonumber(reply[1]), seen + #reply[2]
+            until cursor == 0
+            return seen
+        end
+        return {walk('SCAN'), walk('SSCAN', 's')}";
+    let seen = client.cmd(&["EVAL", script, "0"]);
+    assert_eq!(ochre_testkit::line::show(&seen), "[(int) 20001, (int) 40000]");
 }

@@ -5,7 +5,7 @@ use ochre_testkit::{NO_PASSWORD, Value};
 
 use crate::support::{debug_server, reply_text};
 use crate::types::bitmap::{facts_agree, walk};
-use crate::{check, check_encodings, redis7_pair};
+use crate::{check, check_encodings, redis_pair};
 
 #[test]
 fn facts() {
@@ -194,7 +194,7 @@ fn refusals() {
 /// Equal weights are ordered by bytes. The input is large enough to cover every selection path.
 #[test]
 fn many_elements() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "many");
     let mut args = vec!["RPUSH".to_owned(), "l".to_owned()];
     for n in 0..3000u64 {
@@ -230,7 +230,7 @@ fn key_specifications_of_sort() {
         COMMAND GETKEYS SORT_RO k BY w_*
         "#,
     );
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "");
     let (ours, theirs) = pair.client("a");
     for name in ["SORT", "SORT_RO"] {

@@ -1,7 +1,7 @@
 //! JSON documents over a socket, compared with RedisJSON 2.8.
 
 use ochre_base::rng::Rng;
-use ochre_testkit::oracle::{Pair, Resp};
+use ochre_testkit::oracle::Resp;
 
 use super::STACK;
 use crate::{PrintSeed, both_protocols, check_pinned, seed};
@@ -50,11 +50,9 @@ fn edits_cannot_exceed_the_limits() {
 
 #[test]
 fn commands_and_errors_are_those_of_the_reference() {
-    if STACK.is_available() {
-        let mut pair = Pair::start(&STACK, &[]);
-        both_protocols(&mut pair, &include_str!("json.txt").replace(" ;; ", "\n"), "");
-        pair.finish();
-    }
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    both_protocols(&mut pair, &include_str!("json.txt").replace(" ;; ", "\n"), "");
+    pair.finish();
 }
 
 fn pick<'a>(rng: &mut Rng, choices: &'a str) -> &'a str {
@@ -78,11 +76,8 @@ fn value(rng: &mut Rng, depth: u32) -> String {
 /// Each write starts from a new document, because a deletion reorders the reference's members.
 #[test]
 fn random_commands_give_the_replies_of_the_reference() {
-    if !STACK.is_available() {
-        return;
-    }
     let (mut rng, _seed, mut pair) =
-        (Rng::new(seed()), PrintSeed(seed()), Pair::start(&STACK, &[]));
+        (Rng::new(seed()), PrintSeed(seed()), crate::recorded_pair(&STACK, &[]));
     for _ in 0..1500 {
         pair.run(&["JSON.SET", "d", "$", &value(&mut rng, 3)], &[]);
         let mut path = pick(&mut rng, "$ $ $.a $.b .a").to_owned();
@@ -103,4 +98,22 @@ fn random_commands_give_the_replies_of_the_reference() {
         pair.run(&["JSON.GET", "d"], &[]);
     }
     pair.finish();
+}
+
+/// No reference here has FPHA: the replies follow the documentation of Redis 8.8.
+#[test]
+fn arrays_of_floats_get_the_named_precision() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let mut client = server.client();
+    assert_eq!(
+        client.shown(r#"JSON.SET d $ '{"a":[[1,4e3],[2049.0],[3]],"x":2049.0}' FPHA FP16"#),
+        "OK"
+    );
+    assert_eq!(
+        client.line("JSON.GET d").bytes().unwrap(),
+        br#"{"a":[[1.0,4000.0],[2048.0],[3]],"x":2049.0}"#
+    );
+    assert_eq!(client.shown("JSON.SET d $.a [1e5] XX FPHA FP16"), "(err) ERR value out of range");
+    assert_eq!(client.shown("JSON.SET d $.a [0.1] FPHA FP32 XX"), "OK");
+    assert_eq!(client.shown("JSON.GET d .a"), r#""[0.1]""#);
 }

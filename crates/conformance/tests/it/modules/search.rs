@@ -2,7 +2,7 @@
 
 use ochre_base::rng::Rng;
 use ochre_testkit::line::show;
-use ochre_testkit::oracle::{Norm, Pair, Resp};
+use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Folder, Program, Server};
@@ -81,11 +81,9 @@ const ERRORS_AND_OTHERS: &str = r#"
 
 #[test]
 fn commands_and_errors_are_those_of_the_reference() {
-    if STACK.is_available() {
-        let mut pair = Pair::start(&STACK, &[]);
-        both_protocols(&mut pair, &[DOCUMENTS, QUERIES, ERRORS_AND_OTHERS].concat(), "");
-        pair.finish();
-    }
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    both_protocols(&mut pair, &[DOCUMENTS, QUERIES, ERRORS_AND_OTHERS].concat(), "");
+    pair.finish();
 }
 
 #[test]
@@ -490,11 +488,8 @@ impl Queries {
 /// Documents are updated and deleted between the queries, so the index is compacted several times.
 #[test]
 fn random_queries_find_the_documents_of_the_reference() {
-    if !STACK.is_available() {
-        return;
-    }
     let (mut random, _seed, mut pair) =
-        (Queries(Rng::new(seed())), PrintSeed(seed()), Pair::start(&STACK, &[]));
+        (Queries(Rng::new(seed())), PrintSeed(seed()), crate::recorded_pair(&STACK, &[]));
     pair.script("FT.CREATE i SCHEMA t TEXT u TEXT g TAG n NUMERIC id NUMERIC SORTABLE");
     for step in 0..1500 {
         let id = (random.0.next_u64() % 50).to_string();

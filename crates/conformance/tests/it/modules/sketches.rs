@@ -183,3 +183,37 @@ fn chunks_of_scandump_load_on_the_other_server() {
         }
     });
 }
+
+#[test]
+fn directives_give_the_defaults_and_a_restart_with_others_changes_nothing() {
+    let folder = ochre_testkit::Folder::new("defaults");
+    let plain = ["--appendonly", "yes", "--enable-debug-command", "yes"];
+    let own = "--bf-initial-size 7 --bf-error-rate 0.001 --cf-initial-size 8 --cf-bucket-size 4 --cf-max-expansions 1 \
+               --ts-ignore-max-time-diff 5 --ts-ignore-max-val-diff 0.5 --ts-duplicate-policy last";
+    let mut server =
+        folder.server(&Vec::from_iter(plain.into_iter().chain(own.split_whitespace())));
+    let mut client = server.client();
+    client.line("BF.MADD b 1 2 3 4 5 6 7 8 9");
+    assert_eq!(client.shown("BF.INFO b CAPACITY"), "[(int) 21]");
+    let added = client.shown("CF.INSERT c ITEMS 1 2 3 4 5 6 7 8 9 10");
+    assert!(added.contains("-1") || added.contains("(err)"), "{added}");
+    client.line("TS.ADD t 1 1");
+    assert_eq!(client.integer("TS.ADD t 2 1.25"), 1);
+    let before = client.line("DEBUG DIGEST");
+    server.kill();
+    assert_eq!(folder.server(&plain).client().line("DEBUG DIGEST"), before);
+}
+
+#[test]
+fn filters_answer_as_redis_stack() {
+    let mut pair = crate::recorded_pair(&ochre_testkit::Program::Redis("redis-stack"), &[]);
+    let script = "
+        BF.INSERT f CAPACITY 500 NOCREATE ITEMS x
+        BF.RESERVE f 0.01 10
+        BF.INSERT f CAPACITY 500 NOCREATE ITEMS x
+        BF.INFO f CAPACITY
+        CF.RESERVE c 10
+        CF.INSERT c CAPACITY 500 NOCREATE ITEMS x";
+    crate::both_protocols(&mut pair, script, "");
+    pair.finish();
+}

@@ -77,11 +77,9 @@ fn pinned_replies() {
 
 /// Compares commands in both protocols. Semicolons separate them too.
 fn compare(script: &str) {
-    if STACK.is_available() {
-        let mut pair = Pair::start(&STACK, &[]);
-        both_protocols(&mut pair, &script.replace("; ", "\n"), "");
-        pair.finish();
-    }
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    both_protocols(&mut pair, &script.replace("; ", "\n"), "");
+    pair.finish();
 }
 
 #[test]
@@ -103,7 +101,7 @@ fn writes_equal_the_reference() {
         TS.ADD c 10 1; TS.ADD c 15 2.5; TS.ADD c 16 2; TS.ADD c 15 2; TS.ADD c 17 2 ON_DUPLICATE sum
         TS.MADD c 18 2; TS.INCRBY c 1 TIMESTAMP 19; TS.ADD c 200 2; TS.ADD c 99 1; TS.ADD c 100 1
         TS.RANGE c - +; TS.ADD a 1; TS.ADD s 1 1; TS.ADD s x 1; TS.ADD a x x; TS.ADD a -1 1
-        TS.ADD a 1 nan; TS.ADD a 1 inf; TS.ADD a 1 1e400; TS.ADD a 1 1e-400; TS.ADD a 2 +1
+        TS.ADD a 1 inf; TS.ADD a 1 1e400; TS.ADD a 1 1e-400; TS.ADD a 2 +1
         TS.ADD a 3 0x10; TS.ADD a 4 .5; TS.ADD a 4 5.; TS.ADD a 4 01; TS.ADD a 4 ""; TS.ADD a 4 -
         TS.ADD a 4 1e; TS.ADD a 4 1E+2x; TS.ADD a 5 -0; TS.ADD a 6 1e-310; TS.ADD a 7 -0.25
         TS.MADD a 8 1e15 a 9 1e16 a 10 12345678901234568 a 11 12345678901234570 a 12 1e300
@@ -315,11 +313,8 @@ fn assert_same_state(ours: &mut Client, theirs: &mut Client) {
 
 #[test]
 fn random_commands_equal_the_reference() {
-    if !STACK.is_available() {
-        return;
-    }
     let seed = PrintSeed(seed());
-    let mut pair = Pair::start(&STACK, &[]);
+    let mut pair = crate::recorded_pair(&STACK, &[]);
     for (resp, more) in [(Resp::Two, 0), (Resp::Three, 1)] {
         pair.restart(resp, "random");
         let mut work = Workload::new(seed.0.wrapping_add(more));
@@ -483,5 +478,28 @@ fn the_servers_defaults_apply_and_a_replay_does_not_depend_on_them() {
     assert_eq!(
         (samples(&mut client), client.shown("DEBUG DIGEST")),
         (expected.map(Into::into), digest)
+    );
+}
+
+/// No reference here has these: the replies follow the documentation of Redis 8.8.
+#[test]
+fn nan_and_several_aggregators() {
+    check_pinned(
+        Resp::Two,
+        r#"
+        TS.CREATE s LABELS l v ==> OK
+        TS.CREATE d ==> OK
+        TS.CREATERULE s d AGGREGATION avg 10 ==> OK
+        TS.MADD s 1 1 s 2 NaN s 3 3 s 11 nan s 21 5 ==> [(int) 1, (int) 2, (int) 3, (int) 11, (int) 21]
+        TS.RANGE s 2 3 ==> [[(int) 2, NaN], [(int) 3, 3]]
+        TS.RANGE d - + ==> [[(int) 0, 2]]
+        TS.RANGE s - + AGGREGATION count 10 ==> [[(int) 0, 2], [(int) 20, 1]]
+        TS.RANGE s - 19 AGGREGATION max,countNaN,countAll 10 ==> [[(int) 0, 3, 1, 3], [(int) 10, NaN, 1, 1]]
+        TS.MREVRANGE - + COUNT 1 AGGREGATION min,sum 10 FILTER l=v ==> [["s", [], [[(int) 20, 5, 5]]]]
+        TS.MRANGE - + AGGREGATION min,sum 10 FILTER l=v GROUPBY l REDUCE max ==> (err) ERR TSDB: GROUPBY is not allowed when multiple aggregators are specified
+        TS.ADD s 2 7 ON_DUPLICATE SUM ==> (err) ERR TSDB: Error at upsert, the duplicate policy cannot combine NaN with a number
+        TS.ADD s 22 NaN ==> (int) 22
+        TS.INCRBY s 1 ==> (err) ERR TSDB: cannot increment/decrement NaN value
+        "#,
     );
 }

@@ -1,8 +1,8 @@
-//! A few thousand random commands of each family against redis-server 7.0, then everything is read
-//! back and compared: I5. Fewer of them go to Redis 8.0 and Valkey 9.1, with the matching `compat`
-//! in Ochre. `OCHRE_SEED` is the seed, or `random`; it is printed on failure.
+//! A few thousand random commands of each family against Redis 8.8, then everything is read back and
+//! compared: I5. Fewer of them go to the server of each other value of `compat`. `OCHRE_SEED` is the
+//! seed, or `random`; it is printed on failure.
 
-use crate::{PrintSeed, redis7_pair, seed, tiny_thresholds};
+use crate::{PrintSeed, compat_of, redis_pair, seed, tiny_thresholds};
 use ochre_conformance::commands::Commands;
 use ochre_testkit::Program;
 use ochre_testkit::oracle::{Norm, Pair, Resp};
@@ -13,8 +13,8 @@ fn commands_of_a_run() -> usize {
     asked.map_or(3000, |text| text.parse().expect("OCHRE_COMMANDS is a number"))
 }
 
-/// Divisor of the command count for runs against newer servers.
-const NEWER_SHARE: usize = 10;
+/// Divisor of the command count for runs against the other servers.
+const OTHERS_SHARE: usize = 10;
 
 /// Valkey 9.1 and Redis 7.0 count trimmed entries in the lag of a consumer group.
 const LAG: Norm = Norm::Except("lag");
@@ -386,7 +386,7 @@ fn is_part(args: &[Vec<u8>]) -> bool {
 }
 
 fn differential(templates: &str) {
-    differential_with(redis7_pair(&["--enable-debug-command", "yes"]), templates);
+    differential_with(redis_pair(&["--enable-debug-command", "yes"]), templates);
 }
 
 fn differential_with(mut pair: Pair, templates: &str) {
@@ -436,17 +436,16 @@ fn compare(pair: &mut Pair, templates: &str, round: u64, count: usize) {
     }
 }
 
-/// Compares the given command families with a newer server.
-fn newer(peer: &Program, compat: &str, families: &[&str]) {
+/// Compares the given command families with the server of another value of `compat`.
+fn other(peer: &Program, families: &[&str]) {
     if !peer.is_available() {
         return;
     }
     let _seed = PrintSeed(seed());
-    let options = ["--enable-debug-command", "yes"];
-    let mut pair = Pair::start_as(peer, &options, &["--compat", compat]);
+    let mut pair = Pair::start_as(peer, &["--enable-debug-command", "yes"], compat_of(peer));
     for round in 0..2 {
         for templates in families {
-            compare(&mut pair, templates, round, commands_of_a_run() / NEWER_SHARE);
+            compare(&mut pair, templates, round, commands_of_a_run() / OTHERS_SHARE);
         }
     }
     pair.finish();
@@ -485,7 +484,7 @@ fn read_back(pair: &mut Pair) {
     }
     pair.run(&["SELECT", "0"], &[]);
     // Newer releases format scores differently in the digest.
-    if pair.theirs().name() == Program::Redis7.name() {
+    if pair.their_name() == Program::Redis7.name() {
         pair.run(&["DEBUG", "DIGEST"], &[]);
     }
 }
@@ -535,14 +534,9 @@ fn sorts() {
     differential(SORTS);
 }
 
-/// Redis 7.2 changed when a consumer appears and some texts, so this is compared with a later peer.
 #[test]
 fn streams() {
-    if !Program::Valkey9.is_available() {
-        return;
-    }
-    let options = ["--enable-debug-command", "yes"];
-    differential_with(Pair::start(&Program::Valkey9, &options), STREAMS);
+    differential(STREAMS);
 }
 
 #[test]
@@ -550,15 +544,17 @@ fn mixed() {
     differential(MIXED);
 }
 
-/// Excludes geo and streams: Redis 8.0 shows coordinates with other digits, and computes the lag of
-/// a group in another way when the group's `entries-read` is wrong.
 #[test]
-fn redis_8() {
-    newer(&Program::Redis("redis88"), "redis-8", &FAMILIES);
+fn redis_7_0() {
+    other(&Program::Redis7, &[&FAMILIES[..], &[PLACES]].concat());
 }
 
-/// Streams have a longer run of their own.
+#[test]
+fn redis_7_2() {
+    other(&Program::Redis("redis72"), &[&FAMILIES[..], &[PLACES, STREAMS]].concat());
+}
+
 #[test]
 fn valkey_9() {
-    newer(&Program::Valkey9, "valkey-9", &[&FAMILIES[..], &[PLACES]].concat());
+    other(&Program::Valkey9, &[&FAMILIES[..], &[PLACES, STREAMS]].concat());
 }

@@ -5,6 +5,7 @@
 //! Each test prints its row of the table in `docs/compatibility.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
@@ -82,6 +83,10 @@ pub(crate) struct Trial {
     peer: Program,
     templates: String,
     has_field_ttls: bool,
+    /// The peer is Redis 7.0 or later.
+    has_counters: bool,
+    /// The dates of expiry are compared. MIGRATE sends the remaining time instead.
+    has_dates: bool,
     seed: u64,
 }
 
@@ -90,7 +95,8 @@ impl Trial {
     pub(crate) fn new(peer: Program) -> Self {
         let has_field_ttls = peer.version().is_some_and(|version| version.as_str() >= "8");
         let templates = format!("{WRITES}{}", if has_field_ttls { FIELD_TTLS } else { "" });
-        Self { peer, templates, has_field_ttls, seed: seed() }
+        let has_counters = peer.version().is_some_and(|version| version.as_str() >= "7");
+        Self { peer, templates, has_field_ttls, has_counters, has_dates: false, seed: seed() }
     }
 
     /// Sends random writes, and builds values that are too large for the compact encodings.
@@ -119,6 +125,44 @@ impl Trial {
         }
     }
 
+    /// Writes lengths, counts and integers around the powers of two at which an encoding changes.
+    fn write_edges(client: &mut Client) {
+        let mut send = |start: &str, words: &[String]| {
+            let command = Vec::from_iter(start.split(' ').chain(words.iter().map(String::as_str)));
+            let reply = client.cmd(&command);
+            assert!(
+                reply.error().is_none_or(|error| error.starts_with(b"MOVED")),
+                "{start}: {reply:?}"
+            );
+        };
+        let lengths =
+            [6, 7, 8, 12, 13, 14].into_iter().flat_map(|power| (1 << power) - 7..=(1 << power) + 1);
+        let texts = lengths.chain((1 << 21) - 7..(1 << 21) - 4).map(|length| "x".repeat(length));
+        let powers = [7, 12, 15, 23, 31, 63].map(|power| 1_i128 << power);
+        let integers =
+            powers.iter().flat_map(|it| [it - 1, *it, -it, -it - 1]).map(|it| it.to_string());
+        for (number, element) in texts.chain(integers).enumerate() {
+            let key = format!("edge{number}");
+            let once = [element.clone()];
+            send(&format!("DEL {key}l"), &[]);
+            send(&format!("DEL {key}x"), &[]);
+            send(&format!("RPUSH {key}l"), &[element.clone(), "last".into()]);
+            send(&format!("XADD {key}x 1-1 first 1 field"), &once);
+            send(&format!("XADD {key}x 2-1 last 1"), &[]);
+            if element.len() < 1 << 20 {
+                send(&format!("SADD {key}t"), &once);
+                send(&format!("ZADD {key}z 1"), &once);
+                send(&format!("HSET {key}h field"), &once);
+            }
+        }
+        for count in [127, 128, 129, 511, 512, 513, 1 << 16] {
+            let numbers = Vec::from_iter((0..count).map(|number: u32| number.to_string()));
+            send(&format!("DEL count{count}l"), &[]);
+            send(&format!("RPUSH count{count}l"), &numbers);
+            send(&format!("SADD count{count}i"), &numbers[..numbers.len().min(513)]);
+        }
+    }
+
     fn contents(&self, client: &mut Client) -> Contents {
         let keys = keys(client);
         let describe = |key: Vec<u8>| {
@@ -134,10 +178,13 @@ impl Trial {
                 "zset" => vec![show(&ask("ZRANGE", &[b"0", b"-1", b"WITHSCORES"]))],
                 "set" => ask("SMEMBERS", &[]).items().unwrap().iter().map(show).collect(),
                 "hash" => fields(&mut ask, self.has_field_ttls),
-                "stream" => stream(&mut ask),
+                "stream" => stream(&mut ask, self.has_counters),
                 other => panic!("{} has the type {other}", key.escape_ascii()),
             };
             parts.push(format!("expires: {}", ask("TTL", &[]).integer() > Some(0)));
+            if self.has_dates {
+                parts.push(format!("at {}", show(&ask("PEXPIRETIME", &[]))));
+            }
             parts.sort();
             (key.escape_ascii().to_string(), parts.join(", "))
         };
@@ -158,8 +205,8 @@ impl Trial {
         assert!(wanted.len() > 20, "too few keys to say anything: {:?}", wanted.keys());
         for key in wanted.keys().chain(found.keys()) {
             assert_eq!(
-                found.get(key),
-                wanted.get(key),
+                found.get(key).map(|it| shortened(it)),
+                wanted.get(key).map(|it| shortened(it)),
                 "{way} with {}: key {key}",
                 self.peer.name()
             );
@@ -177,8 +224,16 @@ impl Trial {
             let mut client = server.client();
             before.inspect(|before| self.check(way, before, &mut client));
             self.write(&mut client);
+            Self::write_edges(&mut client);
             before = Some(self.contents(&mut client));
             assert_eq!(client.shown("SAVE"), "OK");
+            // Redis itself loses the pending entries of deleted messages in such a rewrite.
+            if way == "AOF of commands" && *program == Program::Ochre {
+                client.line("BGREWRITEAOF");
+                wait_until("the rewrite ends", || {
+                    (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+                });
+            }
             stop(server);
         }
     }
@@ -191,6 +246,7 @@ impl Trial {
             source.line("REPLICAOF NO ONE");
             target.line("FLUSHALL");
             self.write(&mut source);
+            Self::write_edges(&mut source);
             follow(&mut target, primary);
             wait_until("the link is up", || is_linked(&mut target).then_some(()));
             for way in ["full synchronization", "stream", "stream of RESTORE"] {
@@ -218,6 +274,10 @@ impl Trial {
         for (from, to) in [(&servers[0], &servers[1]), (&servers[1], &servers[0])] {
             let mut source = from.client();
             self.write(&mut source);
+            // MIGRATE does not know its target, so a stream returns in the form that it came in.
+            if from.name() != "ochre" {
+                Self::write_edges(&mut source);
+            }
             let (wanted, port) = (self.contents(&mut source), to.port().to_string());
             let (user, password) = ochre_testkit::login(to.port()).unwrap();
             for key in keys(&mut source) {
@@ -279,6 +339,16 @@ fn go_back_to_single_file(redis_6: &Program, folder: &Folder) {
     std::fs::copy(folder.join("dump.rdb"), folder.join("appendonly.aof")).unwrap();
 }
 
+/// A long text as its length and its hash, so that a failure can be read.
+fn shortened(text: &str) -> String {
+    let hash = || BuildHasherDefault::<DefaultHasher>::new().hash_one(text);
+    if text.len() < 20_000 {
+        text.to_owned()
+    } else {
+        format!("{} bytes, {:x}", text.len(), hash())
+    }
+}
+
 fn keys(client: &mut Client) -> Vec<Vec<u8>> {
     let keys = client.line("KEYS *");
     keys.items().unwrap().iter().map(|key| key.bytes().unwrap().to_vec()).collect()
@@ -298,11 +368,18 @@ fn fields(ask: &mut Ask<'_>, has_ttls: bool) -> Vec<String> {
 }
 
 /// The entries, and each group's position and the owners of its pending entries that still exist.
-fn stream(ask: &mut Ask<'_>) -> Vec<String> {
+fn stream(ask: &mut Ask<'_>, has_counters: bool) -> Vec<String> {
     let entries = ask("XRANGE", &[b"-", b"+"]);
     let exists =
         |id: &Value| entries.items().unwrap().iter().any(|it| it.items().unwrap()[0] == *id);
     let mut parts = vec![show(&entries)];
+    for pair in ask("XINFO STREAM", &[]).items().unwrap().chunks(2) {
+        let is_counter =
+            matches!(pair[0].bytes(), Some(b"entries-added" | b"max-deleted-entry-id"));
+        if pair[0].bytes() == Some(b"last-generated-id") || is_counter && has_counters {
+            parts.push(format!("{}: {}", show(&pair[0]), show(&pair[1])));
+        }
+    }
     for group in ask("XINFO GROUPS", &[]).items().unwrap() {
         let facts = group.items().unwrap();
         let position = facts.chunks(2).find(|pair| pair[0].bytes() == Some(b"last-delivered-id"));
@@ -323,9 +400,17 @@ fn both_ways(peer: Program) {
     let version = peer.version().unwrap();
     let mut trial = Trial::new(peer);
     let _print = PrintSeed(trial.seed);
+    trial.has_dates = trial.has_counters;
     trial.through_files("snapshot", &[]);
     trial.through_files("AOF", &["--appendonly", "yes"]);
+    if trial.has_counters {
+        trial.through_files(
+            "AOF of commands",
+            &["--appendonly", "yes", "--aof-use-rdb-preamble", "no"],
+        );
+    }
     trial.through_replication();
+    trial.has_dates = false;
     trial.through_migrate();
     trial.through_slots();
     let aof = if version.starts_with('6') { "both; back in one step" } else { "both" };

@@ -3,6 +3,7 @@
 
 mod data_transfer;
 mod differential;
+mod grammar;
 pub(crate) mod matrix;
 pub(crate) mod personality;
 mod unknown;

@@ -186,3 +186,50 @@ fn the_aof_directory_is_writable_for_its_owner_only() {
     let folder = wait_until("the directory", || server.dir().join("appendonlydir").metadata().ok());
     assert_eq!(folder.permissions().mode() & 0o022, 0);
 }
+
+#[test]
+fn a_base_without_a_snapshot_has_only_commands_and_all_data() {
+    let folder = ochre_testkit::Folder::new("commands");
+    let options =
+        ["--appendonly", "yes", "--aof-use-rdb-preamble", "no", "--enable-debug-command", "yes"];
+    let mut server = folder.server(&options);
+    let mut client = server.client();
+    ochre_testkit::sample::fill(&mut client, 200);
+    for command in [
+        "FUNCTION LOAD \"#!lua name=l\\nredis.register_function('f', function() return 1 end)\"",
+        "EXPIRE list 5000",
+        "HEXPIRE hash 5000 FIELDS 1 7",
+        "XADD empty MAXLEN 0 5 f v",
+        "COPY stream holed",
+        "XDEL holed 1-1",
+        "COPY set other DB 3",
+    ] {
+        assert!(client.line(command).error().is_none(), "{command}");
+    }
+    let look = |client: &mut ochre_testkit::Client| {
+        [
+            "DEBUG DIGEST",
+            "XPENDING stream g",
+            "XPENDING holed g",
+            "XINFO STREAM empty",
+            "FCALL f 0",
+            "FT.SEARCH idx a LIMIT 0 0",
+        ]
+        .map(|command| client.shown(command))
+    };
+    let before = look(&mut client);
+    client.line("BGREWRITEAOF");
+    ochre_testkit::raw::wait_until("the rewrite ends", || {
+        server.log().contains("rewrite finished successfully").then_some(())
+    });
+    let base = std::fs::read(folder.join("appendonlydir/appendonly.aof.2.base.aof")).unwrap();
+    let text = String::from_utf8_lossy(&base);
+    assert!(
+        ["RPUSH", "ZADD", "XCLAIM", "RESTORE"].iter().all(|name| text.contains(name))
+            && !text.contains("REDIS0")
+    );
+    server.kill();
+    let server = folder.server(&options);
+    assert_eq!(look(&mut server.client()), before);
+    assert!(!server.log().contains("no checksum"), "{}", server.log());
+}

@@ -104,7 +104,7 @@ fn clients_are_told_until_the_data_is_there() {
     assert!(!String::from_utf8_lossy(&info).contains("loading_start_time"));
     assert_eq!(client.info("persistence", "rdb_last_load_keys_loaded"), "20008");
     for line in [
-        "Loading RDB produced by version 7.2.4",
+        "Loading RDB produced by version 8.8.0",
         "RDB age ",
         "RDB memory usage when created ",
         "Done loading RDB, keys loaded: 20008, keys expired: 0.",

@@ -33,7 +33,7 @@ fn finds_the_keys_that_take_the_most() {
     let server = Server::ochre(&["--io-threads", "2"]);
     let (mut a, mut b) = (server.client(), server.client());
     assert_eq!(a.shown("HOTKEYS GET"), "(nil)");
-    assert!(a.shown("HOTKEYS STOP").starts_with("(err)"));
+    assert_eq!(a.shown("HOTKEYS STOP"), "(nil)");
     assert_eq!(a.shown("HOTKEYS START METRICS 2 CPU NET COUNT 2"), "OK");
     assert!(a.shown("HOTKEYS START METRICS 1 CPU").starts_with("(err)"));
     assert!(a.shown("HOTKEYS RESET").starts_with("(err)"));

@@ -3,7 +3,7 @@
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, line};
 
 use crate::support::{await_blocked, debug_server, text_of};
-use crate::{check, check_newer, redis7_pair};
+use crate::{check, check_with, redis7_pair};
 
 #[test]
 fn slow_log() {
@@ -154,7 +154,7 @@ fn debug_commands_that_tests_lean_on() {
 
 #[test]
 fn command_log() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         COMMANDLOG LEN slow

@@ -90,7 +90,7 @@ fn what_keeps_the_server_from_starting_is_said_with_exit_code_1() {
         assert!(text(&output).contains(expected), "{args:?}: {}", text(&output));
     }
     for (args, expected) in
-        [(["--version"], "Ochre server v=7.2.4 "), (["--help"], "ochre-server: ")]
+        [(["--version"], "Ochre server v=8.8.0 "), (["--help"], "ochre-server: ")]
     {
         let output = ochre(&folder, &args).output().unwrap();
         assert_eq!(output.status.code(), Some(0));

@@ -3,6 +3,14 @@
 
 use super::eval::check_scripts;
 
+/// Redis 8.8 sends the line feed as it is, which breaks the protocol.
+#[test]
+fn an_error_has_no_line_feed() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let reply = server.client().cmd(&["EVAL", "error('a\\nb')", "0"]);
+    assert!(reply.error().unwrap().starts_with(b"ERR user_script:1: a b"), "{reply:?}");
+}
+
 #[test]
 fn the_sandbox() {
     check_scripts(&[
@@ -12,7 +20,6 @@ fn the_sandbox() {
         "error()",
         "error({err='My error'})",
         "error({err='a',foo=1})",
-        "error('a\\nb')",
         "syntax error",
         "while true do",
         "return 1 +",
@@ -129,6 +136,7 @@ fn json() {
         "return cjson.encode_invalid_numbers('x')",
         "return tostring(cjson.encode_keep_buffer())",
         "return tostring(cjson.decode_invalid_numbers())",
+        "local c=cjson.new() c.decode_array_with_array_mt(true) return c.encode(c.decode('[[],{}]'))",
         "local t={} for k in pairs(cjson) do t[#t+1]=k end table.sort(t) return t",
     ]);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ochre_testkit::oracle::{Norm, Pair, Resp};
 use ochre_testkit::{NO_PASSWORD, Server, Value};
 
-use crate::{at_once, redis7_pair};
+use crate::{at_once, redis_pair};
 
 /// Data that the scripts below read.
 fn prepare(pair: &mut Pair) {
@@ -34,7 +34,7 @@ const OTHER_WORDS: &[&str] = &[
 
 /// Runs each script on both servers in both protocols.
 pub(super) fn check_scripts(scripts: &[&str]) {
-    let mut pair = redis7_pair(&["--enable-debug-command", "yes"]);
+    let mut pair = redis_pair(&["--enable-debug-command", "yes"]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
         prepare(&mut pair);
@@ -227,7 +227,7 @@ fn commands_from_scripts() {
 
 #[test]
 fn the_commands_themselves() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
         prepare(&mut pair);
@@ -297,7 +297,7 @@ fn the_commands_themselves() {
 /// Scripts that change blocked clients' lists serve them when they end, as EXEC does.
 #[test]
 fn waiting_clients_are_served_at_the_end() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "");
     pair.script(
         r#"
@@ -328,7 +328,7 @@ fn locks_of_client_libraries() {
         if (counter > 0) then redis.call('pexpire', KEYS[1], ARGV[2]); return 0; \
         else redis.call('del', KEYS[1]); redis.call('publish', KEYS[2], ARGV[1]); return 1; end; \
         return nil;";
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
         let near = &[Norm::Near(2000)];

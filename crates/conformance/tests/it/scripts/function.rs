@@ -4,7 +4,7 @@ use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Server, Value};
 
-use crate::redis7_pair;
+use crate::redis_pair;
 use crate::replication::replica::{follow, ochre, same};
 use crate::support::{debug_server, reply_text};
 
@@ -31,7 +31,7 @@ redis.register_function{function_name='ro', callback=function(k,a) return redis.
 
 #[test]
 fn libraries_and_calls() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
         pair.script("FUNCTION FLUSH\nSET s x");
@@ -140,7 +140,7 @@ fn libraries_and_calls() {
 /// A payload of either server is read by the other.
 #[test]
 fn payloads_are_exchanged() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "");
     let large = format!("{MANY}-- {}\n", "a comment that compresses well ".repeat(3000));
     pair.run(&["FUNCTION", "LOAD", &large], &[]);
@@ -229,7 +229,7 @@ fn libraries_know_the_version_and_their_place() {
                 redis.register_function('late', function()\n\
                   keep.register_function('x', function() return 1 end)\nend)";
     assert_eq!(load(code), "l");
-    assert!(reply_text(&mut client, &["FCALL", "v", "0"]).starts_with("7."));
+    assert!(reply_text(&mut client, &["FCALL", "v", "0"]).starts_with("8.8."));
     let refused = reply_text(&mut client, &["FCALL", "late", "0"]);
     assert!(refused.contains("can only be called on FUNCTION LOAD command"), "{refused}");
     client.cmd(&["DEBUG", "SET-DISABLE-DENY-SCRIPTS", "1"]);

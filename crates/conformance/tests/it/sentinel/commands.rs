@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ochre_testkit::Client;
 use ochre_testkit::{Program, Server, Value};
 
 use super::watch::{Kind, Watcher, eventually, watch};
@@ -83,7 +84,7 @@ fn pair() -> (Server, Watcher, Watcher) {
     let server = Server::start(&Program::Redis7, &[]);
     // Both sentinels monitor the same primary.
     let theirs = watch(Kind::Redis7, server.port(), 1);
-    let ours = Watcher::new(Kind::Ochre, server.port(), 1, &[]);
+    let ours = Watcher::new(Kind::Ochre, server.port(), 1, &["compat redis-7.0"]);
     (server, ours, theirs)
 }
 
@@ -135,18 +136,35 @@ fn fields_as_the_peer_shows_them() {
     };
     let (mine, other) = (fields(a.shown("INFO sentinel")), fields(b.shown("INFO sentinel")));
     assert_eq!(mine, other);
-    // All commands of the peer are there, except for a few that a sentinel has no use for.
-    let list = |client: &mut ochre_testkit::Client| -> BTreeSet<Vec<u8>> {
-        let reply = client.line("COMMAND LIST");
-        reply.items().unwrap().iter().filter_map(|name| name.bytes().map(<[u8]>::to_vec)).collect()
+}
+
+#[test]
+fn every_command_and_subcommand_of_the_peers_sentinels_is_there() {
+    let commands = |kind: Kind| -> BTreeSet<String> {
+        let reply = watch(kind, 1, 1).client().line("COMMAND LIST");
+        reply.items().unwrap().iter().map(ochre_testkit::line::show).collect()
     };
-    let (mine, other) = (list(&mut a), list(&mut b));
-    let missing: Vec<String> = other
-        .difference(&mine)
-        .map(|name| String::from_utf8_lossy(name).into_owned())
-        .filter(|name| !name.starts_with("client|") && !name.starts_with("command|"))
-        .collect();
-    assert_eq!(missing, ["acl|help", "acl|log"]);
+    let ours = commands(Kind::Ochre);
+    for kind in [Kind::Redis7, Kind::Redis8, Kind::Valkey9] {
+        if kind.is_available() {
+            assert_eq!(Vec::from_iter(commands(kind).difference(&ours)), [""; 0], "{kind:?}");
+        }
+    }
+    assert!(!ours.contains("\"get\"") && ours.contains("\"ping\""));
+}
+
+/// rueidis sends CLIENT TRACKING on every connection.
+#[test]
+fn clients_are_served_as_on_a_data_server() {
+    let socket = std::env::temp_dir().join(format!("ochre-sentinel-{}.sock", std::process::id()));
+    let _watcher = Watcher::new(Kind::Ochre, 1, 1, &[&format!("unixsocket {}", socket.display())]);
+    let mut client = Client::connect_unix(&socket);
+    client.line("HELLO 3");
+    for line in ["CLIENT TRACKING ON OPTIN", "CLIENT NO-EVICT ON", "CLIENT PAUSE 1 WRITE"] {
+        assert_eq!(client.shown(line), "OK", "{line}");
+    }
+    assert_eq!(client.shown("SENTINEL GET-MASTER-ADDR-BY-NAME m"), "[\"127.0.0.1\", \"1\"]");
+    std::fs::remove_file(socket).unwrap();
 }
 
 /// Changed options are shown, saved and announced.

@@ -220,6 +220,28 @@ fn operators_fail_over() {
     }
 }
 
+#[test]
+fn a_writer_sees_no_error_in_a_coordinated_failover() {
+    simulate!();
+    let servers = three(&Program::Ochre);
+    let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
+    settled(&watchers);
+    let mut writer = servers[0].client();
+    let mut count = writer.integer("INCR n");
+    eventually("it begins", || {
+        watchers[0].client().shown("SENTINEL FAILOVER m COORDINATED") == "OK"
+    });
+    eventually("the writer is disconnected", || {
+        let Ok(reply) = writer.try_cmd(&["INCR", "n"]) else { return true };
+        count += 1;
+        assert_eq!(reply, Value::Integer(count));
+        false
+    });
+    eventually("another primary is named", || watchers[0].primary_port() != servers[0].port());
+    let mut client = ochre_testkit::Client::connect(watchers[0].primary_port());
+    assert_eq!(client.integer("INCR n"), count + 1);
+}
+
 /// A restarted sentinel restores its state from the file, before it receives any message.
 #[test]
 fn a_restart_keeps_what_was_known() {

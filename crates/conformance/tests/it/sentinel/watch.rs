@@ -40,7 +40,7 @@ impl Kind {
         match self {
             Kind::Ochre | Kind::Redis7 => true,
             Kind::Valkey9 => may_use("valkey-sentinel", self.find().is_some()),
-            Kind::Redis8 => may_use("redis8-sentinel", self.find().is_some()),
+            Kind::Redis8 => may_use("redis88-server", self.find().is_some()),
         }
     }
 
@@ -52,7 +52,7 @@ impl Kind {
                 Some(in_path("redis-sentinel").expect("apt-get install redis-sentinel"))
             }
             Kind::Valkey9 => peer_binary("valkey-sentinel"),
-            Kind::Redis8 => peer_binary("redis8-sentinel"),
+            Kind::Redis8 => peer_binary("redis88-server"),
         }
     }
 }
@@ -105,7 +105,7 @@ impl Watcher {
         let log = File::options().create(true).append(true).open(self.dir.join("log")).unwrap();
         let mut command = Command::new(self.kind.find().unwrap());
         command.arg(self.dir.join("sentinel.conf")).current_dir(&self.dir);
-        if self.kind == Kind::Ochre {
+        if matches!(self.kind, Kind::Ochre | Kind::Redis8) {
             command.arg("--sentinel");
         }
         self.child = Some(Child::spawn(&mut command, log).unwrap());

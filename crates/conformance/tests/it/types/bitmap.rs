@@ -2,13 +2,13 @@
 //!
 //! Like valkey-server 9.1, Ochre checks some arguments before it looks up the key.
 
-use crate::{check, check_newer, redis7_pair};
+use crate::{check, check_with, redis_pair};
 use ochre_testkit::oracle::Resp;
 use ochre_testkit::{Program, Value, line};
 
 /// Arity, flags, legacy key positions and ACL categories of commands must be those of redis-server.
 pub(crate) fn facts_agree(names: &[&str]) {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for name in names {
         let (ours, theirs) = pair.client("a");
         let facts = |value: Value| -> Vec<String> {
@@ -35,7 +35,7 @@ pub(crate) fn facts_agree(names: &[&str]) {
 /// Commands with 0 to 7 arguments that are a key of some type, a number, or a word: no reply may
 /// differ.
 pub(crate) fn walk(names: &[&str]) {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "walk");
         for name in names {
@@ -204,7 +204,7 @@ fn counts_and_positions() {
 
 #[test]
 fn arguments_are_checked_first() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         SET k foobar

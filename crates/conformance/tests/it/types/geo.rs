@@ -1,7 +1,7 @@
 //! Geo commands: scripts, and searches around random coordinates.
 
 use crate::types::bitmap::{facts_agree, walk};
-use crate::{PrintSeed, check_encodings, check_newer, redis7_pair, seed, tiny_thresholds};
+use crate::{PrintSeed, check_encodings, check_with, redis_pair, seed, tiny_thresholds};
 use ochre_base::rng::Rng;
 use ochre_testkit::Program;
 use ochre_testkit::oracle::{Norm, Resp};
@@ -207,7 +207,7 @@ fn random_places() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut rng = Rng::new(seed);
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     let mut pick = move |low: f64, high: f64| {
         low + (high - low) * (rng.below(1 << 40) as f64 / (1u64 << 40) as f64)
     };
@@ -276,7 +276,7 @@ fn random_places() {
 
 #[test]
 fn polygons() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 2.3 48.8 Paris

@@ -1,6 +1,6 @@
 //! Expiry of hash fields (Redis 7.4, 8.0; Valkey 9.0, 9.1).
 
-use crate::check_newer;
+use crate::check_with;
 use ochre_testkit::oracle::{Pair, Resp};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Program, Server};
@@ -126,12 +126,12 @@ const SHARED: &str = r#"
 
 #[test]
 fn as_redis_8_does() {
-    check_newer(&Program::Redis8, SHARED);
+    check_with(&Program::Redis8, SHARED);
 }
 
 #[test]
 fn as_valkey_9_does() {
-    check_newer(&Program::Valkey9, SHARED);
+    check_with(&Program::Valkey9, SHARED);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! HyperLogLog: replies and serialized sketches must match between both servers.
 
 use crate::types::bitmap::{facts_agree, walk};
-use crate::{PrintSeed, check, redis7_pair, seed};
+use crate::{PrintSeed, check, redis_pair, seed};
 use ochre_base::rng::Rng;
 use ochre_testkit::oracle::{Norm, Resp};
 
@@ -134,7 +134,7 @@ fn bytes_are_equal() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut rng = Rng::new(seed);
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "bytes");
     for round in 0..6 {
         let keys = ["h", "g", "x"];
@@ -171,7 +171,7 @@ fn bytes_are_equal() {
 /// Each server can extend the other's sketch.
 #[test]
 fn bytes_are_taken_by_the_other_server() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "exchange");
     for count in [0, 1, 50, 300, 900, 5000] {
         let (ours, theirs) = pair.client("a");

@@ -4,7 +4,7 @@ use ochre_testkit::Program;
 use ochre_testkit::oracle::Resp;
 
 use crate::support::debug_server;
-use crate::{check, check_encodings, check_newer, check_pinned};
+use crate::{check, check_encodings, check_pinned, check_with};
 
 #[test]
 fn push_pop_and_range() {
@@ -252,7 +252,7 @@ fn ttl_survives_changes() {
 
 #[test]
 fn encodings_follow_the_thresholds() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         RPUSH l a b c

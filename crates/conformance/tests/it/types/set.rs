@@ -3,7 +3,7 @@
 use ochre_testkit::Program;
 use ochre_testkit::oracle::Resp;
 
-use crate::{check, check_encodings, check_newer, check_pinned};
+use crate::{check, check_encodings, check_pinned, check_with};
 
 #[test]
 fn members() {
@@ -225,7 +225,7 @@ fn encodings_of_integers() {
 
 #[test]
 fn encodings_follow_the_thresholds() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         CONFIG SET set-max-intset-entries 4 set-max-listpack-entries 6 set-max-listpack-value 8

@@ -6,11 +6,11 @@ use ochre_testkit::oracle::Resp;
 use ochre_testkit::{Server, Value};
 
 use crate::support::strings_of;
-use crate::{check, redis7_pair};
+use crate::{check, redis_pair};
 
 /// Runs a script of pinned replies in one protocol.
 fn pinned(resp: Resp, script: &str) {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(resp, "");
     pair.script(script);
     pair.finish();

@@ -1,7 +1,6 @@
 //! Streams: R1.3. Entries, trims and counters; consumer groups are in `stream_groups`.
 
-use crate::{check, check_newer, redis7_pair};
-use ochre_testkit::Program;
+use crate::{check, check_with, redis_pair};
 use ochre_testkit::oracle::Resp;
 
 #[test]
@@ -156,7 +155,7 @@ fn deleting_and_trimming() {
 /// Block boundaries match Redis and Valkey, so approximate trims keep the same entries.
 #[test]
 fn blocks_are_the_peers() {
-    let mut pair = redis7_pair(&[]);
+    let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "blocks");
     for (entries, bytes) in [("7", "0"), ("0", "300"), ("100", "4096"), ("9", "200")] {
         pair.run(&["FLUSHALL"], &[]);
@@ -326,8 +325,8 @@ fn waiting_for_entries() {
 
 #[test]
 fn reading_the_last_entry() {
-    check_newer(
-        &Program::Redis8,
+    check_with(
+        &crate::REDIS,
         r#"
         XREAD STREAMS s +
         XADD s 1 a 1

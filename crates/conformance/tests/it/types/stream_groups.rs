@@ -3,7 +3,7 @@
 use ochre_testkit::{Program, Value};
 
 use crate::support::debug_server;
-use crate::{check, check_newer};
+use crate::{check, check_with};
 
 #[test]
 fn groups_and_consumers() {
@@ -231,7 +231,7 @@ fn errors() {
 /// miscounts past a deleted entry.
 #[test]
 fn lag() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         XGROUP CREATE s g $ MKSTREAM
@@ -272,7 +272,7 @@ fn lag() {
 
 #[test]
 fn waiting_in_a_group() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         XGROUP CREATE s g $ MKSTREAM
@@ -335,7 +335,7 @@ fn waiting_in_a_group() {
 /// texts.
 #[test]
 fn newer_counters() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         XADD s 1 a 1

@@ -367,7 +367,7 @@ fn encodings() {
         OBJECT ENCODING k
         SET k short
         OBJECT ENCODING k
-        SET k <x*44>
+        SET k <x*40>
         OBJECT ENCODING k
         SET k <x*300>
         OBJECT ENCODING k

@@ -3,7 +3,7 @@
 use ochre_testkit::{Program, Server};
 
 use crate::support::strings_of;
-use crate::{check, check_encodings, check_newer};
+use crate::{check, check_encodings, check_with};
 
 #[test]
 fn add_and_scores() {
@@ -309,7 +309,7 @@ fn encodings_follow_the_thresholds() {
 
 #[test]
 fn rank_with_score() {
-    check_newer(
+    check_with(
         &Program::Valkey9,
         r#"
         ZADD z 1 a 2.5 b inf c
@@ -343,8 +343,8 @@ fn scores_that_count_the_inputs() {
 
 #[test]
 fn aggregate_words_as_redis_8() {
-    check_newer(
-        &Program::Redis8,
+    check_with(
+        &crate::REDIS,
         r#"
         ZADD a 1 x
         ZUNION 1 a AGGREGATE

@@ -339,7 +339,13 @@ pub(super) fn read_only(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
     }
     // If a FAILOVER is aborted, this server takes the write after all.
     let may_lead = cx.engine.failover.is_on() || !cx.engine.primary_link.is_on();
-    if may_lead && request.script.is_none() { Err(Stop::Pause) } else { refuse_if(true, READ_ONLY) }
+    // A sentinel pauses the writers of an old primary until it has disconnected them.
+    let is_held = cx.engine.pause(cx.worker.now.steady_ms) != Pause::Off;
+    if (may_lead || is_held) && request.script.is_none() {
+        Err(Stop::Pause)
+    } else {
+        refuse_if(true, READ_ONLY)
+    }
 }
 
 pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -392,7 +398,11 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if request.row.spec.flags.contains(Flags::NOT_QUEUED) {
         return Ok(());
     }
-    if cx.worker.must_obey() || !request.row.spec.flags.contains(Flags::NO_MULTI) {
+    let refused = match cx.worker.runtime.settings.compat {
+        Compat::Valkey9 => Flags::NO_MULTI | Flags::SETS_REPLY_MODE,
+        _ => Flags::NO_MULTI,
+    };
+    if cx.worker.must_obey() || !request.row.spec.flags.intersects(refused) {
         return Err(Stop::Queue);
     }
     refuse(match cx.worker.runtime.settings.compat {

@@ -59,7 +59,7 @@ pub(super) fn forbidden(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
     refuse_if(flags.contains(Flags::NOSCRIPT) && !is_excused, NOT_ALLOWED)?;
     // Redis 7.0 refuses blocking commands. Later versions let them time out at once.
     if flags.contains(Flags::BLOCKING) && cx.worker.runtime.settings.compat == Compat::Redis70 {
-        refuse_if(!name.starts_with("xread"), NOT_ALLOWED)?;
+        refuse_if(!name.starts_with("xread") && !name.ends_with("mpop"), NOT_ALLOWED)?;
         if request.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"block")) {
             let error = format!("ERR {name} command is not allowed with BLOCK option from scripts");
             return Err(ReplyError::new(error).into());

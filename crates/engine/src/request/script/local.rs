@@ -117,7 +117,7 @@ impl Local {
     fn new(cx: &Context<'_>) -> Result<Self> {
         // The server's identity as scripts see it.
         let constants = Constants {
-            version: version::REPORTED,
+            version: cx.runtime().settings.compat.redis_version(),
             server_name: "ochre",
             server_version: version::OCHRE,
             compat: cx.runtime().settings.compat,

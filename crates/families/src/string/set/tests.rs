@@ -204,7 +204,7 @@ fn delex_compares_or_not() {
     ] {
         assert_eq!(bench.run(line), reply, "{line}");
     }
-    assert!(bench.run("DELEX z IFNE 5").starts_with("-WRONGTYPE"));
+    assert!(bench.run("DELEX z IFNE 5").starts_with("-ERR Key should be of string type"));
     assert_eq!(bench.run("DELEX z"), ":1|");
     assert_eq!(
         bench.log_text(),

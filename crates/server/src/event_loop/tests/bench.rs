@@ -129,7 +129,7 @@ impl Bench {
         let options = format!("io-threads {loops}\nsave \"\"\nenable-debug-command yes\n");
         parse::load(&mut config, options.as_bytes(), &Disk).unwrap();
         let (settings, instance) = (Settings::of(&config), Arc::new(Instance::default()));
-        let parts = instance.run(|| running::assemble(config, &settings, &Manager::Nobody));
+        let parts = instance.run(|| running::assemble(config, &settings, &Manager::Nobody, false));
         let Parts { engine, shared, polls, .. } = parts.unwrap().unwrap();
         shared.clock.freeze();
         let (threads, clients) = Default::default();

@@ -62,7 +62,8 @@ impl Directory {
         for name in disk::list(&self.path)? {
             let name = name.to_string_lossy().into_owned();
             let rest = name.strip_prefix(&self.stem).and_then(|rest| rest.strip_prefix('.'));
-            if let Some((number, "base.rdb" | "incr.aof")) = rest.and_then(|it| it.split_once('.'))
+            if let Some((number, "base.rdb" | "base.aof" | "incr.aof")) =
+                rest.and_then(|it| it.split_once('.'))
                 && number.parse::<u64>().is_ok()
                 && !self.manifest.files().any(|entry| entry.name == name)
             {
@@ -120,7 +121,8 @@ impl Directory {
     /// Stores and lists a new base file. The incremental files below `first_kept` become history.
     pub(super) fn replace_base(&mut self, base: Replacement, first_kept: u64) -> io::Result<()> {
         let mut manifest = self.manifest.clone();
-        let entry = manifest.next_base(&self.stem);
+        let is_snapshot = super::load::begins_with_snapshot(&mut File::open(base.path())?)?;
+        let entry = manifest.next_base(&self.stem, is_snapshot);
         base.commit(&self.path.join(&entry.name))?;
         manifest.replace_base(entry, first_kept);
         self.commit(manifest)

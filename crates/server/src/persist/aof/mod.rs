@@ -26,6 +26,7 @@
 //! Lock order: shards, AOF mutex, log.
 
 pub(crate) mod candidates;
+pub(super) mod command_base;
 pub(crate) mod directory;
 pub(crate) mod extract;
 pub(crate) mod holds;

@@ -115,7 +115,10 @@ impl Aof {
     fn write_anew(&self, engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
         let mut directory = Directory::for_new_base(settings)?;
         let (next, manifest) = directory.create_increment()?;
-        let new_names = [manifest.next_base(&directory.stem).name, next.name.clone()];
+        let new_names = [
+            manifest.next_base(&directory.stem, settings.aof_has_snapshot).name,
+            next.name.clone(),
+        ];
         directory.manifest = manifest;
         let base = save::write_base(engine, settings, &temporary(settings), now, || {
             let mut state = self.state();

@@ -165,7 +165,7 @@ fn check_manifest(directory: &Directory) -> anyhow::Result<()> {
             continue;
         }
         let is_history = manifest.history.iter().any(|entry| entry.name == name);
-        let is_needed = if name.ends_with(".base.rdb") {
+        let is_needed = if !name.ends_with(".incr.aof") {
             manifest.base.is_none()
         } else {
             // A rewrite retires a base file too. One flipped bit turns `type i` into `type h`.

@@ -11,8 +11,6 @@ use crate::process::log;
 
 /// Keys of each type that the verdict names. The log names all at level `verbose`.
 const NAMED: usize = 10;
-/// Bytes shown of a key's name.
-const NAME_BYTES: usize = 128;
 /// Types that are listed apart. A hostile file could have a new one for each key.
 const TYPES_MAX: usize = 64;
 
@@ -23,7 +21,7 @@ pub(super) struct ForeignKeys(BTreeMap<String, (u64, Vec<String>)>);
 impl ForeignKeys {
     /// Notes a key that was skipped.
     pub(super) fn note(&mut self, db: DbIndex, Foreign { key, module_type }: Foreign) {
-        let name = format!("'{}' in DB {db}", key[..key.len().min(NAME_BYTES)].escape_ascii());
+        let name = format!("'{}' in DB {db}", log::key(&key));
         log::verbose(&format!("Key {name} has the unknown module type '{module_type}'"));
         let is_apart = self.0.len() < TYPES_MAX || self.0.contains_key(&module_type);
         let (count, names) =

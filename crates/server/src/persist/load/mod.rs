@@ -262,9 +262,9 @@ where
     loop {
         let at = reader.offset();
         let piece = reader.next_piece(&mut batch.bytes).map_err(|error| {
-            let key = reader.failed_key().map_or(String::new(), |(key, _)| {
-                format!(" of key '{}'", String::from_utf8_lossy(key).escape_debug())
-            });
+            let key = reader
+                .failed_key()
+                .map_or(String::new(), |(key, _)| format!(" of key '{}'", log::key(key)));
             format!("at offset {}, doing {}{key}: {error}", reader.offset(), reader.stage().name())
         })?;
         let end = reader.offset();
@@ -315,8 +315,11 @@ where
                 });
             }
             Piece::Item(item) => {
-                if matches!(&item, Item::Aux { name, .. } if name == b"valkey-ver") {
-                    predecessor = Predecessor::Valkey;
+                if let Item::Aux { name, value } = &item
+                    && let Some(named) = Predecessor::named_by(name, value)
+                    && (named.is_valkey() || predecessor == Predecessor::Redis)
+                {
+                    predecessor = named;
                 }
                 fact(engine, how.now, reader.family(), item);
             }
@@ -446,8 +449,7 @@ impl Decoder<'_> {
         }
         let (empty, names) = records.skipped_empty();
         for name in names {
-            let name = String::from_utf8_lossy(name);
-            log::notice(&format!("rdbLoadObject skipping empty key: {}", name.escape_debug()));
+            log::notice(&format!("rdbLoadObject skipping empty key: {}", log::key(name)));
         }
         self.empty.fetch_add(empty, Ordering::Relaxed);
         self.expired.fetch_add(expired, Ordering::Relaxed);

@@ -59,7 +59,7 @@ pub(crate) fn server() -> &'static Engine {
     let settings = Settings::of(&config);
     crate::process::log::configure(&settings);
     let Parts { engine, .. } =
-        assemble(config, &settings, &crate::process::supervise::Manager::Nobody).unwrap();
+        assemble(config, &settings, &crate::process::supervise::Manager::Nobody, false).unwrap();
     engine
 }
 

@@ -1,0 +1,165 @@
+//! The commands of a sentinel: its own, and the names of those that it shares with a server.
+//!
+//! Source: COMMAND LIST of the sentinels of Redis 8.8 and Valkey 9.1.
+
+use ochre_command::facts::REDACTED;
+use ochre_command::spec::{Categories, Channels, Flags, Group};
+use ochre_command::{ReplyError, Result};
+
+use crate::commands::table::SessionRow;
+use crate::context::Context;
+use crate::state::registry::Row;
+
+/// The commands of a server that a sentinel has too, with all their subcommands.
+pub(super) const SHARED: &str = "acl auth client command hello info ping psubscribe punsubscribe quit shutdown subscribe unsubscribe";
+
+const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE);
+const COST: &str = "O(N) in the number of watched instances";
+
+const fn admin(name: &'static str, arity: i32) -> SessionRow {
+    SessionRow::new(name, arity, Flags::ADMIN, Group::Server, pass_on)
+}
+
+const SUBCOMMANDS: &[SessionRow] = &[
+    admin("ckquorum", 3).docs(
+        "2.8.4",
+        "Tells whether enough sentinels can be reached for a failover.",
+        COST,
+        "primary-name",
+    ),
+    admin("config", -3)
+        .docs(
+            "6.2.0",
+            "Shows or sets the options of the sentinel itself.",
+            COST,
+            "<SET parameter value [parameter value ...] | GET parameter [parameter ...]>",
+        )
+        .redact(|args| args[3..].fill(REDACTED)),
+    admin("debug", -2).docs(
+        "7.0.0",
+        "Shows or sets the periods of the sentinel's work.",
+        COST,
+        "[parameter value [parameter value ...]]",
+    ),
+    admin("failover", -3).docs(
+        "2.8.4",
+        "Fails a primary over without the consent of other sentinels.",
+        COST,
+        "primary-name [COORDINATED]",
+    ),
+    admin("flushconfig", 2).docs("2.8.4", "Writes the configuration file.", COST, ""),
+    admin("get-master-addr-by-name", 3).docs(
+        "2.8.4",
+        "Returns the address of a primary.",
+        COST,
+        "primary-name",
+    ),
+    admin("get-primary-addr-by-name", 3).docs(
+        "8.0.0",
+        "Returns the address of a primary.",
+        COST,
+        "primary-name",
+    ),
+    admin("info-cache", -3).docs(
+        "3.2.0",
+        "Returns the last INFO of primaries and their replicas.",
+        COST,
+        "primary-name [primary-name ...]",
+    ),
+    admin("is-master-down-by-addr", 6).docs(
+        "2.8.4",
+        "Tells whether a primary is down, and votes.",
+        COST,
+        "ip port current-epoch runid",
+    ),
+    admin("is-primary-down-by-addr", 6).docs(
+        "8.0.0",
+        "Tells whether a primary is down, and votes.",
+        COST,
+        "ip port current-epoch runid",
+    ),
+    admin("master", 3).docs("2.8.4", "Describes a primary.", COST, "primary-name"),
+    admin("masters", 2).docs("2.8.4", "Describes all primaries.", COST, ""),
+    admin("monitor", 6).docs("2.8.4", "Begins to watch a primary.", COST, "name ip port quorum"),
+    admin("myid", 2).docs("6.2.0", "Returns the ID of the sentinel.", COST, ""),
+    admin("pending-scripts", 2).docs("2.8.4", "Lists the scripts that wait or run.", COST, ""),
+    admin("primaries", 2).docs("8.0.0", "Describes all primaries.", COST, ""),
+    admin("primary", 3).docs("8.0.0", "Describes a primary.", COST, "primary-name"),
+    admin("remove", 3).docs("2.8.4", "Stops watching a primary.", COST, "primary-name"),
+    admin("replicas", 3).docs(
+        "5.0.0",
+        "Describes the replicas of a primary.",
+        COST,
+        "primary-name",
+    ),
+    admin("reset", 3).docs(
+        "2.8.4",
+        "Forgets what was learnt about the primaries that match.",
+        COST,
+        "pattern",
+    ),
+    admin("sentinels", 3).docs(
+        "2.8.4",
+        "Describes the other sentinels of a primary.",
+        COST,
+        "primary-name",
+    ),
+    admin("set", -5)
+        .docs(
+            "2.8.4",
+            "Sets options of a primary.",
+            COST,
+            "primary-name option value [option value ...]",
+        )
+        .redact(|args| args[3..].fill(REDACTED)),
+    admin("simulate-failure", -3).docs(
+        "3.2.0",
+        "Ends the process at a step of the next failover.",
+        COST,
+        "mode [mode ...]",
+    ),
+    admin("slaves", 3).docs("2.8.0", "Describes the replicas of a primary.", COST, "primary-name"),
+    SessionRow::new("help", 2, ALWAYS, Group::Server, pass_on).docs(
+        "6.2.0",
+        "Lists the subcommands.",
+        "O(1)",
+        "",
+    ),
+];
+
+/// The commands that only a sentinel has in this form.
+pub(super) const COMMANDS: &[SessionRow] = &[
+    SessionRow::container(
+        "sentinel",
+        Group::Server,
+        "2.8.4",
+        "Commands of a sentinel.",
+        SUBCOMMANDS,
+    )
+    .with(Flags::ADMIN),
+    SessionRow::new(
+        "publish",
+        3,
+        ALWAYS.union(Flags::PUBSUB).union(Flags::FAST),
+        Group::Pubsub,
+        pass_on,
+    )
+    .channels(Channels::First)
+    .docs("2.0.0", "Takes the hello message of another sentinel.", "O(1)", "channel message"),
+    SessionRow::new(
+        "role",
+        1,
+        ALWAYS.union(Flags::NOSCRIPT).union(Flags::FAST),
+        Group::Server,
+        pass_on,
+    )
+    .also(Categories::ADMIN.union(Categories::DANGEROUS))
+    .docs("2.8.12", "Lists the watched primaries.", COST, ""),
+];
+
+fn pass_on(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let sentinel =
+        *cx.engine.sentinel.get().ok_or(ReplyError::fixed("ERR the sentinel has not started"))?;
+    sentinel.command(args, &mut cx.reply());
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! The words of Redis 8 for wrong arguments of the commands that take `FIELDS`.
+//!
+//! The parsers accept what either family accepts, and their errors are Valkey's. Redis names the first
+//! mistake from the left. So this module reads the arguments once more, after they were refused.
+//!
+//! Source: replies of Redis 8.8.0.
+
+use ochre_base::compat::Compat;
+use ochre_command::Ctx;
+use ochre_command::args::{self, is};
+use ochre_command::outcome::{ReplyError, Result};
+
+/// Options that exclude each other, with the error for two of them.
+type Group = (&'static [&'static str], &'static str);
+
+const CONDITIONS: Group = (&["nx", "xx", "gt", "lt"], "ERR Multiple condition flags specified");
+const READ_TIMES: Group = (
+    &["ex", "px", "exat", "pxat", "persist"],
+    "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+);
+const WRITE_TIMES: Group = (
+    &["ex", "px", "exat", "pxat", "keepttl"],
+    "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+);
+const EXISTENCE: Group = (&["fnx", "fxx"], "ERR Only one of FXX or FNX arguments can be specified");
+
+/// The arguments of a command, after its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Only fields, as in HTTL.
+    Fields,
+    /// A time, a condition and fields, as in HEXPIRE.
+    Expire,
+    /// Those of HGETEX.
+    Get,
+    /// Those of HSETEX.
+    Set,
+}
+
+/// Gives an error of the arguments the words of the server that `compat` names.
+pub(super) fn worded<T>(ctx: &Ctx<'_>, form: Form, parsed: Result<T>) -> Result<T> {
+    if parsed.is_err() && ctx.data.env.compat != Compat::Valkey9 {
+        match form {
+            Form::Fields => check_fields(ctx.args)?,
+            _ => check_options(ctx.args, form)?,
+        }
+    }
+    parsed
+}
+
+fn positive(word: Option<&&[u8]>) -> Option<usize> {
+    usize::try_from(args::int(word?).ok()?).ok().filter(|count| *count > 0)
+}
+
+fn check_fields(args: &[&[u8]]) -> Result {
+    const NO_WORD: &str = "ERR Mandatory argument FIELDS is missing or not at the right position";
+    const BAD_COUNT: &str = "ERR Number of fields must be a positive integer";
+    const MISMATCH: &str = "ERR The `numfields` parameter must match the number of arguments";
+    let text = match positive(args.get(3)) {
+        _ if !is(args[2], "fields") => NO_WORD,
+        None => BAD_COUNT,
+        Some(count) if count != args.len() - 4 => MISMATCH,
+        Some(_) => return Ok(()),
+    };
+    Err(ReplyError::fixed(text))
+}
+
+fn check_time(word: &[u8]) -> Result {
+    if args::int(word)? < 0 {
+        return Err(ReplyError::fixed("ERR invalid expire time, must be >= 0"));
+    }
+    Ok(())
+}
+
+fn check_options(args: &[&[u8]], form: Form) -> Result {
+    let mut rest = &args[2..];
+    let mut bad_count = "ERR invalid number of fields";
+    let groups: &[Group] = match form {
+        Form::Get => &[READ_TIMES],
+        Form::Set => &[WRITE_TIMES, EXISTENCE],
+        Form::Fields | Form::Expire => {
+            check_time(args[2])?;
+            rest = &args[3..];
+            bad_count = "ERR Parameter `numFields` should be greater than 0";
+            &[CONDITIONS]
+        }
+    };
+    let mut is_given = [false; 2];
+    let mut has_fields = false;
+    while let Some(word) = rest.split_off_first() {
+        if is(word, "fields") {
+            if std::mem::replace(&mut has_fields, true) {
+                return Err(ReplyError::fixed("ERR FIELDS keyword specified multiple times"));
+            }
+            let count = positive(rest.split_off_first()).ok_or(ReplyError::fixed(bad_count))?;
+            let words = count.saturating_mul(if form == Form::Set { 2 } else { 1 });
+            rest = rest.get(words..).ok_or(ReplyError::fixed("ERR wrong number of arguments"))?;
+            continue;
+        }
+        let has_word = |group: &Group| group.0.iter().any(|option| is(word, option));
+        let Some(group) = groups.iter().position(has_word) else {
+            let word = String::from_utf8_lossy(word);
+            return Err(ReplyError::new(format!("ERR unknown argument: {word}")));
+        };
+        if std::mem::replace(&mut is_given[group], true) {
+            return Err(ReplyError::fixed(groups[group].1));
+        }
+        if ["ex", "px", "exat", "pxat"].iter().any(|option| is(word, option)) {
+            rest.split_off_first().map_or(Ok(()), |time| check_time(time))?;
+        }
+    }
+    Ok(())
+}

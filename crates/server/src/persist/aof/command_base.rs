@@ -1,0 +1,104 @@
+//! A base file that holds only commands (`aof-use-rdb-preamble no`).
+//!
+//! The rewrite takes an ordinary snapshot, and this module translates its file key by key. So the cut
+//! has one path, and the price is a second pass and the room for both files.
+//!
+//! The result has checksums like any AOF. It has no replication position: a restart before the next
+//! write leads to a full synchronization.
+
+use std::io::{self, BufReader, Write};
+use std::path::Path;
+
+use ochre_aof::notes::Sealer;
+use ochre_base::memory::Working;
+use ochre_disk::{File, Replacement, Temporary};
+use ochre_engine::engine::Engine;
+use ochre_families::rewrite;
+use ochre_rdb::reader::{Item, RdbReader, ReadOptions};
+use ochre_rdb::{Dialect, LoadedValue, ValueRef};
+use ochre_resp::push_command;
+
+/// The size from which a part is sealed and written, in bytes.
+const PART: usize = 256 << 10;
+
+/// Writes the commands for the snapshot in `snapshot` under the temporary name `path`. `definitions`
+/// are the encoded commands of the modules' services.
+pub(crate) fn translate(
+    engine: &Engine,
+    snapshot: &Temporary,
+    path: &Path,
+    dialect: &Dialect,
+    definitions: &[u8],
+) -> io::Result<Replacement> {
+    // None of this memory is data.
+    let _working = Working::begin();
+    let options = ReadOptions {
+        limits: engine.runtime().0.limits,
+        checksum: true,
+        relaxed: false,
+        size: None,
+    };
+    let source = BufReader::new(File::open(snapshot.path())?);
+    let mut reader = RdbReader::new(source, options).map_err(io::Error::other)?;
+    let mut target = Target {
+        file: Temporary::create(path)?,
+        sealer: Sealer::default(),
+        part: Vec::new(),
+        failure: None,
+    };
+    loop {
+        if engine.saves.is_cancelled() {
+            return Err(io::Error::other("cancelled"));
+        }
+        match reader.next_item().map_err(io::Error::other)? {
+            Item::Select(db) => target.push(&["SELECT", &db.to_string()]),
+            Item::Function(source) => target.push(&[&b"FUNCTION"[..], b"LOAD", &source]),
+            Item::Key(key) => {
+                let value = match &key.value {
+                    LoadedValue::Text(bytes) => ValueRef::Text(bytes),
+                    LoadedValue::Int(number) => ValueRef::Int(*number),
+                    LoadedValue::Whole(value) => value.into(),
+                };
+                rewrite::commands(&key.key, value, key.meta.expire_at_ms, dialect, &mut |words| {
+                    target.push(words);
+                });
+            }
+            Item::End => break,
+            _ => {}
+        }
+        target.failure.take().map_or(Ok(()), Err)?;
+    }
+    // Indexes belong to database 0.
+    if !definitions.is_empty() {
+        target.push(&["SELECT", "0"]);
+        target.part.extend_from_slice(definitions);
+    }
+    target.write_part();
+    target.failure.map_or(Ok(()), Err)?;
+    target.file.finish()
+}
+
+struct Target {
+    file: Temporary,
+    sealer: Sealer,
+    part: Vec<u8>,
+    /// The first error of a write.
+    failure: Option<io::Error>,
+}
+
+impl Target {
+    fn push<A: AsRef<[u8]>>(&mut self, command: &[A]) {
+        push_command(&mut self.part, command);
+        if self.part.len() >= PART {
+            self.write_part();
+        }
+    }
+
+    fn write_part(&mut self) {
+        if !self.part.is_empty() && self.failure.is_none() {
+            self.sealer.seal(&mut self.part, None);
+            self.failure = self.file.file().write_all(&self.part).err();
+        }
+        self.part.clear();
+    }
+}
