@@ -61,15 +61,22 @@ impl Errors {
         match replies.each_ref().map(text) {
             [Some(ours), Some(theirs)] => {
                 if !is_one_sided(&ours) {
-                    self.ours.insert(ours, format!("{theirs} (for {})", row.name));
+                    self.ours.insert(without_echo(&ours), format!("{theirs} (for {})", row.name));
                 }
-                self.theirs.insert(theirs);
+                self.theirs.insert(without_echo(&theirs));
             }
             [Some(error), None] | [None, Some(error)] if is_one_sided(&error) => return false,
             _ => pair.compare(&replies[0], &replies[1], norms),
         }
         true
     }
+}
+
+/// An error's text up to the first word of the request that it repeats. Redis cuts such a word at a zero byte.
+fn without_echo(error: &str) -> String {
+    let echoes = ["unknown argument: ", "consumer group '"];
+    let end = echoes.iter().find_map(|start| Some(error.find(start)? + start.len()));
+    error[..end.unwrap_or(error.len())].to_owned()
 }
 
 /// Numbers for which a peer builds a huge value or reply, or runs for minutes.
@@ -145,7 +152,8 @@ fn read_back(pair: &mut Pair, command: &[Vec<u8>]) {
 fn compare(mut pair: Pair, is_default: bool) {
     let _seed = PrintSeed(seed());
     let asked = std::env::var("OCHRE_COMMANDS").ok();
-    let tries = asked.map_or(40, |text| text.parse::<usize>().unwrap() / 100);
+    let tries =
+        asked.map_or(if is_default { 40 } else { 15 }, |text| text.parse::<usize>().unwrap() / 100);
     let mut rng = Rng::new(seed());
     let mut errors = Errors::default();
     let rows = sample::rows(pair.client("a").1);

@@ -260,10 +260,11 @@ fn random_places() {
                 3 => &["COUNT", "5", "ANY"],
                 _ => &[],
             };
-            pair.run(&[&head, shape, tail].concat(), &[]);
+            // Redis prints a few coordinates with one more digit than the same number needs.
+            pair.run(&[&head, shape, tail].concat(), &[Norm::Float]);
             let (a, b) = (format!("m{i}"), format!("m{}", i * 7 % 400));
             pair.run(&["GEODIST", "g", &a, &b, unit], &[]);
-            pair.run(&["GEOPOS", "g", &a], &[]);
+            pair.run(&["GEOPOS", "g", &a], &[Norm::Float]);
             pair.run(&["GEOHASH", "g", &a], &[]);
             pair.run(&["GEORADIUSBYMEMBER", "g", &a, &size, unit, "WITHDIST"], &[]);
             if pair.difference_count() > 10 {

@@ -124,7 +124,7 @@ fn conditional_deletes_of_redis_8_4() {
         DELEX d IFDNE b6acb9d84a38ff74 ==> (int) 0
         DELEX d IFDEQ B6acb9d84a38ff74 ==> (int) 1
         DELEX c IFDNE b6acb9d84a38ff74 ==> (int) 1
-        DELEX l IFEQ 1
+        DELEX l IFEQ 1 ==> (err) ERR Key should be of string type if conditions are specified
         DELEX l IFDEQ 1 ==> (err) ERR must be exactly 16 hexadecimal characters
         DELEX l IFEQ ==> (err) ERR wrong number of arguments for 'delex' command
         DELEX l ==> (int) 1
