@@ -2,15 +2,11 @@
 //!
 //! * [`commands`]: random commands from templates, for the differential tests;
 //! * [`mutate`]: corrupted byte streams, for protocol stress tests;
-//! * [`libraries`]: scripts with real client libraries;
-//! * [`linear`]: a checker of recorded histories against a sequential model;
-//! * [`model`]: that model, a few registers and lists.
+//! * [`libraries`]: scripts with real client libraries.
 //!
 //! All randomness comes from a seed that the failing test prints.
 #![forbid(unsafe_code)]
 
 pub mod commands;
 pub mod libraries;
-pub mod linear;
-pub mod model;
 pub mod mutate;

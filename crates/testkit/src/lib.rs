@@ -11,6 +11,7 @@
 //! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
 //! * `transcript`: the recorded replies that stand in for such a server;
+//! * [`linear`], [`model`]: a checker of recorded histories, and its sequential model;
 //! * [`simulation`], [`child`], [`time`]: the same test on real or on simulated processes;
 //! * [`skip`]: the one way to leave a check out, so that it is counted.
 //!
@@ -24,6 +25,8 @@ mod access;
 pub mod child;
 pub mod folder;
 pub mod line;
+pub mod linear;
+pub mod model;
 pub mod oracle;
 pub mod port;
 pub mod raw;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ochre_conformance::linear::{Event, Verdict, check};
-use ochre_conformance::model::{Op, Outcome, State};
+use ochre_testkit::linear::{Event, Verdict, check};
+use ochre_testkit::model::{Op, Outcome, State};
 use tokio::time::{Instant, sleep};
 
 use super::{MS, Network, cancelling, simulate};

@@ -5,8 +5,8 @@
 
 use crate::{PrintSeed, at_once, seed};
 use ochre_base::rng::Rng;
-use ochre_conformance::linear::{Event, Verdict, check};
-use ochre_conformance::model::{Op, Outcome, State};
+use ochre_testkit::linear::{Event, Verdict, check};
+use ochre_testkit::model::{Op, Outcome, State};
 use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Server, Value};
 use std::sync::Barrier;
