@@ -20,7 +20,7 @@ use crate::machine::Core;
 use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::primary::{Cause, Options, Primary, Reconf, Replica, Role, Step};
-use crate::schedule::server_command;
+use crate::schedule::{self, server_command};
 use crate::scripts;
 
 /// Starts a failover if needed, and advances a failover in progress.
@@ -328,6 +328,7 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
     };
     if sent {
         tell_of(core, primary, "+failover-state-wait-promotion", &key);
+        primary.failover.has_paused = primary.failover.cause == Cause::Coordinated;
         go(core, primary, Step::WaitPromotion);
     } else if core.now - primary.failover.step_at > primary.options.failover_timeout {
         abort(core, primary, "-failover-abort-slave-timeout");
@@ -337,15 +338,38 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
 /// The time from the end of a coordinated handover until the old primary's clients are disconnected, at most.
 const DISCONNECTION_MS: Millis = 5000;
 
-/// Whether this sentinel has paused the writes of the old primary.
-pub(crate) fn has_paused(primary: &Primary) -> bool {
-    primary.failover.cause == Cause::Coordinated && primary.failover.step == Step::WaitPromotion
-}
+/// The longest wait for other sentinels to confirm the new primary, before the writers are disconnected.
+const CONFIRMATION_MS: Millis = 500;
 
-fn end_pause(core: &mut Core, primary: &Primary) {
-    if has_paused(primary) {
+fn end_pause(core: &mut Core, primary: &mut Primary) {
+    if std::mem::take(&mut primary.failover.has_paused) {
         let client = server_command(&primary.options, "client");
         core.send(primary.node.link, Purpose::Other, &[&*client, "UNPAUSE"]);
+    }
+}
+
+/// Makes a server store the role that FAILOVER has given it, and disconnect its clients.
+fn settle_role(core: &mut Core, options: &Options, link: LinkId) {
+    core.send(link, Purpose::Other, &[&*server_command(options, "config"), "REWRITE"]);
+    let client = server_command(options, "client");
+    for kind in ["normal", "pubsub"] {
+        core.send(link, Purpose::Other, &[&*client, "KILL", "TYPE", kind]);
+    }
+}
+
+/// Disconnects the paused writers of the old primary, once no sentinel would send them back to it.
+fn release_writers(core: &mut Core, primary: &mut Primary) {
+    let promoted_at = primary.failover.step_at;
+    let all_know = primary.sentinels.values().all(|peer| {
+        let link = core.links.get(&peer.node.link);
+        let is_unanswered = link.is_some_and(|link| link.pending.contains(&Purpose::Hello));
+        let has_confirmed = peer.node.hello_sent_at >= promoted_at && !is_unanswered;
+        has_confirmed || peer.node.is_down()
+    });
+    let patience = (primary.options.down_after / 8).min(CONFIRMATION_MS);
+    if all_know || core.now - promoted_at > patience {
+        settle_role(core, &primary.options, primary.node.link);
+        end_pause(core, primary);
     }
 }
 
@@ -409,19 +433,11 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
 /// Handles the promoted replica's confirmation that it is now a primary.
 pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     primary.config_epoch = primary.failover.epoch;
-    if primary.failover.cause == Cause::Coordinated {
-        // FAILOVER swapped the roles. Persist them and disconnect clients.
-        let command = |name: &str| server_command(&primary.options, name);
-        let replica = primary.replicas.get(key).map_or(0, |replica| replica.node.link);
-        for link in [replica, primary.node.link] {
-            core.send(link, Purpose::Other, &[&*command("config"), "REWRITE"]);
-            for kind in ["normal", "pubsub"] {
-                let args = [&*command("client"), "KILL", "TYPE", kind];
-                core.send(link, Purpose::Other, &args);
-            }
-        }
+    if primary.failover.cause == Cause::Coordinated
+        && let Some(replica) = primary.replicas.get(key)
+    {
+        settle_role(core, &primary.options, replica.node.link);
     }
-    end_pause(core, primary);
     go(core, primary, Step::Reconfigure);
     core.persist();
     warn_of(core, primary, "+promoted-slave", key);
@@ -432,6 +448,10 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     let to = primary.current_addr().clone();
     scripts::reconfigured(core, primary, "leader", "start", &to);
     say_hello_soon(core, primary);
+    if primary.failover.has_paused {
+        // Writers wait for these messages, so they do not wait for the next tick.
+        schedule::run(core, primary);
+    }
 }
 
 /// Schedules hello messages to all instances for the next tick.
@@ -476,7 +496,12 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
             _ => {}
         }
     }
-    detect_end(core, primary, &others, &to);
+    if primary.failover.has_paused {
+        release_writers(core, primary);
+    }
+    if !primary.failover.has_paused {
+        detect_end(core, primary, &others, &to);
+    }
 }
 
 fn mark_sent(core: &Core, primary: &mut Primary, key: &str) {

@@ -247,6 +247,7 @@ impl Core {
                 cause: crate::primary::Cause::Down,
                 promoted: None,
                 delay_logged: None,
+                has_paused: false,
             },
             rebooted_at: None,
         }

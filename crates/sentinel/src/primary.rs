@@ -228,6 +228,8 @@ pub struct Failover {
     pub promoted: Option<String>,
     /// Start time of the attempt whose retry delay has already been logged.
     pub delay_logged: Option<Millis>,
+    /// This sentinel has paused the writers of the old primary, for a coordinated failover.
+    pub has_paused: bool,
 }
 
 /// The configuration of one monitored primary.

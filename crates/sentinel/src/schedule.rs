@@ -6,7 +6,6 @@ use ochre_base::clock::Millis;
 use ochre_resp::parse::Value;
 
 use crate::HELLO_CHANNEL;
-use crate::failover;
 use crate::hello;
 use crate::link::{Kind, LinkId, Purpose, State, Target};
 use crate::machine::Core;
@@ -40,7 +39,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
         || primary.odown_since.is_some()
         || primary.is_failing_over();
     let rounds =
-        Round { options: &primary.options, hello, busy, has_paused: failover::has_paused(primary) };
+        Round { options: &primary.options, hello, busy, has_paused: primary.failover.has_paused };
     rounds.node(core, &mut primary.node, Part::Primary, is_suspect);
     for replica in primary.replicas.values_mut() {
         let lags = replica.node.info_at.is_some() && !replica.link_up;

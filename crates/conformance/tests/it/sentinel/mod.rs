@@ -237,7 +237,9 @@ fn a_writer_sees_no_error_in_a_coordinated_failover() {
         assert_eq!(reply, Value::Integer(count));
         false
     });
-    eventually("another primary is named", || watchers[0].primary_port() != servers[0].port());
+    for watcher in &watchers {
+        assert_ne!(watcher.primary_port(), servers[0].port(), "a sentinel sends the writer back");
+    }
     let mut client = ochre_testkit::Client::connect(watchers[0].primary_port());
     assert_eq!(client.integer("INCR n"), count + 1);
 }
