@@ -78,10 +78,15 @@ impl Aggregator {
         }
     }
 
-    /// Whether a sample with this value exists for the aggregator. NaN does only for two of them.
+    /// Whether a sample with this value exists for the aggregator.
     #[inline]
     pub(crate) fn takes(self, value: f64) -> bool {
-        !value.is_nan() || matches!(self, CountNan | CountAll)
+        !value.is_nan() || self.counts_nan()
+    }
+
+    /// Whether this is one of the two aggregators that see NaN. Redis Stack has neither.
+    pub(crate) fn counts_nan(self) -> bool {
+        matches!(self, CountNan | CountAll)
     }
 
     /// The result for a bucket without samples, where it does not depend on other buckets.

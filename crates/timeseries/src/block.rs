@@ -44,6 +44,13 @@ pub(crate) struct Summary {
     pub(crate) exact_sum: Option<f64>,
 }
 
+impl Summary {
+    /// Whether any sample is not NaN.
+    pub(crate) fn has_number(&self) -> bool {
+        self.min <= self.max
+    }
+}
+
 #[derive(Debug)]
 enum Body {
     Plain(Box<[Sample]>),

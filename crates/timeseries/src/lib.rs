@@ -32,7 +32,7 @@ use ochre_command::module::Module;
 /// The registration of this family.
 pub static MODULE: Module = Module {
     listed: Some(("timeseries", 80_800)),
-    types: &[&series::SERIES],
+    types: &[&series::SERIES, &series::SERIES_COUNTING_NAN],
     commands: &[commands::COMMANDS],
     renamed: Some(commands::renamed),
     service: None,

@@ -1,4 +1,5 @@
 //! A series in files and DUMP payloads: `TSDB-TYPE`, version 8.
+//! A series with a rule that counts NaN has the same parts under the name `ochre-ts1`.
 //!
 //! Parts are integers, unless they are marked as a double (`:d`) or a string (`:s`).
 //!

@@ -282,9 +282,16 @@ impl Buckets<'_> {
         previous: Sample,
         next: Sample,
     ) -> Result<(), Stop> {
+        // With a filter, a neighbor may lie within the range. The gap does not go beyond it.
+        let (early, late) = self.query.order.pair(previous.time, next.time);
+        let gap = early.max(self.query.from)..=late.min(self.query.to);
+        start = start.map(|time| match self.query.order {
+            Order::Forward => time.max(early),
+            Order::Reverse => time.min(late),
+        });
         while self.aggregation.reports_empty
             && self.results.len() < self.query.count
-            && let Some(time) = start.filter(|it| (self.query.from..=self.query.to).contains(it))
+            && let Some(time) = start.filter(|it| gap.contains(it))
             && let bucket = self.aggregation.grid.bucket(time)
             && Some(bucket) != stop
         {
@@ -309,16 +316,16 @@ impl Buckets<'_> {
         query.order.pair(bucket.first.max(query.from), bucket.end().min(query.to))
     }
 
-    /// The nearest samples on both sides of a bucket's part of the range, in the query's order.
+    /// The nearest numbers on both sides of a bucket's part of the range, in the query's order.
     /// Only `twa` looks at them, and no filter applies to them.
     fn neighbors(&self, bucket: Bucket) -> (Option<Sample>, Option<Sample>) {
         let (query, Input { samples, floor, .. }) = (self.query, self.input);
         if self.aggregation.aggregator != Aggregator::Twa {
             return (None, None);
         }
-        let before = samples.last_within(floor, bucket.first.max(query.from) - 1);
+        let before = samples.last_number_within(floor, bucket.first.max(query.from) - 1);
         let beyond = bucket.last.min(query.to).checked_add(1);
-        query.order.pair(before, beyond.and_then(|time| samples.first_from(time.max(floor))))
+        query.order.pair(before, beyond.and_then(|time| samples.first_number_from(time.max(floor))))
     }
 }
 

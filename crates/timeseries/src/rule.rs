@@ -4,6 +4,9 @@
 //! sample. Each earlier bucket is a sample of the destination. A rule does not touch its
 //! destination: it returns [`Change`]s, which the command applies.
 //!
+//! A NaN sample does not exist for a rule, unless its aggregator counts NaN. So it neither opens nor
+//! closes a bucket.
+//!
 //! No code runs when a key is deleted, evicted, copied or restored, so a link may be stale at any
 //! time. It counts only while both ends name each other, and both are stored under their own names.
 
@@ -46,7 +49,28 @@ pub(crate) struct Source<'a> {
     pub(crate) floor: Time,
 }
 
+/// The times of a source's newest sample, with and without NaN.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Newest {
+    sample: Option<Time>,
+    number: Option<Time>,
+}
+
+impl Source<'_> {
+    pub(crate) fn newest(self) -> Newest {
+        Newest {
+            sample: self.samples.last().map(|it| it.time),
+            number: self.samples.last_number_within(self.floor, Time::MAX).map(|it| it.time),
+        }
+    }
+}
+
 impl Rule {
+    /// The time of the newest sample that exists for this rule.
+    fn newest(&self, newest: Newest) -> Option<Time> {
+        if self.state.aggregator().counts_nan() { newest.sample } else { newest.number }
+    }
+
     /// The value of the open bucket so far.
     pub(crate) fn latest(&self) -> Option<Sample> {
         let open = self.open.filter(|_| !self.state.is_empty())?;
@@ -55,6 +79,9 @@ impl Rule {
 
     /// Takes the source's newest sample. Returns the bucket that this closes. O(1).
     pub(crate) fn appended(&mut self, sample: Sample) -> Option<Change> {
+        if !self.state.aggregator().takes(sample.value) {
+            return None;
+        }
         let mut closed = None;
         if !self.open.is_some_and(|open| open.contains(sample.time)) {
             let previous = self.state.line_end();
@@ -70,23 +97,42 @@ impl Rule {
         closed.map(Change::Put)
     }
 
-    /// Computes the bucket of `time` anew, after a late sample or an update. O(N) in its samples.
-    pub(crate) fn updated(&mut self, source: Source<'_>, time: Time) -> Option<Change> {
-        let bucket = self.grid.bucket(time);
-        if source.samples.last().is_some_and(|last| last.time > bucket.last) {
-            return Some(self.rewrite(source, bucket));
+    /// Follows a late sample, or one that has replaced `old`. O(N) in the samples of its bucket.
+    pub(crate) fn updated(
+        &mut self,
+        source: Source<'_>,
+        sample: Sample,
+        old: Option<Sample>,
+        before: Newest,
+    ) -> Vec<Change> {
+        let aggregator = self.state.aggregator();
+        if !aggregator.takes(sample.value) {
+            if old.is_some_and(|old| aggregator.takes(old.value)) {
+                return self.removed(source, sample.time, sample.time, before);
+            }
+            return Vec::new();
+        }
+        let Some(newest) = self.newest(before).filter(|newest| *newest >= sample.time) else {
+            // Only NaN follows the sample.
+            return Vec::from_iter(self.appended(sample));
+        };
+        let bucket = self.grid.bucket(sample.time);
+        if newest > bucket.last {
+            return vec![self.rewrite(source, bucket)];
         }
         self.reopen(source);
-        None
+        Vec::new()
     }
 
-    /// Follows the removal of the samples from `from` to `to`. `newest` was the last time before it.
+    /// Follows the removal of the samples from `from` to `to`.
     pub(crate) fn removed(
         &mut self,
         source: Source<'_>,
-        (from, to): (Time, Time),
-        newest: Time,
+        from: Time,
+        to: Time,
+        before: Newest,
     ) -> Vec<Change> {
+        let Some(newest) = self.newest(before) else { return Vec::new() };
         let [first, last, open] = [from, to, newest].map(|time| self.grid.bucket(time));
         let mut changes = Vec::new();
         if first.first > open.first {
@@ -108,8 +154,8 @@ impl Rule {
     }
 
     /// Makes the bucket of the newest sample the open one.
-    pub(crate) fn reopen(&mut self, source: Source<'_>) {
-        self.open = source.samples.last().map(|last| self.grid.bucket(last.time));
+    fn reopen(&mut self, source: Source<'_>) {
+        self.open = self.newest(source.newest()).map(|time| self.grid.bucket(time));
         let state = self.open.map(|bucket| self.gather(source, bucket));
         self.state = state.unwrap_or(Accumulator::new(self.state.aggregator()));
     }
@@ -121,7 +167,7 @@ impl Rule {
             return Change::Remove(bucket.first, bucket.first);
         }
         if let Some(last) = state.line_end() {
-            state.add_edge(bucket.end(), last, || source.samples.first_from(bucket.end()));
+            state.add_edge(bucket.end(), last, || source.samples.first_number_from(bucket.end()));
         }
         Change::Put(Sample { time: bucket.first, value: state.value() })
     }
@@ -130,7 +176,7 @@ impl Rule {
         let mut state = Accumulator::new(self.state.aggregator());
         samples.each(bucket.first.max(floor), bucket.last, |sample| {
             if state.is_empty() && !sample.value.is_nan() {
-                let before = || samples.last_within(floor, bucket.first - 1);
+                let before = || samples.last_number_within(floor, bucket.first - 1);
                 state.add_edge(bucket.first, sample, before);
             }
             state.add(sample);

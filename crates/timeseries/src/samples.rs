@@ -105,6 +105,29 @@ impl Samples {
         last.filter(|it| it.time >= from)
     }
 
+    /// The first sample at `time` or later that is not NaN.
+    pub(crate) fn first_number_from(&self, time: Time) -> Option<Sample> {
+        self.first_from(time).filter(is_number).or_else(|| {
+            self.runs(time, Time::MAX)
+                .filter(|run| run.summary().is_none_or(Summary::has_number))
+                .find_map(|run| {
+                    within(&run.samples(), time, Time::MAX).iter().copied().find(is_number)
+                })
+        })
+    }
+
+    /// The last sample from `from` to `to` that is not NaN.
+    pub(crate) fn last_number_within(&self, from: Time, to: Time) -> Option<Sample> {
+        let last = self.last_within(from, to)?;
+        if is_number(&last) {
+            return Some(last);
+        }
+        self.runs(from, to)
+            .rev()
+            .filter(|run| run.summary().is_none_or(Summary::has_number))
+            .find_map(|run| within(&run.samples(), from, to).iter().copied().rfind(is_number))
+    }
+
     /// The runs that may hold samples from `from` to `to`. The outer ones may hold others too.
     pub(crate) fn runs(&self, from: Time, to: Time) -> impl DoubleEndedIterator<Item = Run<'_>> {
         let blocks = self.blocks.range(self.overlapping(from, to)).map(|block| Run::Block(block));
@@ -118,18 +141,18 @@ impl Samples {
         }
     }
 
-    /// A copy with at least the samples from `from` to `to`, and the nearest one on each side.
+    /// A copy with at least the samples from `from` to `to`, and the nearest number on each side.
     pub(crate) fn excerpt(&self, from: Time, to: Time) -> Self {
-        let widen = |range: Range<usize>, len: usize| {
-            range.start.saturating_sub(1)..len.min(range.end.max(range.start) + 1)
-        };
+        let has_number = |at: usize| self.blocks[at].summary.has_number();
+        let blocks = widen(self.overlapping(from, to), self.blocks.len(), has_number);
         let mut excerpt = Self::new(self.encoding);
-        for block in self.blocks.range(widen(self.overlapping(from, to), self.blocks.len())) {
+        for block in self.blocks.range(blocks) {
             excerpt.insert_block(excerpt.blocks.len(), Arc::clone(block));
         }
         let start = self.tail.partition_point(|it| it.time < from);
         let end = self.tail.partition_point(|it| it.time <= to);
-        excerpt.tail = self.tail[widen(start..end, self.tail.len())].to_vec();
+        let tail = widen(start..end, self.tail.len(), |at| is_number(&self.tail[at]));
+        excerpt.tail = self.tail[tail].to_vec();
         excerpt
     }
 
@@ -239,6 +262,17 @@ impl Samples {
         step.vec(&mut self.tail);
         Ok(())
     }
+}
+
+fn is_number(sample: &Sample) -> bool {
+    !sample.value.is_nan()
+}
+
+/// Extends a range within `0..len` on both sides, to the nearest index that has a number.
+fn widen(range: Range<usize>, len: usize, has_number: impl Fn(usize) -> bool) -> Range<usize> {
+    let first = (0..range.start).rfind(|at| has_number(*at));
+    let last = (range.end.max(range.start)..len).find(|at| has_number(*at));
+    first.unwrap_or(0)..last.map_or(len, |at| at + 1)
 }
 
 fn put_sorted(samples: &mut Vec<Sample>, sample: Sample) {

@@ -13,7 +13,7 @@ use crate::block::{Encoding, higher, lower};
 use crate::labels::Labels;
 use crate::payload;
 use crate::query::Input;
-use crate::rule::{Change, Links, Name, Source};
+use crate::rule::{Change, Links, Name, Newest, Rule, Source};
 use crate::sample::{Sample, Time};
 use crate::samples::Samples;
 
@@ -23,12 +23,13 @@ pub(crate) static SERIES: ModuleType = ModuleType {
     encoding: "raw",
     rdb: RdbName { name: "TSDB-TYPE", version: 8 },
     is_portable: true,
-    load: |next| {
-        let mut series = payload::load(next)?;
-        series.after_load();
-        Ok(Box::new(series))
-    },
+    load: |next| Ok(Box::new(payload::load(next)?)),
 };
+
+/// The type of a series with a rule that counts NaN. Redis Stack crashes when it loads such a rule,
+/// but it refuses a name that it does not know.
+pub(crate) static SERIES_COUNTING_NAN: ModuleType =
+    ModuleType { rdb: RdbName { name: "ochre-ts1", version: 0 }, is_portable: false, ..SERIES };
 
 /// The values that CHUNK_SIZE may have in RedisTimeSeries.
 pub(crate) const CHUNK_BYTES: std::ops::RangeInclusive<u64> = 48..=1 << 20;
@@ -187,38 +188,43 @@ impl Series {
     /// Stores an admitted sample and runs the rules.
     pub(crate) fn add(&mut self, sample: Sample) -> Changes {
         let is_newest = self.samples.last().is_none_or(|last| last.time < sample.time);
-        self.apply(Change::Put(sample));
-        let source = Source { samples: &self.samples, floor: self.floor() };
-        let changes = self.links.rules_mut().iter_mut().filter_map(|rule| {
-            let change = match is_newest {
-                true => rule.appended(sample),
-                false => rule.updated(source, sample.time),
-            };
-            change.map(|change| (rule.destination.clone(), change))
-        });
-        changes.collect()
-    }
-
-    /// Computes the open buckets anew if they may hold only NaN. A file does not tell that.
-    pub(crate) fn after_load(&mut self) {
-        if self.samples.last().is_some_and(|last| last.value.is_nan()) {
-            let source = Source { samples: &self.samples, floor: self.floor() };
-            let open = self.links.rules_mut().iter_mut().filter(|rule| rule.open.is_some());
-            open.for_each(|rule| rule.reopen(source));
+        if is_newest || self.links.rules().is_empty() {
+            self.apply(Change::Put(sample));
+            return self.run_rules(|rule, _| rule.appended(sample));
         }
+        let before = self.newest();
+        // The old sample matters only if NaN replaces it, and the lookup may decode a block.
+        let find_old = || self.samples.last_within(sample.time, sample.time);
+        let old = if sample.value.is_nan() { find_old() } else { None };
+        self.apply(Change::Put(sample));
+        self.run_rules(|rule, source| rule.updated(source, sample, old, before))
     }
 
     /// Removes the samples from `from` to `to` and runs the rules. Also returns their number.
     pub(crate) fn delete(&mut self, from: Time, to: Time) -> (usize, Changes) {
-        let mut changes = Vec::new();
-        let Some(newest) = self.samples.last().filter(|_| from <= to) else { return (0, changes) };
+        if from > to {
+            return (0, Vec::new());
+        }
+        let before = self.newest();
         let count = self.apply(Change::Remove(from, to));
+        (count, self.run_rules(|rule, source| rule.removed(source, from, to, before)))
+    }
+
+    fn newest(&self) -> Newest {
+        Source { samples: &self.samples, floor: self.floor() }.newest()
+    }
+
+    fn run_rules<C: IntoIterator<Item = Change>>(
+        &mut self,
+        run: impl Fn(&mut Rule, Source<'_>) -> C,
+    ) -> Changes {
         let source = Source { samples: &self.samples, floor: self.floor() };
+        let mut changes = Vec::new();
         for rule in self.links.rules_mut() {
-            let own = rule.removed(source, (from, to), newest.time);
+            let own = run(rule, source);
             changes.extend(own.into_iter().map(|change| (rule.destination.clone(), change)));
         }
-        (count, changes)
+        changes
     }
 
     /// Changes the samples without policies and rules. Returns the number of changed samples.
@@ -246,7 +252,8 @@ impl Series {
 
 impl ModuleValue for Series {
     fn module_type(&self) -> &'static ModuleType {
-        &SERIES
+        let counts_nan = self.links.rules().iter().any(|it| it.state.aggregator().counts_nan());
+        if counts_nan { &SERIES_COUNTING_NAN } else { &SERIES }
     }
 
     fn heap_bytes(&self) -> usize {

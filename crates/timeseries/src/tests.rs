@@ -176,6 +176,48 @@ proptest! {
         }
     }
 
+    /// One series gets NaN for all values below `limit`. The other one has no samples at those times.
+    #[test]
+    fn aggregators_act_as_if_nan_samples_were_absent(
+        changes in changes(),
+        limit in -6.0..9.0,
+        grid in grids(),
+        from in 0..60i64,
+        to in 0..300i64,
+    ) {
+        let aggregators = Vec::from_iter(Aggregator::ALL.into_iter().filter(|it| !it.counts_nan()));
+        let mut with = series(0, Encoding::Uncompressed);
+        aggregators.iter().for_each(|aggregator| add_rule(&mut with, *aggregator, grid));
+        let mut without = with.clone();
+        for change in changes {
+            let (demanded, expected) = match resolved(change, &with) {
+                Change::Put(Sample { time, value }) if value < limit => {
+                    let old = without.samples().last_within(time, time);
+                    let expected = old.map(|_| without.delete(time, time).1).unwrap_or_default();
+                    (with.add(Sample { time, value: f64::NAN }), expected)
+                }
+                Change::Put(sample) => (with.add(sample), without.add(sample)),
+                Change::Remove(from, to) => (with.delete(from, to).1, without.delete(from, to).1),
+            };
+            prop_assert_eq!(format!("{demanded:?}"), format!("{expected:?}"));
+        }
+        let loaded = load(&parts(&with)).unwrap();
+        for (rule, expected) in loaded.links.rules().iter().zip(without.links.rules()) {
+            prop_assert_eq!(bits(rule.latest().as_slice()), bits(expected.latest().as_slice()));
+        }
+        let excerpt = with.samples().excerpt(from, to);
+        for aggregator in aggregators {
+            for order in [Order::Forward, Order::Reverse] {
+                let mut query = query(from, to, order, Some((aggregator, grid)));
+                query.aggregation.as_mut().unwrap().reports_empty = true;
+                let expected = run(&query, without.input(None));
+                prop_assert_eq!(&run(&query, with.input(None)), &expected);
+                let part = Input { samples: &excerpt, ..with.input(None) };
+                prop_assert_eq!(&run(&query, part), &expected);
+            }
+        }
+    }
+
     #[test]
     fn any_samples_survive_both_compressions(
         raw in prop::collection::btree_map(

@@ -2,7 +2,7 @@
 
 use ochre_base::compat::Compat;
 use ochre_command::Ctx;
-use ochre_command::args::{Cursor, int};
+use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family, KeyFlags, KeySpec};
@@ -125,6 +125,17 @@ fn position(arg: &[u8], stream: &Stream, signs: bool) -> Result<StreamId> {
     }
 }
 
+/// Logs CREATE or SETID with the counter that the group has got, because a replica may not limit it.
+fn log_with_counter(ctx: &mut Ctx<'_>, entries_read: Option<i64>) {
+    const OPTIONS: usize = 5;
+    let count = entries_read.unwrap_or(-1).to_string();
+    let mut words = ctx.args.to_vec();
+    if let Some(at) = (OPTIONS..words.len()).find(|at| is(words[*at], "entriesread")) {
+        words[at + 1] = count.as_bytes();
+    }
+    super::effects::with_counters(&mut ctx.data, &words, OPTIONS);
+}
+
 fn create(ctx: &mut Ctx<'_>) -> Result {
     const EXISTS: ReplyError = ReplyError::fixed("BUSYGROUP Consumer Group name already exists");
     let options = Options::parse(ctx.args, true)?;
@@ -133,14 +144,14 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     let args = ctx.args;
     let compat = ctx.data.env.compat;
     let is_there = ctx.data.find(key).is_some();
-    edit(&mut ctx.data, key, absent, |stream, _, _| {
+    let (entries_read, _) = edit(&mut ctx.data, key, absent, |stream, _, _| {
         if args.len() > 8 {
             // An option is repeated. Redis and Valkey detect that only at this point.
             return Err(bad_subcommand("XGROUP", args[1]));
         }
-        let group =
-            Group::new(position(at, stream, false)?, options.entries_read_of(stream, compat));
-        if stream.add_group(name, group) { Ok(()) } else { Err(EXISTS) }
+        let entries_read = options.entries_read_of(stream, compat);
+        let group = Group::new(position(at, stream, false)?, entries_read);
+        if stream.add_group(name, group) { Ok(entries_read) } else { Err(EXISTS) }
     })?
     .ok_or(NO_KEY)?;
     if is_there {
@@ -148,7 +159,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     } else {
         ctx.data.changed(key, Class::Stream, "xgroup-create");
     }
-    super::effects::with_counters(&mut ctx.data, args, 5);
+    log_with_counter(ctx, entries_read);
     ctx.reply.ok();
     Ok(())
 }
@@ -172,7 +183,7 @@ fn setid(ctx: &mut Ctx<'_>) -> Result {
     let (name, at) = (ctx.arg(3), ctx.arg(4));
     let args = ctx.args;
     let compat = ctx.data.env.compat;
-    change(ctx, Some(name), |stream| {
+    let entries_read = change(ctx, Some(name), |stream| {
         if !matches!(args.len(), 5 | 7) {
             return Err(bad_subcommand("XGROUP", args[1]));
         }
@@ -182,11 +193,11 @@ fn setid(ctx: &mut Ctx<'_>) -> Result {
             group.last_id = id;
             group.entries_read = entries_read;
         }
-        Ok(())
+        Ok(entries_read)
     })?;
     let key = ctx.key(2);
     ctx.data.changed_aside(key, Class::Stream, "xgroup-setid");
-    super::effects::with_counters(&mut ctx.data, args, 5);
+    log_with_counter(ctx, entries_read);
     ctx.reply.ok();
     Ok(())
 }

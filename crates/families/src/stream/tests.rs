@@ -234,3 +234,26 @@ fn other_types_are_refused() {
     assert_eq!(bench.run("XLEN t"), ":1|");
     assert_eq!(bench.run("SCAN 0 TYPE stream COUNT 1000").matches("$1|").count(), 3);
 }
+
+#[test]
+fn a_limited_read_counter_is_logged_as_it_is_stored() {
+    let mut bench = Bench::new();
+    bench.compat = ochre_base::compat::Compat::Redis8;
+    bench.run("XADD s 1 a 1");
+    bench.run("XGROUP CREATE s g $ ENTRIESREAD 5 MKSTREAM");
+    assert_eq!(last_logged(&bench), "XGROUP CREATE s g $ ENTRIESREAD 1 MKSTREAM");
+    bench.run("XGROUP SETID s g $ ENTRIESREAD 5");
+    assert_eq!(last_logged(&bench), "XGROUP SETID s g $ ENTRIESREAD 1");
+}
+
+#[test]
+fn released_entries_are_counted_as_nacked() {
+    let mut bench = Bench::new();
+    bench.compat = ochre_base::compat::Compat::Redis8;
+    (1..=3).for_each(|id| _ = bench.run(&format!("XADD s {id} a 1")));
+    bench.run("XGROUP CREATE s g 0");
+    bench.run("XREADGROUP GROUP g c STREAMS s >");
+    bench.run("XNACK s g FAIL IDS 1 2");
+    let info = bench.run("XINFO STREAM s FULL");
+    assert!(info.contains("pel-count|:3|$12|nacked-count|:1|"), "{info}");
+}

@@ -17,6 +17,7 @@ use crate::merge;
 use crate::node::{self, Kind, Node, Number};
 use crate::path::{Addition, Path};
 use crate::precision::Precision;
+use crate::print;
 
 /// Specs of the commands in this file.
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -82,25 +83,32 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
         new = new.rounded(precision)?;
     }
     let path = Path::parse(ctx.args[2])?;
-    match (old, condition) {
-        (None, Condition::Existing) => ctx.reply.null(),
+    let rounded = precision.map(|_| print::text(new.root()));
+    let is_stored = match (old, condition) {
+        (None, Condition::Existing) => false,
         (None, _) if !path.is_root() => return Err(NOT_AT_ROOT),
-        (Some(_), Condition::New) if path.is_root() => ctx.reply.null(),
+        (Some(_), Condition::New) if path.is_root() => false,
         (Some(old), _) if !path.is_root() => {
             let edits = plan(old, (&path, condition), &new, max)?;
-            if edits.is_empty() {
-                ctx.reply.null();
-            } else {
-                ctx.reply.ok();
-            }
+            let has_edits = !edits.is_empty();
             commit(&mut ctx.data, key, edits, "json.set")?;
+            has_edits
         }
         _ => {
             ctx.data.put_module(key, new);
             ctx.data.changed(key, Class::Module, "json.set");
-            ctx.reply.ok();
+            true
         }
+    };
+    if !is_stored {
+        ctx.reply.null();
+        return Ok(());
     }
+    // Redis Stack refuses FPHA, so the log gets its result. NX or XX has held, and is not needed.
+    if let Some(text) = rounded {
+        ctx.data.effect([ctx.args[0], ctx.args[1], ctx.args[2], &text].into_iter());
+    }
+    ctx.reply.ok();
     Ok(())
 }
 

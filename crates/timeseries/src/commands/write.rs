@@ -15,7 +15,6 @@ use super::links::{self, Live};
 use super::options::{self, BAD_TIME, Given, Options, error};
 use super::{NO_KEY, WRONG_TYPE, range};
 use crate::sample::{Sample, Time};
-use crate::series::Settings;
 use crate::series::{Policy, Refusal, Series};
 
 const NOT_SERIES: ReplyError = ReplyError::fixed("ERR TSDB: the key is not a TSDB key");
@@ -42,12 +41,11 @@ fn put_new(ctx: &mut Ctx<'_>, options: Options<'_>) -> Result<Vec<String>> {
         }
     };
     add("RETENTION", true, defaults.retention_ms.to_string());
-    add(
-        "CHUNK_SIZE",
-        defaults.chunk_bytes != Settings::default().chunk_bytes,
-        defaults.chunk_bytes.to_string(),
-    );
-    add("ENCODING", !defaults.compresses_series, "UNCOMPRESSED".into());
+    add("CHUNK_SIZE", true, defaults.chunk_bytes.to_string());
+    // An encoding may also be given without its keyword.
+    let compresses =
+        !options.has("UNCOMPRESSED") && (options.has("COMPRESSED") || defaults.compresses_series);
+    add("ENCODING", true, if compresses { "COMPRESSED" } else { "UNCOMPRESSED" }.into());
     // The writer of a log has left out what it ignored. A replay must not ignore more.
     let ignores = !env.is_obeyed && (defaults.ignored_ms > 0 || defaults.ignored_value > 0.0);
     add("IGNORE", ignores, format!("{} {:e}", defaults.ignored_ms, defaults.ignored_value));
@@ -65,11 +63,13 @@ fn log_with(data: &mut Data<'_>, head: &[&[u8]], added: &[String], options: &[&[
     data.effect([head, &added, options].concat().iter());
 }
 
-/// The server's duplicate policy, if it applies to the series at `key` and allows duplicates.
+/// The server's duplicate policy, if it applies to the series at `key` and a replay needs it.
 fn default_policy(data: &mut Data<'_>, key: Key<'_>) -> Option<Policy> {
     let policy = Policy::ALL[data.env.limits.modules.duplicate_policy];
-    let has_none = |series: &Series| series.settings().policy.is_none();
-    (policy != Policy::Block && data.peek_module(key).ok()?.is_some_and(has_none)).then_some(policy)
+    let settings = data.peek_module::<Series>(key).ok()??.settings();
+    // A sample that `block` lets pass could be ignored by a replay whose default is `last`.
+    let is_needed = policy != Policy::Block || settings.ignore.time > 0;
+    (is_needed && settings.policy.is_none()).then_some(policy)
 }
 
 pub(super) fn create(ctx: &mut Ctx<'_>) -> Result {

@@ -117,3 +117,15 @@ fn arrays_of_floats_get_the_named_precision() {
     assert_eq!(client.shown("JSON.SET d $.a [0.1] FPHA FP32 XX"), "OK");
     assert_eq!(client.shown("JSON.GET d .a"), r#""[0.1]""#);
 }
+
+/// A replica of Redis Stack would refuse FPHA.
+#[test]
+fn rounded_arrays_are_logged_without_their_precision() {
+    let server = ochre_testkit::Server::ochre(&["--appendonly", "yes", "--appendfsync", "always"]);
+    let mut client = server.client();
+    assert_eq!(client.shown("JSON.SET d $ [2049.0] FPHA FP16"), "OK");
+    client.line("JSON.SET d $ [7.5] NX FPHA FP16");
+    let path = server.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let log = std::fs::read_to_string(path).unwrap();
+    assert!(log.contains("[2048.0]") && !log.contains("FPHA") && !log.contains("[7.5]"), "{log}");
+}

@@ -459,6 +459,8 @@ fn the_servers_defaults_apply_and_a_replay_does_not_depend_on_them() {
     let mut client = server.client();
     for line in [
         "TS.ADD all 1 1",
+        "CONFIG SET ts-encoding uncompressed",
+        "TS.CREATE bare COMPRESSED",
         "CONFIG SET ts-retention-policy 10",
         "TS.CREATE short LABELS a b",
         "TS.INCRBY own 1 TIMESTAMP 1 DUPLICATE_POLICY max",
@@ -472,13 +474,46 @@ fn the_servers_defaults_apply_and_a_replay_does_not_depend_on_them() {
     };
     let expected = ["[[(int) 1, 3], [(int) 50, 1]]", "[[(int) 50, 4]]", "[[(int) 1, 5]]"];
     assert_eq!(samples(&mut client), expected);
+    assert!(client.shown("TS.INFO short").contains("uncompressed"));
+    assert!(!client.shown("TS.INFO bare").contains("uncompressed"));
     client.line("CONFIG SET ts-retention-policy 1 ts-duplicate-policy block");
+    assert_eq!(client.shown("CONFIG SET ts-chunk-size-bytes 128"), "OK");
     let digest = client.shown("DEBUG DIGEST");
     assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
     assert_eq!(
         (samples(&mut client), client.shown("DEBUG DIGEST")),
         (expected.map(Into::into), digest)
     );
+}
+
+#[test]
+fn a_replay_with_another_duplicate_policy_ignores_no_stored_sample() {
+    let server = Server::ochre(&[DEBUG, &["--appendonly", "yes"]].concat());
+    let mut client = server.client();
+    client.line("TS.ADD s 1 1 IGNORE 5 5");
+    client.line("TS.ADD s 2 1");
+    client.line("CONFIG SET ts-duplicate-policy last");
+    assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
+    assert_eq!(client.shown("TS.GET s"), "[(int) 2, 1]");
+}
+
+/// Redis Stack would crash on such a rule in its own type.
+#[test]
+fn a_rule_that_counts_nan_is_saved_under_another_type_name() {
+    let server = Server::ochre(DEBUG);
+    let mut client = server.client();
+    let type_id = |client: &mut Client| client.line("DUMP s").bytes().unwrap()[..10].to_vec();
+    client.line("TS.CREATE s");
+    client.line("TS.CREATE d");
+    let portable = type_id(&mut client);
+    for aggregator in ["countNaN", "countAll"] {
+        client.line(&format!("TS.CREATERULE s d AGGREGATION {aggregator} 10"));
+        assert_eq!(client.shown("DEBUG RELOAD"), "OK");
+        assert_ne!(type_id(&mut client), portable);
+        assert_eq!(client.shown("TYPE s"), "TSDB-TYPE");
+        assert_eq!(client.shown("TS.DELETERULE s d"), "OK");
+        assert_eq!(type_id(&mut client), portable);
+    }
 }
 
 /// No reference here has these: the replies follow the documentation of Redis 8.8.
@@ -500,6 +535,11 @@ fn nan_and_several_aggregators() {
         TS.ADD s 2 7 ON_DUPLICATE SUM ==> (err) ERR TSDB: Error at upsert, the duplicate policy cannot combine NaN with a number
         TS.ADD s 22 NaN ==> (int) 22
         TS.INCRBY s 1 ==> (err) ERR TSDB: cannot increment/decrement NaN value
+        # Empty buckets end at the outermost numbers, even with a filter.
+        TS.RANGE s 21 + COUNT 3 AGGREGATION twa 1 EMPTY ==> [[(int) 21, 5]]
+        TS.CREATE f ==> OK
+        TS.MADD f 15 1 f 25 1 f 35 1 ==> [(int) 15, (int) 25, (int) 35]
+        TS.RANGE f - + FILTER_BY_TS 25 COUNT 9 AGGREGATION twa 10 EMPTY ==> [[(int) 10, 1], [(int) 20, 1], [(int) 30, 1]]
         "#,
     );
 }
