@@ -233,7 +233,7 @@ fn call<H: Host>(
 const COMMAND_STEPS: usize = 8;
 
 /// Capacity that the buffers of arguments and replies keep between calls, in bytes.
-const KEEP: usize = 64 * 1024;
+pub(crate) const KEEP: usize = 64 * 1024;
 
 fn log<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
     if args.len() < 2 {

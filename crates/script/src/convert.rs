@@ -25,6 +25,8 @@ use ochre_base::num::{parse_f64, parse_i64};
 use ochre_base::token;
 use ochre_resp::Reply;
 
+use crate::lua::Work;
+
 /// Maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 512;
 
@@ -196,12 +198,14 @@ impl<'a> Reader<'a> {
 
 /// Writes a script's result as a reply. `booleans` says whether the script asked for RESP3.
 pub(crate) fn write(
+    lua: &Lua,
     names: &Names,
     value: &Value,
     reply: &mut Reply<'_>,
     booleans: bool,
 ) -> Result<()> {
-    token::stoppable(|| write_value(names, value, reply, booleans, 0)).unwrap_or_else(|_| {
+    let work = &mut Work::new(lua);
+    token::stoppable(|| write_value(names, value, reply, work, booleans, 0)).unwrap_or_else(|_| {
         Err(mlua::Error::runtime("not enough memory for the reply of the script"))
     })
 }
@@ -210,6 +214,7 @@ fn write_value(
     names: &Names,
     value: &Value,
     reply: &mut Reply<'_>,
+    work: &mut Work<'_>,
     booleans: bool,
     depth: usize,
 ) -> Result<()> {
@@ -217,6 +222,7 @@ fn write_value(
     if reply.is_full() {
         return Ok(());
     }
+    work.step().map_err(mlua::Error::external)?;
     match value {
         Value::String(text) => reply.bulk(text.as_bytes()),
         Value::Number(n) => reply.integer(cut(*n)),
@@ -226,7 +232,7 @@ fn write_value(
         Value::Table(_) if depth > DEPTH_MAX => {
             reply.error("ERR reached lua stack limit");
         }
-        Value::Table(table) => write_table(names, table, reply, booleans, depth + 1)?,
+        Value::Table(table) => write_table(names, table, reply, work, booleans, depth + 1)?,
         _ => reply.null(),
     }
     Ok(())
@@ -242,6 +248,7 @@ fn write_table(
     names: &Names,
     table: &Table,
     reply: &mut Reply<'_>,
+    work: &mut Work<'_>,
     booleans: bool,
     depth: usize,
 ) -> Result<()> {
@@ -269,15 +276,15 @@ fn write_table(
         reply.map(pairs.pairs::<Value, Value>().count());
         for pair in pairs.pairs::<Value, Value>() {
             let (key, value) = pair?;
-            write_value(names, &key, reply, booleans, depth)?;
-            write_value(names, &value, reply, booleans, depth)?;
+            write_value(names, &key, reply, work, booleans, depth)?;
+            write_value(names, &value, reply, work, booleans, depth)?;
         }
         return Ok(());
     }
     if let Value::Table(members) = table.raw_get(&names.set)? {
         reply.set(members.pairs::<Value, Value>().count());
         for pair in members.pairs::<Value, Value>() {
-            write_value(names, &pair?.0, reply, booleans, depth)?;
+            write_value(names, &pair?.0, reply, work, booleans, depth)?;
         }
         return Ok(());
     }
@@ -298,13 +305,14 @@ fn write_table(
         reply.verbatim(three, text.as_bytes());
         return Ok(());
     }
-    write_array(names, table, reply, booleans, depth)
+    write_array(names, table, reply, work, booleans, depth)
 }
 
 fn write_array(
     names: &Names,
     table: &Table,
     reply: &mut Reply<'_>,
+    work: &mut Work<'_>,
     booleans: bool,
     depth: usize,
 ) -> Result<()> {
@@ -315,7 +323,7 @@ fn write_array(
         if item.is_nil() {
             break;
         }
-        write_value(names, &item, reply, booleans, depth)?;
+        write_value(names, &item, reply, work, booleans, depth)?;
         count += 1;
     }
     reply.finish_array(mark, count);

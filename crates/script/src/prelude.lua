@@ -16,6 +16,7 @@ local pcall, xpcall, resume = pcall, xpcall, coroutine.resume
 local collectgarbage = collectgarbage
 local concat, freeze, isfrozen = table.concat, table.freeze, table.isfrozen
 local find, gsub, floor, max = string.find, string.gsub, math.floor, math.max
+local match, gmatch, sort = string.match, string.gmatch, table.sort
 local where, translate = native.where, native.translate
 
 local function missing(_, name)
@@ -133,10 +134,30 @@ function base.load(reader, name)
 end
 
 local lib_string = only(string, 'byte char find format gmatch gsub len lower match rep reverse sub upper')
-lib_string.gfind = string.gmatch
 
 -- Luau takes quadratic time to look for a long text, and cannot be interrupted.
 local LONG = 256
+
+-- Luau repeats a class without a safe point, and reads the whole class for each byte of the text.
+local CLASS_WORK_MAX = 2 ^ 28
+
+local function check_pattern(text, pattern)
+  if type(pattern) == 'string' and #pattern > LONG and type(text) == 'string'
+    and #pattern * #text > CLASS_WORK_MAX and find(pattern, '%][%*%+]') then
+    error('pattern too complex', 3)
+  end
+end
+
+function lib_string.match(...)
+  check_pattern(...)
+  return match(...)
+end
+
+function lib_string.gmatch(...)
+  check_pattern(...)
+  return gmatch(...)
+end
+lib_string.gfind = lib_string.gmatch
 
 function lib_string.find(...)
   local text, what, from, plain = ...
@@ -152,12 +173,14 @@ function lib_string.find(...)
     end
     return at + 1, at + #what
   end
+  check_pattern(text, what)
   return find(...)
 end
 
 -- In a replacement, Lua 5.1 takes any character behind a percent sign for itself; Luau refuses all but digits and %.
 function lib_string.gsub(...)
   local text, pattern, by, count = ...
+  check_pattern(text, pattern)
   if type(by) == 'string' and find(by, '%%[^%d%%]') then
     by = gsub(by, '%%(.)', function(char)
       return find(char, '[^%d%%]') and char
@@ -167,7 +190,35 @@ function lib_string.gsub(...)
   return gsub(...)
 end
 
-local lib_table = only(table, 'concat foreach foreachi getn insert maxn remove sort')
+local lib_table = only(table, 'concat foreach foreachi getn insert maxn remove')
+
+-- Luau's sort has safe points only in a comparison that is written in Lua. A list of more bytes gets one.
+local SORT_BYTES_MAX = 2 ^ 24
+local ITEM_BYTES = 64
+
+local function is_heavy(list)
+  local bytes = 0
+  for _, item in next, list do
+    bytes = bytes + ITEM_BYTES + (type(item) == 'string' and #item or 0)
+    if bytes > SORT_BYTES_MAX then
+      return true
+    end
+  end
+  return false
+end
+
+function lib_table.sort(...)
+  local list, less = ...
+  if type(list) ~= 'table' or not is_heavy(list) then
+    return sort(...)
+  end
+  return sort(list, function(a, b)
+    if less == nil then
+      return a < b
+    end
+    return less(a, b)
+  end)
+end
 
 local lib_math = only(math, 'abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log '
   .. 'log10 max min modf pi pow rad sin sinh sqrt tan tanh')

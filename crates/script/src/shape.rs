@@ -7,6 +7,9 @@
 //! Each bracket and block is a level. The depth of an expression is at most the number of its own
 //! operators and suffixes, plus the depth of its deepest inner level. Where the tokens leave a doubt,
 //! as in a syntax error, the result is too high and never too low.
+//!
+//! Nothing unmeasured reaches the compiler. Text that this module cannot follow is refused here,
+//! because Luau's parser goes on after an error.
 
 use crate::tokens::{self, Token};
 
@@ -15,7 +18,7 @@ const LEVELS_MAX: usize = 200;
 /// The greatest depth. Luau allows one chain of about this length.
 const DEPTH_MAX: usize = 1200;
 
-const TOO_DEEP: &str = "user_script: chunk has too many syntax levels";
+const TOO_DEEP: &str = "chunk has too many syntax levels";
 
 #[derive(Debug, Default)]
 struct Level {
@@ -27,6 +30,8 @@ struct Level {
     deepest: usize,
     /// Each `elseif` is a node below the one before.
     branches: usize,
+    /// The level is a bracket, so it holds no statements.
+    is_bracket: bool,
 }
 
 impl Level {
@@ -43,19 +48,33 @@ impl Level {
 }
 
 /// Returns the number of tokens. Fails with the error's text if the tree may be too deep.
-pub(crate) fn measure(mut code: &[u8]) -> Result<usize, &'static str> {
+pub(crate) fn measure(code: &[u8]) -> Result<usize, String> {
+    let mut rest = code;
+    walk(&mut rest).map_err(|text| {
+        let line = code[..code.len() - rest.len()].split(|byte| *byte == b'\n').count();
+        format!("user_script:{line}: {text}")
+    })
+}
+
+fn walk(code: &mut &[u8]) -> Result<usize, &'static str> {
     let mut outer: Vec<Level> = Vec::new();
     let mut level = Level::default();
     let mut count = 0;
     let mut follows_value = false;
     // Luau has an expression `if a then b else c`. It has no `end`, and `else` does not end it.
     let mut expects_value = false;
-    while let Some(token) = next(&mut code)? {
+    let mut previous = None;
+    while let Some(token) = next(code)? {
+        // In Luau's `a :: T<b, c>` and `f<<b, c>>()`, a comma does not end the expression.
+        if previous == Some(token) && matches!(token, Token::Sign(b":" | b"<")) {
+            return Err("unexpected symbol near '::' or '<<'");
+        }
+        previous = Some(token);
         count += 1;
         let class = Class::of(token);
         match class {
-            Class::Opens if token == Token::Name(b"if") && expects_value => {
-                return Err("user_script: unexpected symbol near 'if'");
+            Class::Opens if token == Token::Name(b"if") && (expects_value || level.is_bracket) => {
+                return Err("unexpected symbol near 'if'");
             }
             Class::Opens => {
                 if follows_value && matches!(token, Token::Name(_)) {
@@ -63,6 +82,7 @@ pub(crate) fn measure(mut code: &[u8]) -> Result<usize, &'static str> {
                 }
                 level.chain += 1;
                 outer.push(std::mem::take(&mut level));
+                level.is_bracket = matches!(token, Token::Sign(_));
             }
             Class::Closes => close(&mut level, &mut outer),
             Class::Operator | Class::Literal => {
@@ -116,11 +136,12 @@ fn next<'a>(code: &mut &'a [u8]) -> Result<Option<Token<'a>>, &'static str> {
     }
     match code.first() {
         // Luau's interpolated strings hide expressions.
-        Some(b'`') => Err("user_script: unexpected symbol near '`'"),
-        // The parser stops at a string or comment without an end.
-        Some(b'"' | b'\'' | b'[') | None => Ok(None),
-        Some(_) if code.starts_with(b"--") => Ok(None),
-        Some(_) => Ok(code.split_off(..1).map(Token::Sign)),
+        Some(b'`') => Err("unexpected symbol near '`'"),
+        // Luau reads `@[[` as an attribute, and not as the start of a string.
+        Some(b'@') => Err("unexpected symbol near '@'"),
+        Some(b'"' | b'\'' | b'[') => Err("unfinished string"),
+        Some(_) if code.starts_with(b"--") => Err("unfinished long comment"),
+        _ => Ok(code.split_off(..1).map(Token::Sign)),
     }
 }
 
@@ -174,14 +195,30 @@ mod tests {
 
     #[test]
     fn chains_inside_chains_fail() {
-        for link in ["+a", ".b", "()", "[1]", ":m()", "'s'", "{}", " and a", "//a", "::any"] {
+        for link in ["+a", ".b", "()", "[1]", ":m()", "'s'", "{}", " and a", "//a"] {
             let chain = format!("{})", link.repeat(800));
             let code = format!("return {}a{}", "(".repeat(100), chain.repeat(100));
-            assert_eq!(measure(code.as_bytes()), Err(TOO_DEEP), "{link}");
+            assert_eq!(walk(&mut code.as_bytes()), Err(TOO_DEEP), "{link}");
         }
         let branches = format!("if a then {}", "elseif a then ".repeat(800));
-        assert_eq!(measure(branches.repeat(3).as_bytes()), Err(TOO_DEEP));
-        assert!(measure(b"return `{a}`").is_err());
-        assert!(measure(b"return (if a then b else c)").is_err());
+        assert_eq!(walk(&mut branches.repeat(3).as_bytes()), Err(TOO_DEEP));
+    }
+
+    #[test]
+    fn text_that_cannot_be_measured_is_refused() {
+        for code in [
+            "return `{a}`",
+            "return (if a then b else c)",
+            "return {a; if a then b else c}",
+            "return a :: T<b, c>",
+            "return f< <b, c>>()",
+            "@[[ f() ]]",
+            "x = '\\z\n' f()",
+            "x = [[ f()",
+            "--[[ f()",
+        ] {
+            assert!(measure(code.as_bytes()).is_err(), "{code}");
+        }
+        assert_eq!(measure(b"\nx = '\nf()").unwrap_err(), "user_script:2: unfinished string");
     }
 }

@@ -44,7 +44,7 @@ fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
     while let Some(&byte) = code.get(at) {
         let rest = &code[at..];
         let len = if let Some(comment) = rest.strip_prefix(b"--") {
-            let long = long_bracket(comment).and_then(|level| long_end(comment, level));
+            let long = long_len(comment);
             let line = || comment.iter().position(|b| matches!(b, b'\n' | b'\r'));
             let len = 2 + long.or_else(line).unwrap_or(comment.len());
             out.extend(rest[..len].iter().map(|&b| if b == 0 { b' ' } else { b }));
@@ -52,7 +52,7 @@ fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
         } else if matches!(byte, b'"' | b'\'') {
             quoted(rest, &mut out)
         } else {
-            let len = long_bracket(rest).and_then(|level| long_end(rest, level)).unwrap_or(1);
+            let len = long_len(rest).unwrap_or(1);
             if rest[..len].contains(&0) {
                 return None;
             }
@@ -62,6 +62,11 @@ fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
         at += len;
     }
     Some(Cow::Owned(out))
+}
+
+/// The length of the long string at the start of `text`. One without an end takes all of the text.
+fn long_len(text: &[u8]) -> Option<usize> {
+    long_bracket(text).map(|level| long_end(text, level).unwrap_or(text.len()))
 }
 
 /// Copies a quoted string literal to `out`. Returns the number of input bytes consumed.
@@ -75,6 +80,10 @@ fn quoted(text: &[u8], out: &mut Vec<u8>) -> usize {
             (b'\\', Some(0)) | (0, _) => {
                 out.extend_from_slice(b"\\000");
                 at += usize::from(byte != 0);
+            }
+            (b'\\', _) if text[at..].starts_with(b"\r\n") => {
+                out.extend_from_slice(b"\\\r\n");
+                at += 2;
             }
             (b'\\', Some(&next)) => {
                 out.extend_from_slice(&[byte, next]);
@@ -108,6 +117,7 @@ mod tests {
             ("--[[\0]] return '\\x'", Some("--[[ ]] return 'x'")),
             ("return 1 \0", None),
             ("\0", None),
+            ("'\\\r\n\\z'", Some("'\\\r\nz'")),
             ("return [[\0]]", None),
             ("'a\\x\n'\\x'", Some("'ax\n'x'")),
         ] {

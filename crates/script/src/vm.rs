@@ -395,7 +395,7 @@ impl<H: Host> Vm<H> {
         let result = result.and_then(|(ok, value)| {
             if ok && !matches!(value, Value::Table(_)) {
                 let booleans = self.shared.borrow().protocol == Protocol::Resp3;
-                convert::write(&self.names, &value, reply, booleans)?;
+                convert::write(&self.lua, &self.names, &value, reply, booleans)?;
                 return Ok(Done::Replied);
             }
             self.finish(ok, &value, name, reply)
@@ -485,7 +485,7 @@ impl<H: Host> Vm<H> {
                 return Ok(Done::Failed { text, counted });
             }
             let booleans = self.shared.borrow().protocol == Protocol::Resp3;
-            convert::write(&self.names, value, reply, booleans)?;
+            convert::write(&self.lua, &self.names, value, reply, booleans)?;
             return Ok(Done::Replied);
         }
         let text = text.unwrap_or_else(|| b"ERR unknown error".to_vec());
@@ -502,6 +502,10 @@ impl<H: Host> Vm<H> {
 
     /// Appends the script name and source position to an error message. Valkey mode omits the name.
     fn located(&self, text: &[u8], name: &[u8], source: &str, line: i64) -> Vec<u8> {
+        // A script that is stopped while its result is converted has no position.
+        if source.is_empty() {
+            return text.to_vec();
+        }
         let place = format!("on {source}:{line}.");
         match self.names.compat {
             Compat::Valkey9 => [text, b" script: ", place.as_bytes()].concat(),
@@ -521,6 +525,9 @@ impl<H: Host> Vm<H> {
 
     fn end(&self) -> (Option<H>, Option<(&'static str, String, i64)>) {
         let mut shared = self.shared.borrow_mut();
+        // A call with a bad argument has left the earlier ones here.
+        shared.args.clear();
+        shared.args.shrink_to(api::KEEP);
         (shared.host.take(), shared.ended.take())
     }
 }

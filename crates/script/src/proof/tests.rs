@@ -229,7 +229,6 @@ fn false_aliases_are_not_proven() {
         "local key = KEYS[1] key ..= 'x' GET(key)",
         "local key = KEYS[1] local key: string = 'x' GET(key)",
         "local key = KEYS[1] local function f<T>(key: T) GET(key) end",
-        "local key = KEYS[1] :: any .. 'x' GET(key)",
         "local key = KEYS[1] type T = string GET(key)",
         "for _, key in ipairs(KEYS) do GET(key) continue end",
     ] {

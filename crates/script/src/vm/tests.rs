@@ -389,6 +389,28 @@ fn a_script_that_is_stopped_cannot_catch_it() {
 }
 
 #[test]
+fn a_long_sort_and_a_long_reply_can_be_stopped() {
+    for code in [
+        "local s, t = ('a'):rep(1e5), {} for i = 1, 1000 do t[i] = s end table.sort(t)",
+        "local t = {} for i = 1, 19 do t = {t, t} end return t",
+    ] {
+        let host = Fake { stop_after: Some(100), ..Fake::default() };
+        let got = eval_in(&mut vm(), host, code, &[], &[]);
+        assert!(got.starts_with("!ERR stopped"), "{code}: {got:.80}");
+    }
+}
+
+#[test]
+fn a_long_class_is_not_repeated_over_a_long_text() {
+    for name in ["find", "match", "gmatch", "gfind", "gsub"] {
+        let call =
+            |text| eval(&format!("string.{name}({text}, '[a' .. ('b'):rep(1e5) .. ']*', 1)"));
+        assert!(call("('a'):rep(1e5)").contains("pattern too complex"), "{name}");
+        assert_eq!(call("'a'"), "$-1", "{name}");
+    }
+}
+
+#[test]
 fn limits_end_a_script_and_leave_the_interpreter_usable() {
     let mut vm = vm();
     vm.set_limits(Limits { memory: 8 << 20, instructions: 2_000_000 });
