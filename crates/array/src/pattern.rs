@@ -10,11 +10,17 @@
 //! Source of the syntax and the error texts: behaviour of Redis 8.8.0.
 
 use ochre_base::glob::Case;
+use ochre_base::token;
 use ochre_command::{ReplyError, Result};
 use regex::bytes::{Regex, RegexBuilder};
 
 /// Largest compiled expression, in bytes. A literal of the longest allowed length must fit.
 const PROGRAM_MAX: usize = 256 << 10;
+/// Largest product of the bytes of a text and of the program that a read matches against it.
+/// A match cannot be interrupted, so this bounds the wait for a kill or a shutdown.
+const WORK_MAX: u64 = 1 << 34;
+const TOO_SLOW: ReplyError =
+    ReplyError::fixed("ERR the regular expression is too complex for a text of this length");
 
 const CLASSES: [&str; 12] = [
     "[:alnum:]",
@@ -52,20 +58,39 @@ pub(crate) fn compile(pattern: &[u8], case: Case) -> Result<Regex> {
     if pattern.is_empty() {
         return Err(EMPTY);
     }
-    let built = RegexBuilder::new(&rewrite(pattern)?)
-        .unicode(false)
-        .dot_matches_new_line(true)
-        .case_insensitive(case == Case::Ignored)
-        .size_limit(PROGRAM_MAX)
-        .dfa_size_limit(PROGRAM_MAX)
-        .build();
-    built.map_err(|error| {
+    token::check()?;
+    build(&rewrite(pattern)?, case, PROGRAM_MAX).map_err(|error| {
         // The lines before the last one quote the expression.
         let message = error.to_string();
         let last = message.lines().last().unwrap_or_default();
         let known = REASONS.iter().find(|(part, _)| last.contains(part));
         invalid(known.map_or("Invalid regexp", |(_, reason)| reason))
     })
+}
+
+fn build(
+    pattern: &str,
+    case: Case,
+    program_max: usize,
+) -> std::result::Result<Regex, regex::Error> {
+    RegexBuilder::new(pattern)
+        .unicode(false)
+        .dot_matches_new_line(true)
+        .case_insensitive(case == Case::Ignored)
+        .size_limit(program_max)
+        .dfa_size_limit(PROGRAM_MAX)
+        .build()
+}
+
+/// Whether an expression matches a text. Fails if the read must stop, or exceeds [`WORK_MAX`].
+pub(crate) fn is_match(regex: &Regex, text: &[u8], case: Case) -> Result<bool> {
+    token::spend(text.len())?;
+    let program_max = WORK_MAX / text.len().max(1) as u64;
+    if program_max < PROGRAM_MAX as u64 {
+        // Only the compiler knows the size of a program.
+        build(regex.as_str(), case, program_max as usize).map_err(|_| TOO_SLOW)?;
+    }
+    Ok(regex.is_match(text))
 }
 
 fn invalid(reason: &str) -> ReplyError {

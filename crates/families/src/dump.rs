@@ -185,7 +185,12 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let env = ctx.data.env;
     match ctx.data.stored(key) {
-        Some(stored) => ctx.reply.bulk(payload(&stored, env, Form::Own)),
+        Some(stored) => {
+            if let Stored::Object(value) = stored {
+                token::reserve(value.heap_bytes())?;
+            }
+            ctx.reply.bulk(payload(&stored, env, Form::Own));
+        }
         None => ctx.reply.null(),
     }
     Ok(())
@@ -253,7 +258,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         false => ochre_rdb::restore,
     };
     let payload = ctx.args[3];
-    let value = restore(payload, ctx.data.env.limits).map_err(|error| {
+    let value = token::stoppable(|| restore(payload, ctx.data.env.limits))?.map_err(|error| {
         let RestoreError::Value(why) = error else { return BAD_FOOTER };
         let name = ochre_rdb::dump::kind_name(payload);
         server.report(&format!("{name} integrity check failed in RESTORE: {why}"));

@@ -9,6 +9,7 @@
 //! sketch as redis-server 7.0.15.
 
 use ochre_base::num::I64_TEXT_MAX;
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result};
@@ -119,19 +120,20 @@ fn store(data: &mut Data<'_>, key: Key<'_>, entry_ref: Option<EntryRef>, mut byt
 fn pfadd(ctx: &mut Ctx<'_>) -> Result {
     let (key, elements) = (ctx.key(1), &ctx.args[2..]);
     let entry_ref = ctx.data.find(key);
-    let raised = match entry_ref {
+    // Save points count the new key and each raised register.
+    let changes = match entry_ref {
         None => {
             let mut bytes = sketch::empty();
-            add_all(&mut bytes, elements, ctx.data.env.limits.hll_sparse_max_bytes)?;
+            let raised = add_all(&mut bytes, elements, ctx.data.env.limits.hll_sparse_max_bytes)?;
             store(&mut ctx.data, key, None, bytes);
-            true
+            1 + raised
         }
         Some(entry_ref) => add_to(&mut ctx.data, key, entry_ref, elements)?,
     };
-    if raised {
-        ctx.data.changed(key, Class::String, "pfadd");
+    if changes > 0 {
+        ctx.data.changed_by(changes, key, Class::String, "pfadd");
     }
-    ctx.reply.integer(i64::from(raised));
+    ctx.reply.integer(i64::from(changes > 0));
     Ok(())
 }
 
@@ -140,17 +142,17 @@ fn add_to(
     key: Key<'_>,
     entry_ref: EntryRef,
     elements: &[&[u8]],
-) -> Result<bool> {
+) -> Result<usize> {
     let mut room = [0; I64_TEXT_MAX];
     let (bytes, form) = checked(data.text_at(key, entry_ref)?, &mut room)?;
     if form == Form::Dense {
         let len = bytes.len();
         return lend_bytes(data, key, Some(entry_ref), len, |bytes| {
-            let mut raised = false;
+            let mut raised = 0;
             for element in elements {
-                raised |= sketch::add_dense(bytes, element);
+                raised += usize::from(sketch::add_dense(bytes, element));
             }
-            if raised {
+            if raised > 0 {
                 sketch::forget_cached(bytes);
             }
             raised
@@ -158,7 +160,7 @@ fn add_to(
     }
     let mut bytes = bytes.to_vec();
     let raised = add_all(&mut bytes, elements, data.env.limits.hll_sparse_max_bytes)?;
-    if raised {
+    if raised > 0 {
         store(data, key, Some(entry_ref), bytes);
     } else {
         data.touch(key, entry_ref);
@@ -166,10 +168,10 @@ fn add_to(
     Ok(raised)
 }
 
-fn add_all(bytes: &mut Vec<u8>, elements: &[&[u8]], sparse_max: usize) -> Result<bool> {
-    let mut raised = false;
+fn add_all(bytes: &mut Vec<u8>, elements: &[&[u8]], sparse_max: usize) -> Result<usize> {
+    let mut raised = 0;
     for element in elements {
-        raised |= sketch::add(bytes, element, sparse_max).map_err(corrupt)?;
+        raised += usize::from(sketch::add(bytes, element, sparse_max).map_err(corrupt)?);
     }
     Ok(raised)
 }
@@ -209,6 +211,7 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
 fn merge(all: &mut Registers, text: Text<'_>) -> Result<Form> {
     let mut room = [0; I64_TEXT_MAX];
     let (bytes, form) = checked(text, &mut room)?;
+    token::spend(bytes.len())?;
     all.merge(bytes).map_err(corrupt)?;
     Ok(form)
 }

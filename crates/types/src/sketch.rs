@@ -7,7 +7,7 @@
 //! - [`tdigest`]: quantiles and ranks of numeric samples
 //!
 //! Hash functions, sizes and saved forms are those of RedisBloom, so values move between Ochre and
-//! Redis. [`pages`] provides lazily allocated, copy-on-write cells. No sketch uses external
+//! Redis. [`pages`] provides copy-on-write cells. No sketch uses external
 //! randomness, so the same commands produce the same bytes.
 //!
 //! Invariant: any sketch that loads can be used without a panic and needs no more memory than
@@ -25,6 +25,8 @@ pub mod pages;
 pub mod tdigest;
 pub mod topk;
 
+use ochre_base::token;
+
 pub use self::bloom::Bloom;
 pub use self::cms::Cms;
 pub use self::cuckoo::Cuckoo;
@@ -36,9 +38,15 @@ use crate::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
 /// reserve.
 pub const BYTES_MAX: usize = 512 << 20;
 
-/// The requested sketch would exceed [`BYTES_MAX`].
+/// The requested sketch would exceed [`BYTES_MAX`], or the command's budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLarge;
+
+/// Asks the command's budget for `bytes`. Only work inside [`token::stoppable`] can be refused, so a
+/// file always loads.
+fn reserve(bytes: usize) -> Result<(), TooLarge> {
+    if token::is_stoppable() { token::reserve(bytes).map_err(|_| TooLarge) } else { Ok(()) }
+}
 
 type Load = fn(NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt>;
 

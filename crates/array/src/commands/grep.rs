@@ -42,9 +42,16 @@ fn argrep(ctx: &mut Ctx<'_>) -> Result {
     let last = array.len().saturating_sub(1);
     let entries = Span::new(from.unwrap_or(last), to.unwrap_or(last)).entries(array);
     let mut lowered = Vec::new();
-    let found =
-        entries.filter(|entry| entry.1.with_text(|text| search.accepts(text, &mut lowered)));
-    put_all(&mut ctx.reply, found.take(search.limit), |reply, entry| {
+    let mut found = Vec::new();
+    for entry in entries {
+        if found.len() == search.limit {
+            break;
+        }
+        if entry.1.with_text(|text| search.accepts(text, &mut lowered))? {
+            found.push(entry);
+        }
+    }
+    put_all(&mut ctx.reply, found.into_iter(), |reply, entry| {
         if search.with_values { put_entry(reply, entry) } else { put_unsigned(reply, entry.0) }
     });
     Ok(())
@@ -105,11 +112,14 @@ impl<'a> Search<'a> {
     }
 
     /// Whether a text satisfies the predicates. `lowered` is a buffer for reuse.
-    fn accepts(&self, text: &[u8], lowered: &mut Vec<u8>) -> bool {
-        let steps = 1 + text.len() / token::STEP_BYTES;
-        let predicates = self.predicates.iter().take_while(|_| token::goes_on(steps));
-        let mut verdicts = predicates.map(|test| test.holds(text, self.case, lowered));
-        if self.needs_all { verdicts.all(|holds| holds) } else { verdicts.any(|holds| holds) }
+    fn accepts(&self, text: &[u8], lowered: &mut Vec<u8>) -> Result<bool> {
+        for test in &self.predicates {
+            token::spend(1 + text.len() / token::STEP_BYTES)?;
+            if test.holds(text, self.case, lowered)? != self.needs_all {
+                return Ok(!self.needs_all);
+            }
+        }
+        Ok(self.needs_all)
     }
 }
 
@@ -155,8 +165,8 @@ impl<'a> Predicate<'a> {
         })
     }
 
-    fn holds(&self, text: &[u8], case: Case, lowered: &mut Vec<u8>) -> bool {
-        match (self, case) {
+    fn holds(&self, text: &[u8], case: Case, lowered: &mut Vec<u8>) -> Result<bool> {
+        Ok(match (self, case) {
             (Self::Exact(wanted), Case::Sensitive) => text == *wanted,
             (Self::Exact(wanted), Case::Ignored) => text.eq_ignore_ascii_case(wanted),
             (Self::Substring(finder), Case::Sensitive) => finder.find(text).is_some(),
@@ -166,7 +176,7 @@ impl<'a> Predicate<'a> {
                 finder.find(lowered).is_some()
             }
             (Self::Glob(pattern), _) => glob::matches(pattern, text, case),
-            (Self::Regex(regex), _) => regex.is_match(text),
-        }
+            (Self::Regex(regex), _) => pattern::is_match(regex, text, case)?,
+        })
     }
 }

@@ -4,6 +4,7 @@
 //! among the sources.
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -104,6 +105,7 @@ fn combine(data: &Data<'_>, operation: Operation, sources: &[Key<'_>]) -> Result
             Some(Text::Blob(blob)) => &blob[..],
         })
         .collect();
+    token::reserve(slices.iter().map(|slice| slice.len()).max().unwrap_or(0))?;
     Ok(bitmap::combine(operation, &slices))
 }
 

@@ -2,6 +2,7 @@
 //!
 //! GEOADD is logged as the equivalent ZADD, so replay does not recompute geohashes.
 
+use ochre_base::compat::Compat;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
@@ -89,9 +90,13 @@ fn geoadd(ctx: &mut Ctx<'_>) -> Result {
         .collect::<Result<_>>()?;
     let key = ctx.key(1);
     let make: Option<fn() -> Value> = (!options.xx).then_some(|| Value::Zset(Zset::new()));
-    let done = ctx.data.edit(key, make, |value, limits, _| match value {
-        Value::Zset(zset) => Ok(add_all(zset, options, &places, limits)),
-        _ => Err(WRONG_TYPE),
+    let compat = ctx.data.env.compat;
+    let done = ctx.data.edit(key, make, |value, limits, _| {
+        let Value::Zset(zset) = value else { return Err(WRONG_TYPE) };
+        if compat != Compat::Redis70 {
+            zset.expect(limits, places.len());
+        }
+        Ok(add_all(zset, options, &places, limits))
     })?;
     let (added, updated) = done.map_or((0, 0), |(tally, _)| tally);
     if added + updated > 0 {

@@ -13,6 +13,7 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;
+use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::outcome::{self, ReplyError, Result};
@@ -24,7 +25,7 @@ use ochre_types::geohash::{Position, bits_of, decode};
 use ochre_types::zset::{Entry, Order, ScoreBound, ScoreRange, Zset, ZsetRef};
 
 use super::{as_zset, position, unit, write_distance, write_position};
-use crate::zset::store::{log_result, store};
+use crate::zset::store::{Logged, store};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
@@ -415,7 +416,13 @@ struct Match<'a> {
 }
 
 /// Finds the members within `area`, sorted and limited as `query` requests.
-fn matches<'a>(set: ZsetRef<'a>, area: &Area, query: &Query) -> Vec<Match<'a>> {
+/// The test of one member costs `steps`.
+fn matches<'a>(
+    set: ZsetRef<'a>,
+    area: &Area,
+    query: &Query,
+    steps: usize,
+) -> Result<Vec<Match<'a>>> {
     let count = query.count.unwrap_or(usize::MAX);
     let enough = if query.any { count } else { usize::MAX };
     let mut all: Vec<Match<'a>> = Vec::new();
@@ -423,6 +430,7 @@ fn matches<'a>(set: ZsetRef<'a>, area: &Area, query: &Query) -> Vec<Match<'a>> {
         let bound = |bits: u64, exclusive| ScoreBound { value: bits as f64, exclusive };
         let scores = ScoreRange { min: bound(range.start, false), max: bound(range.end, true) };
         for entry in set.iter_span(set.score_span(&scores), Order::Ascending) {
+            token::spend(steps)?;
             let place = decode(entry.score);
             if let Some(distance) = area.distance(place) {
                 all.push(Match { entry, place, distance, found: all.len() });
@@ -445,7 +453,7 @@ fn matches<'a>(set: ZsetRef<'a>, area: &Area, query: &Query) -> Vec<Match<'a>> {
         all.sort_unstable_by(compare);
     }
     all.truncate(count);
-    all
+    Ok(all)
 }
 
 fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
@@ -457,8 +465,9 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let set = ctx.data.view(source).map(as_zset).transpose()?;
     let mut query = Query::parse(args, form, set, ctx.data.env.compat)?;
     let is_polygon = matches!(query.shape, Some(Shape::Polygon(_)));
+    let steps = if let Some(Shape::Polygon(corners)) = &query.shape { corners.len() } else { 1 };
     let found = match (set, query.take_area()) {
-        (Some(set), Some(area)) => matches(set, &area, &query),
+        (Some(set), Some(area)) => matches(set, &area, &query, steps)?,
         _ => Vec::new(),
     };
     let Some(at) = query.target else {
@@ -477,10 +486,8 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let result = Zset::from_unsorted(entries, ctx.data.env.limits);
     let target = target.unwrap_or_else(|| ctx.data.key(args[at]));
     let event = if form == Form::Store { "geosearchstore" } else { "georadiusstore" };
-    if is_polygon {
-        log_result(ctx, target, &result);
-    }
-    store(ctx, target, result, event)?;
+    let logged = if is_polygon { Logged::Members } else { Logged::Command };
+    store(ctx, target, result, event, logged)?;
     Ok(())
 }
 

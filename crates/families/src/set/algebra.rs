@@ -178,6 +178,11 @@ fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sour
     keys.into_iter().map(|key| data.view(key).map(set_view).transpose()).collect()
 }
 
+/// The members of a set. They end early if a read has stopped.
+fn members(set: SetRef<'_>) -> impl Iterator<Item = Entry<'_>> {
+    set.iter().take_while(|_| token::goes_on(1))
+}
+
 /// Calls `emit` for each member of the intersection, until it returns `Break`.
 fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlFlow<()>) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else {
@@ -188,7 +193,7 @@ fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlF
     let Some((smallest, others)) = sets.split_first() else {
         return;
     };
-    for entry in smallest.iter() {
+    for entry in smallest.iter().take_while(|_| token::goes_on(sets.len())) {
         if others.iter().all(|set| set.contains_entry(entry)) && emit(entry).is_break() {
             return;
         }
@@ -199,7 +204,7 @@ fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlF
 fn union(sets: &Sources<'_>, limits: &Limits) -> Set {
     let mut all = Set::new();
     for set in sets.iter().flatten() {
-        for entry in set.iter() {
+        for entry in members(*set) {
             all.add_entry(limits, entry);
         }
     }
@@ -217,7 +222,7 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
     if look_ups <= removals {
         // The largest set is the likeliest to have the member.
         others.sort_by_cached_key(|set| std::cmp::Reverse(set.len()));
-        for entry in first.iter() {
+        for entry in first.iter().take_while(|_| token::goes_on(sets.len())) {
             if !others.iter().any(|set| set.contains_entry(entry)) && emit(entry).is_break() {
                 return;
             }
@@ -225,8 +230,8 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
         return;
     }
     let mut rest = first.duplicate();
-    for set in others {
-        for entry in set.iter() {
+    for set in &others {
+        for entry in members(*set) {
             rest.remove_entry(entry);
         }
         if rest.is_empty() {
@@ -391,7 +396,7 @@ fn count_union(sets: &Sources<'_>, limits: &Limits, cap: u64) -> u64 {
     };
     let mut count = largest.len() as u64;
     let mut more = Set::new();
-    for entry in others.iter().flat_map(|set| set.iter()) {
+    for entry in others.iter().flat_map(|set| members(*set)) {
         if count >= cap {
             break;
         }
@@ -411,7 +416,7 @@ fn estimate_union(sets: &Sources<'_>) -> u64 {
     }
     let mut room = [0; 20];
     for set in sets.iter().flatten() {
-        for entry in set.iter() {
+        for entry in members(*set) {
             hyperloglog::add_dense(&mut log, entry.text(&mut room));
         }
     }

@@ -12,18 +12,19 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::num::{F64_TEXT_MAX, format_f64, parse_f64};
+use ochre_base::token;
 use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
 use ochre_command::spec::CommandSpec;
 use ochre_command::spec::Extent;
 use ochre_command::{Ctx, Key, Reply};
+use ochre_types::sketch::Bloom;
 use ochre_types::sketch::bloom::{AddError, Options};
-use ochre_types::sketch::{Bloom, TooLarge};
 
 use super::{
     BAD_DATA, CHUNK_BYTES, GROWS, GROWS_FAST, ITEM_EXISTS, KEY_INSERT, KEY_READ, KEY_UPDATE,
-    NOT_FOUND, READS, READS_FAST, chunk_start, edit, is_there, iterator, next_step, put, read,
-    reply_chunk, row,
+    NOT_FOUND, READS, READS_FAST, build, chunk_start, edit, is_there, iterator, next_step, put,
+    read, reply_chunk, row,
 };
 use ochre_command::data::Class;
 
@@ -140,7 +141,7 @@ fn fixed(given: Option<u32>) -> Result<u32> {
 }
 
 fn make(options: Options) -> Result<Bloom> {
-    Bloom::new(options).map_err(|TooLarge| NO_MEMORY)
+    build(|| Bloom::new(options), NO_MEMORY)
 }
 
 /// The options that the directives give a new filter. The log names them, because a replay may have others.
@@ -196,7 +197,8 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
 type Added = std::result::Result<bool, AddError>;
 
 /// Adds items in order, stopping at the first that does not fit.
-fn add_all(bloom: &mut Bloom, items: &[&[u8]]) -> Vec<Added> {
+fn add_all(bloom: &mut Bloom, items: &[&[u8]]) -> Result<Vec<Added>> {
+    token::reserve(bloom.growth_bytes(items))?;
     let mut results = Vec::with_capacity(items.len());
     for item in items {
         let added = bloom.add(item);
@@ -205,7 +207,7 @@ fn add_all(bloom: &mut Bloom, items: &[&[u8]]) -> Vec<Added> {
             break;
         }
     }
-    results
+    Ok(results)
 }
 
 /// Adds items to the filter at `key`. An absent filter is created from `options`, if given.
@@ -215,7 +217,7 @@ fn add_to(
     options: Option<Options>,
     items: &[&[u8]],
 ) -> Result<Vec<Added>> {
-    let added = edit(&mut ctx.data, key, |bloom: &mut Bloom| Ok(add_all(bloom, items)))?;
+    let added = edit(&mut ctx.data, key, |bloom: &mut Bloom| add_all(bloom, items))?;
     if let Some(added) = added {
         if added.contains(&Ok(true)) {
             ctx.data.changed(key, Class::Module, "bf.add");
@@ -224,7 +226,7 @@ fn add_to(
     }
     let options = options.ok_or(NOT_FOUND)?;
     let mut bloom = make(options)?;
-    let added = add_all(&mut bloom, items);
+    let added = add_all(&mut bloom, items)?;
     put(&mut ctx.data, key, bloom, "bf.add")?;
     let Options { capacity, error, tightening, .. } = options;
     let mut text = format!("CAPACITY {capacity} ERROR {error:e} {}", growth(options));
@@ -304,7 +306,7 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
     if !creates && sized && ctx.data.env.compat == Compat::Valkey9 {
         return Err(SYNTAX);
     }
-    options.expansion = if scales { given.unwrap_or(options.expansion) } else { fixed(given)? };
+    options.expansion = if scales { given.unwrap_or(options.expansion) } else { 0 };
     if let Some(scale_to) = scale_to {
         check_scale(options, scale_to)?;
     }
@@ -335,6 +337,7 @@ fn mexists(ctx: &mut Ctx<'_>) -> Result {
     ctx.reply.array(items.len());
     for item in items {
         ctx.reply.boolean(bloom.is_some_and(|bloom| bloom.contains(item)));
+        token::spend(bloom.map_or(1, Bloom::filters))?;
     }
     Ok(())
 }
@@ -454,7 +457,7 @@ fn loadchunk(ctx: &mut Ctx<'_>) -> Result {
     match step {
         0 => return Err(BAD_DATA),
         1 => {
-            let bloom = Bloom::from_header(chunk).map_err(|_| BAD_DATA)?;
+            let bloom = build(|| Bloom::from_header(chunk), BAD_DATA)?;
             put(&mut ctx.data, key, bloom, "bf.loadchunk")?;
         }
         _ if !there => return Err(NOT_FOUND),

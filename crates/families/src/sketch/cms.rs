@@ -5,18 +5,19 @@
 //! and changes nothing. Source: documentation of the CMS commands of Redis 8.0.
 
 use ochre_base::num::{parse_f64, parse_i64};
+use ochre_base::token;
 use ochre_command::args::{int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
 use ochre_command::spec::CommandSpec;
 use ochre_command::spec::Extent;
 use ochre_command::{Ctx, Data, Key};
+use ochre_types::sketch::Cms;
 use ochre_types::sketch::cms::{Overflow, dimensions};
-use ochre_types::sketch::{Cms, TooLarge};
 
 use super::{
-    GROWS, GROWS_FAST, KEY_EXCHANGE, KEY_INSERT, KEY_READ, KEYS_MERGE, READS_FAST, edit, put, read,
-    row, view,
+    GROWS, GROWS_FAST, KEY_EXCHANGE, KEY_INSERT, KEY_READ, KEYS_MERGE, READS_FAST, build, edit,
+    put, read, row, view,
 };
 
 /// Specs of the commands in this file.
@@ -81,7 +82,7 @@ fn make(ctx: &mut Ctx<'_>, width: u64, depth: u64) -> Result {
     if ctx.data.find(key).is_some() {
         return Err(KEY_EXISTS);
     }
-    let cms = Cms::new(width, depth).map_err(|TooLarge| NO_MEMORY)?;
+    let cms = build(|| Cms::new(width, depth), NO_MEMORY)?;
     put(&mut ctx.data, key, cms, "cms.init")?;
     ctx.reply.ok();
     Ok(())
@@ -180,7 +181,7 @@ fn merged(data: &Data<'_>, to: Key<'_>, keys: &[(Key<'_>, i64)]) -> Result<Cms> 
     for (key, weight) in keys {
         all.push((view(data, *key)?.ok_or(NO_KEY)?, *weight));
     }
-    Cms::merged(&all).ok_or(DIFFERENT)?.map_err(|Overflow| MERGE_OVERFLOW)
+    token::stoppable(|| Cms::merged(&all))?.ok_or(DIFFERENT)?.map_err(|Overflow| MERGE_OVERFLOW)
 }
 
 fn info(ctx: &mut Ctx<'_>) -> Result {

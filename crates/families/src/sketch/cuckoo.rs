@@ -8,18 +8,19 @@
 //! CF.INSERTNX integers, since only the latter tells three cases apart; -1 means that the filter is
 //! full.
 
+use ochre_base::token;
 use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
 use ochre_command::spec::{CommandSpec, Extent, Flags};
 use ochre_command::{Ctx, Key};
+use ochre_types::sketch::Cuckoo;
 use ochre_types::sketch::cuckoo::{AddError, Options};
-use ochre_types::sketch::{Cuckoo, TooLarge};
 
 use super::{
     BAD_DATA, CHUNK_BYTES, GROWS, GROWS_FAST, ITEM_EXISTS, KEY_DELETE, KEY_INSERT, KEY_READ,
-    KEY_UPDATE, NOT_FOUND, READS, READS_FAST, chunk_start, edit, is_there, iterator, next_step,
-    put, read, reply_chunk, row,
+    KEY_UPDATE, NOT_FOUND, READS, READS_FAST, build, chunk_start, edit, is_there, iterator,
+    next_step, put, read, reply_chunk, row,
 };
 
 const ADD_COMPLEXITY: &str =
@@ -151,7 +152,7 @@ fn make(options: Options) -> Result<Cuckoo> {
     if options.capacity < u64::from(options.bucket_size) * 2 {
         return Err(LOW_CAPACITY);
     }
-    Cuckoo::new(options).map_err(|TooLarge| NO_MEMORY)
+    build(|| Cuckoo::new(options), NO_MEMORY)
 }
 
 /// The options that the directives give a new filter.
@@ -209,14 +210,19 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// Whether each item was added, or why not.
-type Added = std::result::Result<bool, AddError>;
+type Added = Result<bool>;
 
 fn add_all(cuckoo: &mut Cuckoo, items: &[&[u8]], repeat: Repeat, tables_max: usize) -> Vec<Added> {
     let add = |item: &&[u8]| {
         if repeat == Repeat::Never && cuckoo.contains(item) {
             return Ok(false);
         }
-        cuckoo.add_within(item, tables_max).map(|()| true)
+        // Growth cannot be foreseen. An item whose new table exceeds the budget changes nothing.
+        match token::stoppable(|| cuckoo.add_within(item, tables_max))? {
+            Ok(()) => Ok(true),
+            Err(AddError::Full) => Err(FULL),
+            Err(AddError::GrownOut) => Err(GROWN_OUT),
+        }
     };
     items.iter().map(add).collect()
 }
@@ -253,10 +259,7 @@ fn add_to(
 fn add_one(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
     let (key, items) = (ctx.key(1), &ctx.args[2..]);
     for added in add_to(ctx, key, Some(defaults(ctx)), items, repeat)? {
-        ctx.reply.boolean(added.map_err(|error| match error {
-            AddError::Full => FULL,
-            AddError::GrownOut => GROWN_OUT,
-        })?);
+        ctx.reply.boolean(added?);
     }
     Ok(())
 }
@@ -324,6 +327,7 @@ fn mexists(ctx: &mut Ctx<'_>) -> Result {
     ctx.reply.array(items.len());
     for item in items {
         ctx.reply.boolean(cuckoo.is_some_and(|cuckoo| cuckoo.contains(item)));
+        token::spend(cuckoo.map_or(1, Cuckoo::filters))?;
     }
     Ok(())
 }
@@ -399,7 +403,7 @@ fn loadchunk(ctx: &mut Ctx<'_>) -> Result {
     match step {
         0 => return Err(BAD_DATA),
         1 => {
-            let cuckoo = Cuckoo::from_header(chunk).map_err(|_| BAD_DATA)?;
+            let cuckoo = build(|| Cuckoo::from_header(chunk), BAD_DATA)?;
             put(&mut ctx.data, key, cuckoo, "cf.loadchunk")?;
         }
         _ if !there => return Err(NOT_FOUND),

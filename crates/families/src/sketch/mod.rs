@@ -119,6 +119,11 @@ fn edit<K: Kind, R>(
     data.edit_module(key, |sketch| change(K::of_mut(sketch).ok_or(WRONG_TYPE)?))
 }
 
+/// Builds a sketch within the command's budget. Any other failure gives `error`.
+fn build<K, E>(make: impl FnOnce() -> std::result::Result<K, E>, error: ReplyError) -> Result<K> {
+    token::stoppable(make)?.map_err(|_| error)
+}
+
 /// Stores a sketch under a key, keeping its TTL, and reports the change.
 fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) -> Result {
     token::check()?;

@@ -6,6 +6,7 @@
 //! Source: documentation of the TDIGEST commands of Redis 8.0.
 
 use ochre_base::num::{parse_f64, parse_i64};
+use ochre_base::token;
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
@@ -237,6 +238,9 @@ fn merged(
     });
     // Check the compression first, so that a failed merge can only mean too many observations.
     TDigest::new(compression).map_err(|TooLarge| NO_MEMORY)?;
+    // A merge first copies the nodes of all sources. Each has a mean and a weight.
+    let nodes: usize = all.iter().map(|one| one.merged_nodes() + one.unmerged_nodes()).sum();
+    token::reserve(nodes * size_of::<(f64, u64)>())?;
     TDigest::merged(compression, &all).map_err(|TooLarge| TOO_MANY)
 }
 
@@ -249,9 +253,13 @@ fn ask_each<T>(
     let asked = ctx.args[2..].iter().map(|arg| parse(arg)).collect::<Result<Vec<T>>>()?;
     let key = ctx.key(1);
     let digest: &TDigest = read(&mut ctx.data, key)?.ok_or(NO_KEY)?;
+    let steps = 1 + digest.merged_nodes() + digest.unmerged_nodes();
     let sorted = digest.sorted();
     ctx.reply.array(asked.len());
-    asked.into_iter().for_each(|one| answer(ctx, &sorted, one));
+    for one in asked {
+        token::spend(steps)?;
+        answer(ctx, &sorted, one);
+    }
     Ok(())
 }
 

@@ -49,6 +49,7 @@ fn bloom_filters() {
         BF.RESERVE e 0.1 1 EXPANSION x => -ERR bad expansion|
         BF.RESERVE e 0.1 1 EXPANSION 32769 => -ERR bad expansion|
         BF.RESERVE e 0.1 1 NONSCALING EXPANSION 2 => -ERR Nonscaling filters cannot expand|
+        BF.INSERT unscaled NONSCALING EXPANSION 2 ITEMS a => *1|:1|
         BF.RESERVE e 0.1 1 foo => -ERR unknown argument received|
         EXISTS e => :0|
         BF.RESERVE n 0.001 2 NONSCALING => +OK|

@@ -6,16 +6,18 @@
 //! Source: documentation of the TOPK commands of Redis 8.0.
 
 use ochre_base::num::{parse_f64, parse_i64};
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
 use ochre_command::spec::CommandSpec;
 use ochre_command::spec::Extent;
 use ochre_command::{Ctx, Key};
-use ochre_types::sketch::{TooLarge, TopK};
+use ochre_types::sketch::TopK;
 
 use super::{
-    GROWS, GROWS_FAST, KEY_EXCHANGE, KEY_INSERT, KEY_READ, READS, READS_FAST, edit, put, read, row,
+    GROWS, GROWS_FAST, KEY_EXCHANGE, KEY_INSERT, KEY_READ, READS, READS_FAST, build, edit, put,
+    read, row,
 };
 
 /// Specs of the commands in this file.
@@ -106,7 +108,7 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
         (width, depth) = (size(given_width, BAD_WIDTH)?, size(given_depth, BAD_DEPTH)?);
         decay = parse_f64(given_decay).filter(|x| *x > 0.0 && *x <= 1.0).ok_or(BAD_DECAY)?;
     }
-    let topk = TopK::new(k, width, depth, decay).map_err(|TooLarge| NO_MEMORY)?;
+    let topk = build(|| TopK::new(k, width, depth, decay), NO_MEMORY)?;
     put(&mut ctx.data, key, topk, "topk.reserve")?;
     ctx.reply.ok();
     Ok(())
@@ -160,7 +162,10 @@ fn query(ctx: &mut Ctx<'_>) -> Result {
     let (key, items) = (ctx.key(1), &ctx.args[2..]);
     let topk: &TopK = read(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     ctx.reply.array(items.len());
-    items.iter().for_each(|item| ctx.reply.boolean(topk.contains(item)));
+    for item in items {
+        token::spend(topk.k() as usize)?;
+        ctx.reply.boolean(topk.contains(item));
+    }
     Ok(())
 }
 
@@ -168,7 +173,10 @@ fn count(ctx: &mut Ctx<'_>) -> Result {
     let (key, items) = (ctx.key(1), &ctx.args[2..]);
     let topk: &TopK = read(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     ctx.reply.array(items.len());
-    items.iter().for_each(|item| ctx.reply.integer(topk.count(item).into()));
+    for item in items {
+        token::spend(topk.k() as usize)?;
+        ctx.reply.integer(topk.count(item).into());
+    }
     Ok(())
 }
 

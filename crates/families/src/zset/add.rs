@@ -3,6 +3,7 @@
 //! All scores are parsed before any change. Both commands are deterministic and are logged
 //! verbatim.
 
+use ochre_base::compat::Compat;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, float};
 use ochre_command::data::Class;
@@ -130,7 +131,11 @@ fn add(ctx: &mut Ctx<'_>, options: Options, pairs: &[[&[u8]; 2]]) -> Result {
     let scores: SmallVec<[f64; 4]> =
         pairs.iter().map(|[score, _]| float(score)).collect::<Result<_>>()?;
     let key = ctx.key(1);
+    let compat = ctx.data.env.compat;
     let done = edit(&mut ctx.data, key, !options.xx, |zset, limits, _| {
+        if compat != Compat::Redis70 {
+            zset.expect(limits, pairs.len());
+        }
         add_all(zset, options, pairs, &scores, limits)
     })?;
     let tally = done.map_or_else(Tally::default, |(tally, _)| tally);

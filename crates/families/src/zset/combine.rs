@@ -13,6 +13,7 @@
 //! ```
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
+use ochre_base::token;
 use ochre_command::args::{Cursor, float, int, int_or, is};
 use ochre_command::outcome::{self, ReplyError, Result, WRONG_TYPE};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
@@ -23,8 +24,11 @@ use ochre_types::set::SetRef;
 use ochre_types::zset::{Entry, Zset, ZsetRef};
 use smallvec::SmallVec;
 
-use super::store::store;
+use super::store::{Logged, store};
 use super::{Scores, write_entries};
+
+/// Entries that a union collects before it first merges equal members.
+const UNMERGED_MAX: usize = 1 << 16;
 
 const READ: Flags = Flags::READONLY.union(Flags::MOVABLEKEYS);
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::MOVABLEKEYS);
@@ -158,8 +162,8 @@ fn answer(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     let names = inputs(ctx, 1)?;
     let options = Options::parse(ctx.args, 2, names.len(), Syntax::Read(operation))?;
     let sources = sources(&ctx.data, names, &options, operation);
-    let texts = int_texts(&sources, operation);
-    let result = combine(&sources, &texts, operation, options.aggregate);
+    let texts = int_texts(&sources, operation)?;
+    let result = combine(&sources, &texts, operation, options.aggregate)?;
     write_entries(&mut ctx.reply, result.len(), result.into_iter(), options.scores);
     Ok(())
 }
@@ -168,17 +172,16 @@ fn keep(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result 
     let names = inputs(ctx, 2)?;
     let options = Options::parse(ctx.args, 3, names.len(), Syntax::Store(operation))?;
     let sources = sources(&ctx.data, names, &options, operation);
-    let texts = int_texts(&sources, operation);
-    let result = combine(&sources, &texts, operation, options.aggregate);
+    let texts = int_texts(&sources, operation)?;
+    let result = combine(&sources, &texts, operation, options.aggregate)?;
     // Choose the encoding up front: the packed form would turn a score of -0 into 0.
     let longest = result.iter().map(|entry| entry.member.len()).max().unwrap_or(0);
     let result = Zset::from_sorted(result, longest, ctx.data.env.limits);
     drop(sources);
     let target = ctx.key(1);
-    if options.aggregate == Aggregate::Count {
-        super::store::log_result(ctx, target, &result);
-    }
-    store(ctx, target, result, event)?;
+    let logged =
+        if options.aggregate == Aggregate::Count { Logged::Members } else { Logged::Command };
+    store(ctx, target, result, event, logged)?;
     Ok(())
 }
 
@@ -186,7 +189,7 @@ fn zintercard(ctx: &mut Ctx<'_>) -> Result {
     let names = inputs(ctx, 1)?;
     let options = Options::parse(ctx.args, 2, names.len(), Syntax::Count)?;
     let sources = sources(&ctx.data, names, &options, Operation::Inter);
-    let texts = int_texts(&sources, Operation::Inter);
+    let texts = int_texts(&sources, Operation::Inter)?;
     let mut texts = texts.iter();
     let common = intersection(&sources, &mut texts, Aggregate::Min);
     let count = common.take(options.limit).count();
@@ -343,7 +346,7 @@ fn sources<'d>(
 }
 
 /// Formats all integer members that the operation will visit, in iteration order.
-fn int_texts(sources: &[Source<'_>], operation: Operation) -> Vec<IntText> {
+fn int_texts(sources: &[Source<'_>], operation: Operation) -> Result<Vec<IntText>> {
     let walked = match operation {
         Operation::Union => sources,
         Operation::Inter | Operation::Diff => &sources[..sources.len().min(1)],
@@ -352,6 +355,7 @@ fn int_texts(sources: &[Source<'_>], operation: Operation) -> Vec<IntText> {
     for source in walked {
         let Members::Set(set) = source.members else { continue };
         for member in set.iter() {
+            token::check()?;
             if let packed::Entry::Int(n) = member {
                 let mut room = [0; I64_TEXT_MAX];
                 let len = format_i64(n, &mut room).len() as u8;
@@ -359,7 +363,7 @@ fn int_texts(sources: &[Source<'_>], operation: Operation) -> Vec<IntText> {
             }
         }
     }
-    texts
+    Ok(texts)
 }
 
 impl<'a> Source<'a> {
@@ -413,28 +417,47 @@ fn combine<'a>(
     texts: &'a [IntText],
     operation: Operation,
     aggregate: Aggregate,
-) -> Vec<Entry<'a>> {
+) -> Result<Vec<Entry<'a>>> {
     let mut result = match operation {
-        Operation::Union => union(sources, texts, aggregate),
+        Operation::Union => union(sources, texts, aggregate)?,
         Operation::Inter => intersection(sources, &mut texts.iter(), aggregate).collect(),
-        Operation::Diff => difference(sources, texts),
+        Operation::Diff => difference(sources, texts)?,
     };
     if !result.is_sorted_by(|a, b| a.order(b).is_le()) {
         result.sort_unstable_by(Entry::order);
     }
-    result
+    Ok(result)
 }
 
-fn union<'a>(sources: &[Source<'a>], texts: &'a [IntText], aggregate: Aggregate) -> Vec<Entry<'a>> {
+fn union<'a>(
+    sources: &[Source<'a>],
+    texts: &'a [IntText],
+    aggregate: Aggregate,
+) -> Result<Vec<Entry<'a>>> {
     let mut texts = texts.iter();
-    let mut all = Vec::with_capacity(sources.iter().map(|source| source.len).sum());
+    let mut all = Vec::new();
+    let mut distinct = 0;
     for source in sources {
+        // Merging on the way bounds the memory and the length of a sort, however many inputs overlap.
+        if all.len() > UNMERGED_MAX.max(2 * distinct) {
+            merge_equal(&mut all, aggregate);
+            distinct = all.len();
+        }
+        token::spend(source.len)?;
+        token::reserve(source.len * size_of::<Entry<'_>>())?;
+        all.reserve(source.len);
         all.extend(
             source
                 .entries(&mut texts)
                 .map(|entry| Entry { member: entry.member, score: source.weigh(entry.score) }),
         );
     }
+    merge_equal(&mut all, aggregate);
+    Ok(all)
+}
+
+/// Sorts entries by member, and leaves one for each member.
+fn merge_equal(all: &mut Vec<Entry<'_>>, aggregate: Aggregate) {
     // Stable, so that scores are merged in the order of the sources.
     all.sort_by(|a, b| a.member.cmp(b.member));
     all.dedup_by(|next, kept| {
@@ -444,7 +467,6 @@ fn union<'a>(sources: &[Source<'a>], texts: &'a [IntText], aggregate: Aggregate)
         }
         same
     });
-    all
 }
 
 /// The members of the first source that all others have, with their scores.
@@ -456,7 +478,8 @@ fn intersection<'a: 't, 't>(
     let Some((first, others)) = sources.split_first() else {
         return Box::new(std::iter::empty());
     };
-    Box::new(first.entries(texts).filter_map(move |entry| {
+    let entries = first.entries(texts).take_while(|_| token::goes_on(sources.len()));
+    Box::new(entries.filter_map(move |entry| {
         let mut score = first.weigh(entry.score);
         for other in others {
             score = aggregate.of(score, other.weigh(other.score(entry.member)?));
@@ -465,8 +488,8 @@ fn intersection<'a: 't, 't>(
     }))
 }
 
-fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Vec<Entry<'a>> {
-    let Some((first, others)) = sources.split_first() else { return Vec::new() };
+fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<Entry<'a>>> {
+    let Some((first, others)) = sources.split_first() else { return Ok(Vec::new()) };
     let mut texts = texts.iter();
     let entries = first.entries(&mut texts);
     let lookups = first.len.saturating_mul(others.len());
@@ -474,19 +497,21 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Vec<Entry<'a>
     if lookups <= first.len + walk {
         let is_only_here =
             |entry: &Entry<'_>| others.iter().all(|other| other.score(entry.member).is_none());
-        return entries.filter(is_only_here).collect();
+        let entries = entries.take_while(|_| token::goes_on(sources.len()));
+        return Ok(entries.filter(is_only_here).collect());
     }
     let mut kept: Vec<(Entry<'a>, bool)> = entries.map(|entry| (entry, true)).collect();
     kept.sort_unstable_by(|(a, _), (b, _)| a.member.cmp(b.member));
     for other in others {
-        let texts = int_texts(std::slice::from_ref(other), Operation::Union);
+        token::spend(other.len)?;
+        let texts = int_texts(std::slice::from_ref(other), Operation::Union)?;
         for struck in other.entries(&mut texts.iter()) {
             if let Ok(at) = kept.binary_search_by(|(entry, _)| entry.member.cmp(struck.member)) {
                 kept[at].1 = false;
             }
         }
     }
-    kept.into_iter().filter_map(|(entry, stays)| stays.then_some(entry)).collect()
+    Ok(kept.into_iter().filter_map(|(entry, stays)| stays.then_some(entry)).collect())
 }
 
 #[cfg(test)]

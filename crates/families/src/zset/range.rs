@@ -9,7 +9,7 @@ use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::zset::{Order, Zset, ZsetRef};
 
 use super::bounds::{Bounds, Ranks, lex_range, score_range};
-use super::store::store;
+use super::store::{Logged, store};
 use super::{Scores, read, write_entries};
 
 const READ: Flags = Flags::READONLY;
@@ -162,7 +162,7 @@ fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
         None => Zset::new(),
         Some(set) => Zset::from_sorted(set.iter_span(query.span(set), Order::Ascending), 0, limits),
     };
-    store(ctx, target, result, "zrangestore")?;
+    store(ctx, target, result, "zrangestore", Logged::Command)?;
     Ok(())
 }
 

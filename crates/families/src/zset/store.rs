@@ -9,6 +9,15 @@ use ochre_keyspace::db::NewValue;
 use ochre_types::value::Value;
 use ochre_types::zset::Zset;
 
+/// The form in which the log gets a command that stores its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Logged {
+    /// The command as it was given.
+    Command,
+    /// The members of the result, because not all servers know the command.
+    Members,
+}
+
 /// Stores `result` at `target`, replacing any value, and replies with its size. An empty result
 /// deletes the key.
 pub(crate) fn store(
@@ -16,8 +25,12 @@ pub(crate) fn store(
     target: Key<'_>,
     result: Zset,
     event: &'static str,
+    logged: Logged,
 ) -> Result {
     token::check()?;
+    if logged == Logged::Members {
+        log_result(ctx, target, &result);
+    }
     let len = result.len();
     if len > 0 {
         let entry_ref = ctx.data.find(target);
@@ -35,8 +48,8 @@ pub(crate) fn store(
 /// Members in one logged ZADD.
 const LOGGED_AT_ONCE: usize = 512;
 
-/// Logs the result instead of the command, which not all servers know. Call it before [`store`].
-pub(crate) fn log_result(ctx: &mut Ctx<'_>, target: Key<'_>, result: &Zset) {
+/// Logs the result instead of the command.
+fn log_result(ctx: &mut Ctx<'_>, target: Key<'_>, result: &Zset) {
     if !ctx.data.env.log.is_on() {
         return;
     }

@@ -16,6 +16,14 @@ use ochre_command::outcome::{ReplyError, Result};
 
 use crate::node::Node;
 
+/// Largest compiled regular expression, in bytes.
+const PROGRAM_MAX: usize = 256 << 10;
+/// Largest product of the bytes of a text and of the program that a read matches against it.
+/// A match cannot be interrupted, so this bounds the wait for a kill or a shutdown.
+const WORK_MAX: u64 = 1 << 34;
+const TOO_SLOW: ReplyError =
+    ReplyError::fixed("ERR the regular expression is too complex for a text of this length");
+
 /// A parsed path.
 #[derive(Debug, Clone)]
 pub struct Path {
@@ -135,11 +143,22 @@ pub(crate) fn modern(text: &[u8]) -> Vec<u8> {
 /// Compiles a regular expression; `None` if it is invalid. Its program is small, so a match takes
 /// linear time. Fails if the command must stop.
 fn compile(pattern: &[u8]) -> Result<Option<regex::bytes::Regex>> {
-    const PROGRAM_MAX: usize = 256 << 10;
     // Compiling may take milliseconds.
     token::look()?;
     token::check()?;
     let Ok(pattern) = std::str::from_utf8(pattern) else { return Ok(None) };
     let mut builder = regex::bytes::RegexBuilder::new(pattern);
     Ok(builder.size_limit(PROGRAM_MAX).dfa_size_limit(PROGRAM_MAX).build().ok())
+}
+
+/// Whether a regular expression matches a text. Fails if a read must stop, or exceeds [`WORK_MAX`].
+fn is_match(regex: &regex::bytes::Regex, text: &[u8]) -> Result<bool> {
+    token::spend(text.len())?;
+    let program_max = WORK_MAX / text.len().max(1) as u64;
+    if program_max < PROGRAM_MAX as u64 && token::is_stoppable() {
+        // Only the compiler knows the size of a program.
+        let mut builder = regex::bytes::RegexBuilder::new(regex.as_str());
+        builder.size_limit(program_max as usize).build().map_err(|_| TOO_SLOW)?;
+    }
+    Ok(regex.is_match(text))
 }

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 
-use super::{Step, Term, Test, compile};
+use super::{Step, Term, Test, compile, is_match};
 use crate::node::{Kind, Node};
 
 /// The budget for the smallest document, in nodes.
@@ -125,13 +125,14 @@ impl<'a> Selection<'a> {
                 self.spend(text.map_or(0, |text| text.len() / 16))?;
                 // A match may build a part of its automaton.
                 token::spend(PATTERN_VISITS)?;
-                text.zip(pattern.as_ref()).is_some_and(|(text, pattern)| pattern.is_match(text))
+                let Some(text) = text else { return Ok(false) };
+                pattern.as_ref().map_or(Ok(false), |pattern| is_match(pattern, text))?
             }
             Test::MatchesTerm(term, pattern) => {
                 let (text, pattern) = (text(self.one(term, node)?), text(self.one(pattern, node)?));
                 let Some((text, pattern)) = text.zip(pattern) else { return Ok(false) };
                 self.spend(PATTERN_VISITS + text.len() / 16 + pattern.len())?;
-                compile(pattern)?.is_some_and(|pattern| pattern.is_match(text))
+                compile(pattern)?.map_or(Ok(false), |pattern| is_match(&pattern, text))?
             }
         })
     }

@@ -9,10 +9,14 @@ use std::io::{ErrorKind, Read};
 
 use ochre_base::lzf;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
+use ochre_base::token;
 
 use crate::checksum::Crc64;
 use crate::error::{LoadError, Result};
 use crate::limits::{BUFFER_BYTES, STEP_BYTES, STRING_MAX};
+
+/// Three bytes of LZF expand to at most 264.
+const LZF_RATIO_MAX: u64 = 88;
 
 /// A decoded length prefix: either a length or the tag of a special string encoding.
 enum Head {
@@ -294,6 +298,10 @@ impl<R: Read> Input<R> {
         }
         let mut data = Vec::new();
         self.take_into(size, &mut data)?;
+        // RESTORE has a budget, and a file has none. A length that the data cannot give is corrupt.
+        if token::is_stoppable() && len <= size * LZF_RATIO_MAX {
+            token::reserve(len as usize).map_err(|_| LoadError::TooLong(len))?;
+        }
         lzf::expand(&data, len as usize).ok_or(LoadError::Corrupt("compressed string"))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ochre_base::token;
 use ochre_command::outcome::Result;
 use ochre_command::spec::{CommandSpec, Flags};
 use ochre_command::{Ctx, Cursor, Reply};
@@ -120,7 +121,8 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
     search.settle(&mut ctx.data, Some(&index), || true);
     let contents = index.contents.read();
     words.retain(|(word, fields)| {
-        share(&contents, word, *fields) == 0.0
+        token::goes_on(contents.ids.len() + excluded.len())
+            && share(&contents, word, *fields) == 0.0
             && !excluded.iter().any(|terms| terms.contains(*word))
     });
     words.truncate(CORRECTED_MAX);
@@ -132,12 +134,18 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.array(words.len());
     }
     for (word, fields) in words {
+        token::check()?;
+        let goes_on = |term: &&[u8]| token::goes_on(word.len() + term.len());
         let mut measure = Distance::new(word, distance);
         let mut is_near = |term: &&[u8]| measure.to(term).0.is_some();
         let known = contents.terms.keys().map(|term| &**term).filter(|term| text::is_word(term));
-        let known = known.filter(&mut is_near).map(|term| (term, share(&contents, term, fields)));
+        let known = known
+            .take_while(goes_on)
+            .filter(&mut is_near)
+            .map(|term| (term, share(&contents, term, fields)));
         let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
-        for term in included.iter().copied().flatten().map(Vec::as_slice).filter(is_near) {
+        let listed = included.iter().copied().flatten().map(Vec::as_slice);
+        for term in listed.take_while(goes_on).filter(is_near) {
             near.entry(term).or_insert(0.0);
         }
         let mut near = Vec::from_iter(near);

@@ -13,6 +13,7 @@
 //! A stop word parses as `None`, and drops out of the part that contains it.
 
 use ochre_base::num::{parse_f64, parse_u64};
+use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 
 use super::{Clause, Node, Pattern, Query, Window};
@@ -161,8 +162,19 @@ impl<'a> Parser<'a> {
         }
         self.at += 1;
         let name = self.word()?;
-        let found = self.grammar.parameters.iter().find(|[known, _]| *known == name);
-        found.map(|pair| Some(*pair)).ok_or_else(|| error!("No such parameter `{}`", shown(name)))
+        let value =
+            self.value_of(name)?.ok_or_else(|| error!("No such parameter `{}`", shown(name)))?;
+        Ok(Some([name, value]))
+    }
+
+    /// The value of a parameter. Each use may copy it, and so asks for the command's budget.
+    fn value_of(&self, name: &[u8]) -> Result<Option<&'a [u8]>> {
+        let parameters = self.grammar.parameters;
+        let value = parameters.iter().find(|[known, _]| *known == name).map(|[_, value]| *value);
+        let bytes = value.map_or(0, <[u8]>::len);
+        token::spend(parameters.len() + bytes / token::STEP_BYTES)?;
+        token::reserve(bytes)?;
+        Ok(value)
     }
 
     /// Takes text in quotes if it follows at once, and returns it with its escapes.
@@ -383,8 +395,10 @@ impl<'a> Parser<'a> {
         if text.is_empty() {
             return self.term(Vec::new());
         }
-        let named = |[name, _]: &&[&[u8]; 2]| text.strip_prefix(b"$") == Some(name);
-        let text = self.grammar.parameters.iter().find(named).map_or(text, |[_, value]| value);
+        let text = match text.strip_prefix(b"$") {
+            Some(name) => self.value_of(name)?.unwrap_or(text),
+            None => text,
+        };
         self.words(text, Window { slop: Some(0), in_order: true, is_phrase: true })
     }
 

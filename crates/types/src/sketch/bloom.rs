@@ -23,6 +23,8 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 const LAYERS_MAX: usize = 1024;
 /// Maximum hashes of a layer: the smallest positive double is 2^-1074.
 const HASHES_MAX: u32 = 1100;
+/// The smallest positive double. It replaces a rate that tightening has made zero.
+const ERROR_MIN: f64 = f64::from_bits(1);
 /// ln(2) and its square, to the digits that give the sizes of Redis's filters.
 #[expect(clippy::approx_constant, reason = "the exact value gives other sizes")]
 const LN_2: (f64, f64) = (0.693_147_180_559_945, 0.480_453_013_918_201);
@@ -103,15 +105,18 @@ struct Layer {
 }
 
 impl Layer {
+    /// The size of a layer's bits, in bytes. Fails if it exceeds `bytes_left`.
+    fn bytes(capacity: u64, error: f64, bytes_left: usize) -> Result<usize, TooLarge> {
+        let bits = (capacity as f64 * bits_each(error.max(ERROR_MIN))).floor();
+        let bytes = (bits / 64.0).ceil().max(1.0) * 8.0;
+        if bytes > bytes_left as f64 { Err(TooLarge) } else { Ok(bytes as usize) }
+    }
+
     fn new(capacity: u64, error: f64, bytes_left: usize) -> Result<Self, TooLarge> {
-        // If tightening made the rate underflow to zero, use the smallest positive double.
-        let error = error.max(f64::from_bits(1));
-        let words = ((capacity as f64 * bits_each(error)).floor() / 64.0).ceil().max(1.0);
-        if words * 8.0 > bytes_left as f64 {
-            return Err(TooLarge);
-        }
+        let error = error.max(ERROR_MIN);
+        let words = Self::bytes(capacity, error, bytes_left)? / 8;
         let hashes = (LN_2.0 * bits_each(error)).ceil().clamp(1.0, f64::from(HASHES_MAX)) as u32;
-        Ok(Self { bits: Pages::new(words as usize), capacity, items: 0, error, hashes })
+        Ok(Self { bits: Pages::new(words)?, capacity, items: 0, error, hashes })
     }
 
     fn bit_count(&self) -> u64 {
@@ -140,6 +145,12 @@ impl Layer {
         }
         self.items += 1;
     }
+}
+
+/// The size of a layer that does not exist yet.
+struct PlannedLayer {
+    capacity: u64,
+    bytes: usize,
 }
 
 /// A scalable Bloom filter.
@@ -244,24 +255,48 @@ impl Bloom {
 
     /// The largest capacity that the filter can reach within [`BYTES_MAX`].
     pub fn capacity_max(&self) -> u64 {
-        let (mut capacity, mut last) = (self.capacity(), self.newest().capacity);
-        let (mut error, mut left) = (self.newest().error, BYTES_MAX - self.bit_bytes());
-        for _ in self.layers.len()..if self.expansion == 0 { 0 } else { LAYERS_MAX } {
-            last = last.saturating_mul(u64::from(self.expansion));
-            error *= self.tightening;
-            let Ok(layer) = Layer::new(last, error, left) else { break };
-            left -= layer.bits.byte_len();
-            capacity = capacity.saturating_add(last);
-        }
-        capacity
+        self.planned().fold(self.capacity(), |sum, layer| sum.saturating_add(layer.capacity))
     }
 
-    /// Size of all bit arrays in bytes, including unallocated pages.
+    /// An upper bound for the bytes by which the filter grows if it takes these items.
+    pub fn growth_bytes(&self, items: &[&[u8]]) -> usize {
+        let mut room = self.newest().capacity.saturating_sub(self.newest().items);
+        if items.len() as u64 <= room {
+            return 0;
+        }
+        let new = items.iter().filter(|item| !self.contains(item)).count() as u64;
+        let mut bytes = 0;
+        for layer in self.planned() {
+            if new <= room {
+                break;
+            }
+            room = room.saturating_add(layer.capacity);
+            bytes += layer.bytes;
+        }
+        bytes
+    }
+
+    /// The layers that the filter can still add, in order.
+    fn planned(&self) -> impl Iterator<Item = PlannedLayer> {
+        let mut capacity = self.newest().capacity;
+        let mut error = self.newest().error;
+        let mut left = BYTES_MAX - self.bit_bytes();
+        let most = if self.expansion == 0 { 0 } else { LAYERS_MAX };
+        (self.layers.len()..most).map_while(move |_| {
+            capacity = capacity.saturating_mul(u64::from(self.expansion));
+            error *= self.tightening;
+            let bytes = Layer::bytes(capacity, error, left).ok()?;
+            left -= bytes;
+            Some(PlannedLayer { capacity, bytes })
+        })
+    }
+
+    /// Size of all bit arrays in bytes.
     fn bit_bytes(&self) -> usize {
         self.layers.iter().map(|layer| layer.bits.byte_len()).sum()
     }
 
-    /// Size in bytes with all pages allocated, as reported by BF.INFO.
+    /// Size in bytes, as reported by BF.INFO.
     pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.layers.len() * size_of::<Layer>() + self.bit_bytes()
     }
@@ -371,10 +406,7 @@ mod tests {
         assert!(Bloom::new(options).is_err());
         let options = Options { error: f64::from_bits(1), capacity: 1 << 30, ..Options::default() };
         assert!(Bloom::new(options).is_err());
-        // A huge filter uses little memory until it is written.
-        let large = filter(0.01, 300_000_000, 2);
-        assert!(large.heap_bytes() < 2 << 20);
-        assert!(large.capacity_max() < 1 << 30);
+        assert!((1 << 26..1 << 30).contains(&filter(0.01, 300, 2).capacity_max()));
         // Rates close to 0 and 1 work.
         for error in [f64::from_bits(1), 0.5, 0.999_999] {
             let mut bloom = filter(error, 1, 1);

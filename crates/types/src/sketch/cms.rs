@@ -44,7 +44,7 @@ impl Cms {
         if counters == 0 || counters > (BYTES_MAX / size_of::<u32>()) as u64 {
             return Err(TooLarge);
         }
-        Ok(Self { counters: Pages::new(counters as usize), width, depth, total: 0 })
+        Ok(Self { counters: Pages::new(counters as usize)?, width, depth, total: 0 })
     }
 
     /// Adds `by` to an item's count and returns the new count. On overflow, counters saturate and

@@ -77,7 +77,7 @@ impl Table {
         if slots > bytes_left as u64 {
             return Err(TooLarge);
         }
-        Ok(Self { slots: Pages::new(slots as usize), buckets, items: 0 })
+        Ok(Self { slots: Pages::new(slots as usize)?, buckets, items: 0 })
     }
 
     fn buckets_of(&self, print: Print) -> (u64, u64) {
@@ -333,7 +333,7 @@ impl Cuckoo {
         self.tables.iter().map(|table| table.slots.byte_len()).sum()
     }
 
-    /// Size in bytes with all pages allocated, as reported by CF.INFO.
+    /// Size in bytes, as reported by CF.INFO.
     pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.tables.len() * size_of::<Table>() + self.slot_bytes()
     }

@@ -49,8 +49,10 @@ fn padded<const N: usize>(rest: &[u8]) -> [u8; N] {
 }
 
 /// The index of an item's cell in each of `depth` rows of `width` cells. The row is the seed.
+/// The rows end early if a read has stopped.
 pub(super) fn cells(item: &[u8], width: u64, depth: u64) -> impl Iterator<Item = usize> {
     (0..depth)
+        .take_while(|_| ochre_base::token::goes_on(1 + item.len() / 16))
         .map(move |row| (row * width + u64::from(murmur32(item, row as u32)) % width) as usize)
 }
 

@@ -1,16 +1,16 @@
-//! A zero-initialized array of cells that allocates memory only where it is written.
+//! A zero-initialized array of cells in reference-counted 4-KB pages.
 //!
-//! The cells are in reference-counted 4-KB pages. A page that was never written is absent and reads
-//! as zeros, so that reserving a large filter costs 16 bytes for each page. The last page is only
-//! as long as needed, which keeps small filters small. A copy shares all pages, and the first write
-//! to a shared page copies that page alone: duplicating a value for COPY or a snapshot is O(pages)
-//! and touches no cell.
+//! All pages are allocated at once, so the full size counts against the command's budget and
+//! `maxmemory`. The last page is only as long as needed, which keeps small filters small. A copy
+//! shares all pages, and the first write to a shared page copies that page alone: duplicating a
+//! value for COPY or a snapshot is O(pages) and touches no cell.
 //!
-//! Invariant: `pages.len() == len.div_ceil(PER_PAGE)`; `filled_bytes` is the sum of the bytes of
-//! the allocated pages. Costs: O(1) for a cell; an out-of-range index panics, as with a slice.
+//! Invariant: `pages.len() == len.div_ceil(PER_PAGE)`. Costs: O(1) for a cell; an out-of-range
+//! index panics, as with a slice.
 
 use std::sync::Arc;
 
+use super::{TooLarge, reserve};
 use crate::module::{Corrupt, Part};
 
 /// Bytes of a full page. With its counters it fills the 4-KB size class of the allocator.
@@ -43,22 +43,23 @@ macro_rules! cell {
 }
 cell!(u8, u32, u64);
 
-/// An array of cells in lazily allocated, copy-on-write pages.
+/// An array of cells in copy-on-write pages.
 #[derive(Clone, Debug)]
 pub struct Pages<T> {
-    pages: Vec<Option<Arc<[T]>>>,
+    pages: Vec<Arc<[T]>>,
     /// Number of cells.
     len: usize,
-    /// Total size of the allocated pages, in bytes.
-    filled_bytes: usize,
 }
 
 impl<T: Cell> Pages<T> {
     const PER_PAGE: usize = PAGE_BYTES / size_of::<T>();
 
     /// Creates an array of `len` zero cells.
-    pub fn new(len: usize) -> Self {
-        Self { pages: vec![None; len.div_ceil(Self::PER_PAGE)], len, filled_bytes: 0 }
+    pub fn new(len: usize) -> Result<Self, TooLarge> {
+        reserve(len * size_of::<T>())?;
+        let zeros = vec![T::default(); len.min(Self::PER_PAGE)];
+        let page = |start: usize| Arc::from(&zeros[..zeros.len().min(len - start)]);
+        Ok(Self { pages: (0..len).step_by(Self::PER_PAGE).map(page).collect(), len })
     }
 
     /// Number of cells.
@@ -79,39 +80,20 @@ impl<T: Cell> Pages<T> {
     /// Reads the cell at index `at`.
     #[inline]
     pub fn cell(&self, at: usize) -> T {
-        match &self.pages[at / Self::PER_PAGE] {
-            Some(page) => page[at % Self::PER_PAGE],
-            None => T::default(),
-        }
+        self.pages[at / Self::PER_PAGE][at % Self::PER_PAGE]
     }
 
-    /// Mutably borrows the cell at index `at`, allocating or unsharing its page if needed.
+    /// Mutably borrows the cell at index `at`, unsharing its page if needed.
     #[inline]
     pub fn cell_mut(&mut self, at: usize) -> &mut T {
-        let (page, within) = (at / Self::PER_PAGE, at % Self::PER_PAGE);
-        &mut self.page_mut(page)[within]
-    }
-
-    fn page_mut(&mut self, index: usize) -> &mut [T] {
-        let cells = (self.len - index * Self::PER_PAGE).min(Self::PER_PAGE);
-        let filled = &mut self.filled_bytes;
-        let page = self.pages[index].get_or_insert_with(|| {
-            *filled += cells * size_of::<T>();
-            Arc::from(vec![T::default(); cells])
-        });
-        Arc::make_mut(page)
-    }
-
-    /// Makes all cells zero.
-    pub fn clear(&mut self) {
-        self.pages.fill(None);
-        self.filled_bytes = 0;
+        &mut Arc::make_mut(&mut self.pages[at / Self::PER_PAGE])[at % Self::PER_PAGE]
     }
 
     /// Heap bytes held, shared pages included. O(1).
     pub fn heap_bytes(&self) -> usize {
-        let page = size_of::<Option<Arc<[T]>>>();
-        let (full, rest) = (self.filled_bytes / PAGE_BYTES, self.filled_bytes % PAGE_BYTES);
+        let page = size_of::<Arc<[T]>>();
+        let full = self.byte_len() / PAGE_BYTES;
+        let rest = self.byte_len() % PAGE_BYTES;
         let last = if rest == 0 { 0 } else { ochre_base::memory::class(rest + COUNTERS) };
         self.pages.capacity() * page + full * (PAGE_BYTES + COUNTERS) + last
     }
@@ -125,7 +107,7 @@ impl<T: Cell> Pages<T> {
     }
 
     /// Overwrites cells starting at byte `from`. Fails if the range is out of bounds or not
-    /// cell-aligned. Writing only zeros does not allocate a page. O(length).
+    /// cell-aligned. O(length).
     pub fn write_bytes(&mut self, from: usize, bytes: &[u8]) -> Result<(), Corrupt> {
         let size = size_of::<T>();
         let end = from.checked_add(bytes.len()).ok_or(Corrupt)?;
@@ -169,7 +151,7 @@ mod tests {
             len in 1usize..3000,
             writes in prop::collection::vec((any::<usize>(), any::<u32>()), 0..60),
         ) {
-            let (mut pages, mut model) = (Pages::<u32>::new(len), vec![0u32; len]);
+            let (mut pages, mut model) = (Pages::<u32>::new(len).unwrap(), vec![0u32; len]);
             let (mut copy, mut copied) = (pages.clone(), model.clone());
             for (n, (at, value)) in writes.iter().enumerate() {
                 *pages.cell_mut(at % len) = *value;
@@ -182,21 +164,17 @@ mod tests {
             prop_assert_eq!(all(&pages), model);
             prop_assert_eq!(all(&copy), copied);
 
-            let mut again = Pages::<u32>::new(len);
+            let mut again = Pages::<u32>::new(len).unwrap();
             again.load(pages.to_part()).unwrap();
             prop_assert_eq!(all(&again), all(&pages));
-            pages.clear();
-            prop_assert_eq!(all(&pages), vec![0; len]);
         }
     }
 
     #[test]
-    fn costs_what_is_written() {
-        let mut pages = Pages::<u64>::new(1 << 20);
-        assert!(pages.heap_bytes() < 40_000);
-        *pages.cell_mut(5) = 1;
-        assert!(pages.heap_bytes() < 45_000);
-        assert!(Pages::<u64>::new(3).heap_bytes() <= 16);
+    fn costs_its_full_size_before_it_is_written() {
+        let mut pages = Pages::<u64>::new(1 << 20).unwrap();
+        assert!(pages.heap_bytes() > 8 << 20);
+        assert!(Pages::<u64>::new(3).unwrap().heap_bytes() <= 128);
         assert_eq!(pages.write_bytes(4, &[0; 8]), Err(Corrupt), "not on a cell");
         assert_eq!(pages.write_bytes(8 << 20, &[0; 8]), Err(Corrupt), "behind the end");
     }

@@ -32,7 +32,7 @@
 use super::codec::{Put, Reader, integers, put_integers};
 use super::hash::{cells, murmur32};
 use super::pages::Pages;
-use super::{BYTES_MAX, TooLarge};
+use super::{BYTES_MAX, TooLarge, reserve};
 use crate::module::{Corrupt, NextPart, Part};
 
 /// Bytes of a saved heap entry.
@@ -85,11 +85,12 @@ impl TopK {
         if buckets > most / 8 || u64::from(k) > most / size_of::<Kept>() as u64 {
             return Err(TooLarge);
         }
+        reserve(buckets as usize * 8 + k as usize * size_of::<Kept>())?;
         let powers = std::iter::successors(Some(1.0), |power| Some(power * decay));
         // The cast saturates, so 1.0 becomes `u64::MAX`.
         let chances = powers.take(POWERS).map(|power| (power * u64::MAX as f64) as u64).collect();
         Ok(Self {
-            buckets: Pages::new(buckets as usize),
+            buckets: Pages::new(buckets as usize)?,
             heap: vec![Kept::default(); k as usize],
             k,
             width,

@@ -297,6 +297,16 @@ impl Zset {
         }
     }
 
+    /// Prepares for a command that names so many members. Since Redis 7.2, too many of them make the set
+    /// a skiplist, even if none is new.
+    pub fn expect(&mut self, limits: &Limits, members: usize) {
+        if let Self::Packed(_, named) = self
+            && members > limits.zset_max_listpack_entries
+        {
+            *named = Named::Large;
+        }
+    }
+
     /// An empty set for about `entries` members that reports "skiplist", and so keeps the sign of a score
     /// of -0, until [`Zset::fit`] gives it the encoding of its content.
     pub fn of_large_name(entries: usize) -> Self {

@@ -1,5 +1,6 @@
 //! VADD, VREM and VSETATTR. Each checks all of its arguments before it changes the set.
 
+use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::wrong_arity;
@@ -98,6 +99,7 @@ impl<'a> Addition<'a> {
         if self.reduce.is_some_and(|dim| dim.saturating_mul(input_dim) > Projection::CELLS_MAX) {
             return Err(LARGE_PROJECTION);
         }
+        token::reserve(self.reduce.unwrap_or(0) * input_dim * size_of::<f32>())?;
         Ok(Shape {
             dim: self.reduce.unwrap_or(input_dim),
             quantization: self.quantization,

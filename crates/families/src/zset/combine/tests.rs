@@ -158,8 +158,9 @@ fn plain_sets_count_one_each() {
         source(Members::Zset(scored.view()), 3),
     ];
     let shown = |operation, sources: &[Source<'_>]| -> Vec<String> {
-        let texts = int_texts(sources, operation);
+        let texts = int_texts(sources, operation).unwrap();
         combine(sources, &texts, operation, Aggregate::Sum)
+            .unwrap()
             .iter()
             .map(|e| format!("{}={}", String::from_utf8_lossy(e.member), e.score))
             .collect()

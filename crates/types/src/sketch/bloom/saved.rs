@@ -128,7 +128,7 @@ impl Bloom {
         if self.error == 0.0 {
             self.error = if self.expansion == 0 { error } else { error / (1.0 - self.tightening) };
         }
-        let bits = Pages::new((bits / 64) as usize);
+        let bits = Pages::new((bits / 64) as usize).map_err(|_| Corrupt)?;
         self.layers.push(Layer { bits, capacity, items, error: rate(error)?, hashes });
         self.layers.last_mut().ok_or(Corrupt)
     }
