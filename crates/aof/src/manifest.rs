@@ -9,7 +9,7 @@
 //! or unprintable characters), its sequence number, and its type: `b` the base (at most one), `i`
 //! an increment (ascending numbers, applied in that order), `h` history, which a rewrite has
 //! replaced and which may be deleted. Other pairs of words may follow and are skipped. Lines that
-//! begin with `#` are comments. One comment has a meaning here ([`OUTDATED`]). A line has at most
+//! begin with `#` are comments. Two have a meaning here ([`OUTDATED`], [`BASE_SIZE`]). A line has at most
 //! 1022 bytes. An empty line or an empty manifest is rejected as a sign of corruption.
 //!
 //! Source: the documentation of Redis 7's multi-part append-only file, and files of redis-server 7.0.15.
@@ -24,6 +24,9 @@ const LINE_MAX: usize = 1022;
 /// The size of the AOF follows. They append without touching the manifest, and that voids the mark.
 pub const OUTDATED: &str =
     "# The snapshot file is newer while the append-only files have this many bytes: ";
+
+/// The comment that precedes the size of a base file of commands.
+pub const BASE_SIZE: &str = "# The base file has this many bytes: ";
 
 const FORM: &str = "Invalid AOF manifest file format";
 
@@ -70,6 +73,25 @@ pub struct Manifest {
     pub history: Vec<Entry>,
     /// Set if the server's snapshot file is newer than all of these files: their total size then.
     pub outdated_at: Option<u64>,
+    /// The size of the base file, if Ochre has written it as commands.
+    pub base_bytes: Option<u64>,
+}
+
+/// A base file that is shorter than its manifest says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShortBase {
+    written: u64,
+}
+
+impl fmt::Display for ShortBase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "The base file is shorter than the {} bytes that were written. If you have edited it, \
+             remove the line with its size from the manifest.",
+            self.written
+        )
+    }
 }
 
 /// A manifest syntax error.
@@ -104,6 +126,8 @@ impl Manifest {
             if line.starts_with('#') {
                 let bytes = line.strip_prefix(OUTDATED).and_then(|bytes| bytes.parse().ok());
                 manifest.outdated_at = manifest.outdated_at.or(bytes);
+                let bytes = line.strip_prefix(BASE_SIZE).and_then(|bytes| bytes.parse().ok());
+                manifest.base_bytes = manifest.base_bytes.or(bytes);
                 continue;
             }
             let entry = entry(line).map_err(invalid)?;
@@ -124,6 +148,14 @@ impl Manifest {
             }
         }
         Ok(manifest)
+    }
+
+    /// Fails if a base file of so many bytes has lost its end.
+    pub fn check_base(&self, bytes: u64) -> Result<(), ShortBase> {
+        match self.base_bytes {
+            Some(written) if bytes < written => Err(ShortBase { written }),
+            _ => Ok(()),
+        }
     }
 
     /// The base file and the incremental files, in the order in which they are loaded.
@@ -163,6 +195,7 @@ impl Manifest {
     /// become history.
     pub fn replace_base(&mut self, base: Entry, from: u64) {
         self.outdated_at = None;
+        self.base_bytes = None;
         let old = self.base.replace(base).into_iter();
         let (gone, kept) = self.increments.drain(..).partition(|entry| entry.seq < from);
         self.increments = kept;
@@ -178,6 +211,9 @@ impl fmt::Display for Manifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(bytes) = self.outdated_at {
             writeln!(f, "{OUTDATED}{bytes}")?;
+        }
+        if let Some(bytes) = self.base_bytes {
+            writeln!(f, "{BASE_SIZE}{bytes}")?;
         }
         for entry in self.base.iter().chain(&self.history).chain(&self.increments) {
             let plain = |c: char| !c.is_whitespace() && !c.is_control() && !"\"'\\".contains(c);

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! #+SIZE                       only in a part of a sector or more: the bytes from here to the seal
+//! #BASE:UNIX_SECONDS ORIGIN    only in the first part of a base file of commands
 //! #TS:UNIX_SECONDS             only with `aof-timestamp-enabled`
 //! ...commands...
 //! #POS:ID OFFSET LINEAGE       the replication position; `#POS:none` if there is none

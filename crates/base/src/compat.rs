@@ -85,6 +85,26 @@ pub enum Predecessor {
 }
 
 impl Predecessor {
+    const ALL: [Self; 6] =
+        [Self::None, Self::Redis6, Self::Redis, Self::Redis88, Self::Valkey, Self::Valkey91];
+
+    /// The word that stands for the predecessor in a file.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Redis6 => "redis-6",
+            Self::Redis => "redis-7",
+            Self::Redis88 => "redis-8.8",
+            Self::Valkey => "valkey",
+            Self::Valkey91 => "valkey-9.1",
+        }
+    }
+
+    /// The predecessor that has this [`Predecessor::word`].
+    pub fn of_word(word: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.word().as_bytes() == word)
+    }
+
     /// The server that an aux field of a snapshot names, if it names one.
     pub fn named_by(field: &[u8], version: &[u8]) -> Option<Self> {
         let mut numbers = str::from_utf8(version).ok()?.split('.').map(str::parse::<u32>);
@@ -122,9 +142,10 @@ impl Readers {
     pub fn new(named: Option<Compat>, compat: Compat, predecessor: Predecessor) -> Self {
         let backlen = match (named, predecessor) {
             (Some(Compat::Redis70 | Compat::Redis72), _) => Some(Backlen::Wide),
-            (_, Predecessor::Redis6 | Predecessor::Redis | Predecessor::Valkey) => {
-                Some(Backlen::Wide)
-            }
+            // A named format may stand for the predecessor itself, such as Redis 8.0.
+            (None, Predecessor::Redis6)
+            | (None | Some(Compat::Redis8), Predecessor::Redis)
+            | (None | Some(Compat::Valkey9), Predecessor::Valkey) => Some(Backlen::Wide),
             (Some(_), _) | (_, Predecessor::Redis88 | Predecessor::Valkey91) => {
                 Some(Backlen::Short)
             }

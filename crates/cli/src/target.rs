@@ -40,7 +40,7 @@ Connection:
   -3                       Speak RESP3.
   -4, -6                   Prefer this version of IP.
   --mptcp                  Use Multipath TCP.
-  --tls                    Use TLS. The certificate's chain is checked, its name is not.
+  --tls                    Use TLS. The certificate's chain and host name are checked.
   --cacert FILE            Trust these certificates instead of the system's, for any host name.
   --cacertdir DIRECTORY    Trust the certificates in this directory.
   --cert FILE, --key FILE  The client's certificate and its private key.

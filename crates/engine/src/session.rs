@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_acl::User;
 use ochre_base::clock::Millis;
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
@@ -32,6 +33,8 @@ pub struct Multi {
     pub queue: Vec<Queued>,
     /// Total size of the queued arguments, in bytes.
     pub bytes: usize,
+    /// Bytes by which the allocator has rounded the arguments up.
+    pub padding: usize,
     /// A command could not be queued: EXEC will refuse.
     pub aborted: bool,
     /// The database that the last queued SELECT chooses. ACL checks of later commands use it.
@@ -106,6 +109,8 @@ pub struct WaitingCall {
     pub args: Vec<Vec<u8>>,
     /// Run time without the wait, in nanoseconds.
     pub time_ns: u64,
+    /// The memory of the arguments.
+    pub size: Uncounted,
 }
 
 /// A watched key.
@@ -128,6 +133,8 @@ pub struct ReplicaSays {
     pub ip: Option<String>,
     /// The replica supports changes of the replication ID.
     pub psync2: bool,
+    /// The replica announces `rdb-channel-repl`, so it is Redis 8.0 or later.
+    pub has_rdb_channel: bool,
     /// The replica accepts a snapshot of unknown size.
     pub eof: bool,
     /// The lineage of the replica's data. Only Ochre sends it.
@@ -261,6 +268,11 @@ pub struct Session {
     pub written_to: u64,
     /// The primary has asked for an acknowledgement on this session.
     pub ack_wanted: bool,
+    /// Number of watched keys that `watched_bytes` covers.
+    watches_measured: usize,
+    watched_bytes: usize,
+    /// The session's lists and names. As the last field, it is dropped after them.
+    size: Uncounted,
 }
 
 impl Session {
@@ -301,7 +313,37 @@ impl Session {
             replica: None,
             written_to: 0,
             ack_wanted: false,
+            watches_measured: 0,
+            watched_bytes: 0,
+            size: Uncounted::default(),
         })
+    }
+
+    /// Heap bytes that the session holds. Declares them as [`Uncounted`], so a command that adds to
+    /// them must call this before it ends.
+    // HOT PATH: a few loads; only new items are visited.
+    #[inline]
+    pub fn memory(&mut self) -> usize {
+        // The list only grows until it is cleared.
+        if self.watches.len() < self.watches_measured {
+            self.watches_measured = 0;
+            self.watched_bytes = 0;
+        }
+        for watch in &self.watches[self.watches_measured..] {
+            self.watches_measured += 1;
+            self.watched_bytes += occupied(watch.name.capacity());
+        }
+        let multi = self.multi.as_ref();
+        let lists = self.watched_bytes
+            + self.watches.capacity() * size_of::<Watch>()
+            + multi.map_or(0, |multi| multi.bytes + multi.queue.capacity() * size_of::<Queued>())
+            + self.subscriptions.as_ref().map_or(0, |held| held.bytes())
+            + self.tracking.as_ref().map_or(0, |tracking| tracking.prefix_bytes)
+            + self.info.name_bytes.load(Ordering::Relaxed);
+        self.size.set(lists + multi.map_or(0, |multi| multi.padding));
+        // A waiter can outlive the wait, so it declares itself.
+        let waiter = self.blocked().and_then(|blocked| blocked.waiter.as_ref());
+        lists + waiter.map_or(0, |waiter| waiter.bytes())
     }
 
     /// The client's id.

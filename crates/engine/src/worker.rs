@@ -91,6 +91,9 @@ pub struct Worker {
 /// limit configured at the original write is unknown.
 const STRING_MAX: usize = u32::MAX as usize;
 
+/// Calls or errors that a script may buffer, and for which a worker keeps room.
+pub(crate) const COUNTS_KEPT: usize = 4096;
+
 /// The source of the commands that a worker runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Source {
@@ -302,6 +305,8 @@ impl Worker {
                 }
             }
         }
+        self.calls.shrink_to(COUNTS_KEPT);
+        self.errors.shrink_to(COUNTS_KEPT);
         let counts = std::mem::take(&mut self.work.counts);
         stats.keyspace_hits += counts.hits;
         stats.keyspace_misses += counts.misses;

@@ -3,12 +3,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::hash::BuildHasherDefault;
+use std::hash::{BuildHasherDefault, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::Millis;
-use ochre_base::memory::Uncounted;
+use ochre_base::memory::{Uncounted, Working, occupied};
 use ochre_base::slot::slot_of;
 use ochre_types::capture::{Remains, Step};
 use ochre_types::table::Stretch;
@@ -55,6 +55,7 @@ pub struct Waiter {
     claimed: AtomicBool,
     /// The blocked command, for the writer to run on the waiter's behalf.
     pub command: BlockedCommand,
+    size: Uncounted,
 }
 
 /// The command that a blocked client waits to run.
@@ -85,7 +86,15 @@ pub struct BlockedCommand {
 impl Waiter {
     /// Creates an unclaimed waiter.
     pub fn new(event_loop: u16, client: u64, command: BlockedCommand) -> Self {
-        Self { event_loop, client, claimed: AtomicBool::new(false), command }
+        let words = command.keys.iter().chain(&command.args).chain(&command.also);
+        let sizes = words.map(|word| occupied(word.capacity()) + size_of::<Vec<u8>>());
+        let size = Uncounted::new(sizes.sum());
+        Self { event_loop, client, claimed: AtomicBool::new(false), command, size }
+    }
+
+    /// Heap bytes of the blocked command.
+    pub fn bytes(&self) -> usize {
+        self.size.bytes()
     }
 
     /// Claims the right to end the wait. Returns true for exactly one caller.
@@ -100,6 +109,20 @@ impl Waiter {
 }
 
 type KeyMap<V> = HashMap<(DbIndex, Box<[u8]>), V, BuildHasherDefault<KeyHasher>>;
+
+/// Bytes of the smallest list of waiters or watches.
+const LIST_BYTES: usize = 32;
+
+/// Shrinks a table that is mostly empty. Returns the bytes of its buckets.
+fn fit<K: Eq + Hash, V>(table: &mut HashMap<K, V, BuildHasherDefault<KeyHasher>>) -> usize {
+    if table.len() < table.capacity() / 16 {
+        table.shrink_to_fit();
+    }
+    match table.capacity() {
+        0 => 0,
+        capacity => occupied(capacity.next_power_of_two() * (size_of::<(K, V)>() + 1)),
+    }
+}
 
 /// The data guarded by one shard lock.
 #[derive(Debug, Default)]
@@ -118,6 +141,10 @@ pub struct Shard {
     readers: HashMap<Box<[u8]>, Vec<Reader>, BuildHasherDefault<KeyHasher>>,
     /// Number of registrations in `readers`.
     registrations: usize,
+    /// The key names in `waiters`, `watches` and `readers`.
+    name_size: Uncounted,
+    /// The rest of those three tables.
+    table_size: Uncounted,
     /// Keys currently detached by slow commands.
     pub(crate) missing: Vec<Missing>,
     /// Changed keys; recorded only in a private shard.
@@ -274,12 +301,32 @@ impl Shard {
         nobody && !records && self.follower.is_none()
     }
 
+    /// Declares the tables of waiters, watches and readers, which eviction cannot free.
+    fn declare_tables(&mut self) {
+        let buckets = fit(&mut self.waiters) + fit(&mut self.watches) + fit(&mut self.readers);
+        let lists = (self.waiters.len() + self.watches.len()) * LIST_BYTES;
+        self.table_size.set(buckets + lists + self.registrations * size_of::<Reader>());
+    }
+
+    /// Accounts for a key that has entered the table of waiters, watches or readers.
+    fn note_entered(&mut self, key: &[u8]) {
+        self.name_size.add(occupied(key.len()));
+        self.declare_tables();
+    }
+
+    /// Accounts for a key that has left the table of waiters, watches or readers.
+    fn note_left(&mut self, key: &[u8]) {
+        self.name_size.sub(occupied(key.len()));
+        self.declare_tables();
+    }
+
     /// Registers a tracking client for a key. Returns whether the key is newly tracked and whether
     /// the client was added.
     pub fn track(&mut self, key: &[u8], reader: Reader) -> (bool, bool) {
         let Some(readers) = self.readers.get_mut(key) else {
             self.readers.insert(key.into(), vec![reader]);
             self.registrations += 1;
+            self.note_entered(key);
             return (true, true);
         };
         match readers.iter_mut().find(|known| known.client == reader.client) {
@@ -290,6 +337,7 @@ impl Shard {
             None => {
                 readers.push(reader);
                 self.registrations += 1;
+                self.declare_tables();
                 (false, true)
             }
         }
@@ -300,8 +348,9 @@ impl Shard {
         if self.readers.is_empty() {
             return Vec::new();
         }
-        let readers = self.readers.remove(key).unwrap_or_default();
+        let Some(readers) = self.readers.remove(key) else { return Vec::new() };
         self.registrations -= readers.len();
+        self.note_left(key);
         readers
     }
 
@@ -310,6 +359,7 @@ impl Shard {
         if !readers.is_empty() {
             self.registrations += readers.len();
             self.readers.insert(key.into(), readers);
+            self.note_entered(key);
         }
     }
 
@@ -320,7 +370,10 @@ impl Shard {
 
     /// Clears all tracking registrations of the shard.
     pub fn forget_readers(&mut self) {
-        (self.readers, self.registrations) = (HashMap::default(), 0);
+        let names = std::mem::take(&mut self.readers).into_keys();
+        self.name_size.sub(names.map(|name| occupied(name.len())).sum());
+        self.registrations = 0;
+        self.declare_tables();
     }
 
     /// Number of tracked keys, and total number of registrations.
@@ -336,7 +389,11 @@ impl Shard {
 
     /// Appends a waiter to a key's queue.
     pub fn wait(&mut self, db: DbIndex, key: &[u8], waiter: Arc<Waiter>) {
-        self.waiters.entry((db, key.into())).or_default().push_back(waiter);
+        let queue = self.waiters.entry((db, key.into())).or_default();
+        queue.push_back(waiter);
+        if queue.len() == 1 {
+            self.note_entered(key);
+        }
     }
 
     /// The first unclaimed waiter of a key at or after position `from`, with its position.
@@ -347,6 +404,7 @@ impl Shard {
         queue.retain(|waiter| !waiter.is_claimed());
         if queue.is_empty() {
             self.waiters.remove(&id);
+            self.note_left(key);
             return None;
         }
         queue.get(from).map(|waiter| (from, Arc::clone(waiter)))
@@ -368,11 +426,14 @@ impl Shard {
 
     /// Removes a waiter from a key's queue, preserving the order of the others.
     pub fn forget_waiter(&mut self, db: DbIndex, key: &[u8], waiter: &Arc<Waiter>) {
+        // Eviction must not see the copy of the name.
+        let _working = Working::begin();
         let id = (db, key.into());
         if let Some(queue) = self.waiters.get_mut(&id) {
             queue.retain(|other| !Arc::ptr_eq(other, waiter));
             if queue.is_empty() {
                 self.waiters.remove(&id);
+                self.note_left(key);
             }
         }
     }
@@ -409,17 +470,23 @@ impl Shard {
         let is_new = !flags.iter().any(|other| Arc::ptr_eq(other, flag));
         if is_new {
             flags.push(Arc::clone(flag));
+            if flags.len() == 1 {
+                self.note_entered(key);
+            }
         }
         is_new
     }
 
     /// Ends one client's watch of a key.
     pub fn unwatch(&mut self, db: DbIndex, key: &[u8], flag: &WatchFlag) {
+        // Eviction must not see the copy of the name.
+        let _working = Working::begin();
         let id = (db, key.into());
         if let Some(flags) = self.watches.get_mut(&id) {
             flags.retain(|other| !Arc::ptr_eq(other, flag));
             if flags.is_empty() {
                 self.watches.remove(&id);
+                self.note_left(key);
             }
         }
     }

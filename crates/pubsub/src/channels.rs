@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ochre_base::glob::{self, Case};
 use ochre_base::key_hasher::KeyHasher;
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The kind of subscription.
@@ -46,7 +47,18 @@ pub struct Subscriber {
 /// subscriptions.
 pub type Subscribers = BTreeMap<Subscriber, u64>;
 
-type Table = HashMap<Box<[u8]>, Subscribers, BuildHasherDefault<KeyHasher>>;
+/// Each name has its subscribers, and declares its memory.
+type Table = HashMap<Box<[u8]>, (Subscribers, Uncounted), BuildHasherDefault<KeyHasher>>;
+
+/// Bytes of a name's place in the table, and of the first node of its subscribers.
+const ENTRY_BYTES: usize = 416;
+
+/// Frees the room of a table that is mostly empty.
+fn shrink(table: &mut Table) {
+    if table.len() < table.capacity() / 4 {
+        table.shrink_to_fit();
+    }
+}
 
 /// The registry of channel, pattern and shard channel subscriptions.
 #[derive(Debug, Default)]
@@ -75,10 +87,10 @@ impl Publisher<'_> {
             let known = subscribers.iter().filter(|(_, number)| **number <= horizon);
             deliver(pattern, &mut known.map(|(subscriber, _)| *subscriber));
         };
-        if let Some(subscribers) = self.0[kind as usize].get(channel) {
+        if let Some((subscribers, _)) = self.0[kind as usize].get(channel) {
             visit(None, subscribers);
         }
-        for (pattern, subscribers) in &self.0[Kind::Pattern as usize] {
+        for (pattern, (subscribers, _)) in &self.0[Kind::Pattern as usize] {
             if kind == Kind::Channel && glob::matches(pattern, channel, Case::Sensitive) {
                 visit(Some(pattern), subscribers);
             }
@@ -103,11 +115,12 @@ impl Channels {
         let table = &mut self.tables()[kind as usize];
         let number = self.last_number.fetch_add(1, Ordering::AcqRel) + 1;
         match table.get_mut(name) {
-            Some(subscribers) => {
+            Some((subscribers, _)) => {
                 subscribers.entry(subscriber).or_insert(number);
             }
             None => {
-                table.insert(name.into(), Subscribers::from([(subscriber, number)]));
+                let size = Uncounted::new(occupied(name.len()) + ENTRY_BYTES);
+                table.insert(name.into(), (Subscribers::from([(subscriber, number)]), size));
                 self.counts[kind as usize].store(table.len(), Ordering::Release);
             }
         }
@@ -116,10 +129,11 @@ impl Channels {
     /// Unsubscribes a client from a channel or pattern.
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], subscriber: Subscriber) {
         let table = &mut self.tables()[kind as usize];
-        if let Some(subscribers) = table.get_mut(name) {
+        if let Some((subscribers, _)) = table.get_mut(name) {
             subscribers.remove(&subscriber);
             if subscribers.is_empty() {
                 table.remove(name);
+                shrink(table);
                 self.counts[kind as usize].store(table.len(), Ordering::Release);
             }
         }
@@ -128,10 +142,11 @@ impl Channels {
     /// Ends all subscriptions of the clients whose IDs are `chosen`. Costs O(all subscriptions).
     pub fn unsubscribe_clients(&self, chosen: impl Fn(u64) -> bool) {
         for (table, count) in self.tables().iter_mut().zip(&self.counts) {
-            table.retain(|_, subscribers| {
+            table.retain(|_, (subscribers, _)| {
                 subscribers.retain(|subscriber, _| !chosen(subscriber.client));
                 !subscribers.is_empty()
             });
+            shrink(table);
             count.store(table.len(), Ordering::Release);
         }
     }
@@ -154,14 +169,14 @@ impl Channels {
 
     /// Visits each channel or pattern of this kind with its subscribers, under the registry's lock.
     pub fn each(&self, kind: Kind, mut visit: impl FnMut(&[u8], &Subscribers)) {
-        for (name, subscribers) in &self.tables()[kind as usize] {
+        for (name, (subscribers, _)) in &self.tables()[kind as usize] {
             visit(name, subscribers);
         }
     }
 
     /// Number of subscribers to a channel or pattern.
     pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
-        self.tables()[kind as usize].get(name).map_or(0, Subscribers::len)
+        self.tables()[kind as usize].get(name).map_or(0, |(subscribers, _)| subscribers.len())
     }
 
     /// Lists the subscribed channels or patterns of this kind, optionally filtered by `pattern`.

@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
 
+use ochre_base::memory::Uncounted;
+
 /// Output buffer capacity that an idle connection keeps, in bytes.
 const KEEP: usize = 16 * 1024;
 
@@ -24,6 +26,8 @@ pub struct Output {
     blob_sent: usize,
     /// Bytes of all blobs, less `blob_sent`.
     blob_bytes: usize,
+    /// The list `blobs`, without the strings.
+    list_size: Uncounted,
 }
 
 impl Output {
@@ -37,6 +41,7 @@ impl Output {
     pub fn splice(&mut self, at: usize, blob: Arc<Vec<u8>>) {
         self.blob_bytes += blob.len();
         self.blobs.push_back((at, blob));
+        self.list_size.set(self.blobs.capacity() * size_of::<(usize, Arc<Vec<u8>>)>());
     }
 
     /// Discards everything appended since the buffer's length was `len`.
@@ -130,8 +135,7 @@ impl Output {
     /// Frees the buffer if nothing is pending.
     pub fn release(&mut self) {
         if self.is_empty() {
-            self.buffer = Vec::new();
-            self.sent = 0;
+            *self = Self::default();
         }
     }
 }

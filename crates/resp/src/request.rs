@@ -197,6 +197,12 @@ impl Parser {
         self.left == 0 && self.at == 0
     }
 
+    /// Heap bytes held for the arguments of an incomplete command.
+    #[inline]
+    pub fn held(&self) -> usize {
+        if self.partial.spilled() { self.partial.capacity() * size_of::<ArgRange>() } else { 0 }
+    }
+
     /// Length in bytes of the argument being received, once its header has been parsed.
     pub fn bulk_under_way(&self) -> Option<u32> {
         self.bulk

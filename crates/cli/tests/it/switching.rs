@@ -129,7 +129,7 @@ fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
     let before = changes();
     assert!(
         !check()
-            .ends(0, &["Redis 7.0", "Nothing was found", "Luau"])
+            .ends(0, &["Redis 7.0", "Nothing was found", "Luau", "set: compat redis-7.0"])
             .output
             .contains("Not checked")
     );
@@ -156,11 +156,18 @@ fn the_check_accepts_the_bundled_types() {
 
 #[test]
 fn every_peer_passes_the_check_with_its_defaults() {
-    let peers =
-        [Program::Ochre, Program::Valkey9, Program::Redis("redis62"), Program::Redis("redis88")];
-    for program in peers.iter().filter(|it| it.is_available()) {
+    let peers = [
+        (Program::Ochre, None),
+        (Program::Valkey9, Some("valkey-9")),
+        (Program::Redis("redis62"), Some("redis-7.0")),
+        (Program::Redis("redis72"), Some("redis-7.2")),
+        (Program::Redis("redis88"), None),
+    ];
+    for (program, compat) in peers.iter().filter(|it| it.0.is_available()) {
         let server = Server::start(program, &[]);
-        cli(&server, &format!("--switch-check {}", address(&server)))
-            .ends(0, &["Nothing was found"]);
+        let run = cli(&server, &format!("--switch-check {}", address(&server)));
+        let run = run.ends(0, &["Nothing was found"]);
+        let proposed = run.output.lines().find_map(|line| line.split("set: compat ").nth(1));
+        assert_eq!(proposed, *compat);
     }
 }

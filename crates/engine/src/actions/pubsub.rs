@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::memory::{Working, occupied};
 use ochre_cluster::output::PubSub;
 use ochre_command::pending::Notice;
 use ochre_config::special::EventClasses;
@@ -34,7 +35,7 @@ pub fn subscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]
     let subscriber = subscriber(session);
     let held = session.subscriptions.get_or_insert_default();
     if held.names[kind as usize].insert(name.into()) {
-        held.bytes += name.len() + NODE_BYTES;
+        held.bytes += occupied(name.len()) + NODE_BYTES;
         engine.channels.subscribe(kind, name, subscriber);
     }
     show(engine, session);
@@ -47,7 +48,7 @@ pub fn unsubscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u
     if let Some(held) = &mut session.subscriptions
         && held.names[kind as usize].remove(name)
     {
-        held.bytes -= name.len() + NODE_BYTES;
+        held.bytes -= occupied(name.len()) + NODE_BYTES;
         engine.channels.unsubscribe(kind, name, subscriber);
         show(engine, session);
     }
@@ -56,6 +57,8 @@ pub fn unsubscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u
 
 /// Ends all subscriptions of a session that ends or is reset.
 pub fn unsubscribe_all(engine: &Engine, session: &mut Session) {
+    // Eviction must not see the copies of the names.
+    let _working = Working::begin();
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
         for name in session.subscriptions.as_ref().map(|s| s.names(kind)).unwrap_or_default() {
             unsubscribe(engine, session, kind, &name);

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
 
@@ -43,8 +44,10 @@ impl Context<'_> {
             hotkeys::note(self, row, args, time_ns, 0);
         }
         if self.worker.runtime.notable_bytes < u64::MAX || self.worker.runtime.slow_ns.is_some() {
+            let sizes = args.iter().map(|arg| occupied(arg.len()) + size_of::<Vec<u8>>());
+            let size = Uncounted::new(sizes.sum());
             let args = args.iter().map(|arg| arg.to_vec()).collect();
-            self.session.waiting_call = Some(WaitingCall { args, time_ns });
+            self.session.waiting_call = Some(WaitingCall { args, time_ns, size });
         }
     }
 

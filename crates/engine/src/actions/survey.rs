@@ -1,13 +1,15 @@
 //! Sums the counts of all shards without waiting for a slow command.
 //!
 //! A script or a slow command can hold shards for long. The engine keeps each shard's last counts,
-//! whose numbers of keys are renewed every second. They stand in for a shard that stays busy.
+//! whose numbers of keys are renewed every second, and before such a command changes the shard.
+//! They stand in for a shard that stays busy.
 
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::shard::Shard;
 
 use crate::engine::Engine;
 use crate::state::key_counts::KeyCounts;
+use crate::worker::Worker;
 
 /// The way in which a survey reaches the shards.
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +40,19 @@ pub(crate) fn renew(engine: &Engine) {
     let hidden = view.as_ref().map(|view| &view.elsewhere);
     for (id, last) in (0..).zip(&engine.key_counts) {
         engine.shards.try_lock_one(id, |shard| last.lock().renew(shard, hidden));
+    }
+}
+
+/// Renews the numbers of keys of shards that a command may hold for long, and has not changed yet.
+pub(crate) fn renew_held(
+    engine: &Engine,
+    worker: &Worker,
+    locked: &Locked<'_>,
+    ids: impl IntoIterator<Item = ShardId>,
+) {
+    let hidden = worker.cluster_view.as_ref().map(|view| &view.elsewhere);
+    for id in ids {
+        engine.key_counts[usize::from(id)].lock().renew(locked.shard(u64::from(id)), hidden);
     }
 }
 

@@ -4,8 +4,8 @@
 //! (`remember`). A writer takes the registration out under the same lock and posts an invalidation
 //! when it commits. The read's reply is already in the client's output, and pushes are
 //! written between commands, so that no invalidation overtakes the value it invalidates. The
-//! tables together hold at most tracking-table-max-keys keys: beyond that, an arbitrary key is
-//! invalidated, as if it had changed.
+//! tables together hold at most tracking-table-max-keys keys, and `KEY_BYTES` for each of them.
+//! Beyond that, an arbitrary key is invalidated, as if it had changed.
 //!
 //! **By prefix** (BCAST). Nothing is registered: every changed key is matched against all prefixes,
 //! once per command or transaction, and each client gets the names that match one of its prefixes
@@ -15,9 +15,9 @@
 //! RESP3, as a message of the channel `__redis__:invalidate` in RESP2. A client that has
 //! disconnected or stopped tracking ignores late invalidations.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::memory::Working;
 use ochre_command::pending::Pushes;
 use ochre_command::spec::Flags;
 use ochre_keyspace::db::Key;
@@ -33,10 +33,15 @@ use crate::session::{Session, Tracking};
 use crate::state::clients::{FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN};
 use crate::state::mailbox::Push;
 use crate::state::registry::Row;
-use crate::state::tracking::{Cause, Names};
+use crate::state::tracking::{Cause, NameList, Names};
 
 /// Maximum keys evicted from the tracking tables per command, which bounds its latency.
 const TRIM: usize = 100;
+
+/// Bytes of names and registrations that the tables may hold for each key of their limit.
+const KEY_BYTES: i64 = 256;
+/// Bytes that the tables may hold under any limit.
+const TABLE_BYTES_MIN: i64 = 1 << 20;
 
 /// The channel on which clients of RESP2 get the invalidations that others redirect to them.
 const INVALIDATE: &str = "__redis__:invalidate";
@@ -103,8 +108,12 @@ pub(crate) fn remember(
         noloop: tracking.noloop,
     };
     for key in keys {
-        let (new, _) = locked.shard_mut(key.hash).track(key.name, reader);
+        let (new, added) = locked.shard_mut(key.hash).track(key.name, reader);
         engine.tracking.keys.fetch_add(i64::from(new), Ordering::Relaxed);
+        if added {
+            let bytes = usize::from(new) * key.name.len() + size_of::<Reader>();
+            engine.tracking.bytes.fetch_add(bytes as i64, Ordering::Relaxed);
+        }
     }
 }
 
@@ -120,15 +129,16 @@ pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
     }
 }
 
-/// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. Busy shards
-/// are skipped.
+/// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. Evicts any
+/// number while they hold too many bytes. Busy shards are skipped.
 pub fn trim(engine: &Engine, max: u64, mut left: usize) {
     let max = i64::try_from(max).unwrap_or(i64::MAX);
+    let bytes_max = max.saturating_mul(KEY_BYTES).max(TABLE_BYTES_MIN);
+    let has_too_many = || engine.tracking.keys.load(Ordering::Relaxed) > max;
+    let is_too_large = || engine.tracking.bytes.load(Ordering::Relaxed) > bytes_max;
     let mut empty = 0;
-    while left > 0
-        && empty < engine.shards.count()
-        && engine.tracking.keys.load(Ordering::Relaxed) > max
-    {
+    while empty < engine.shards.count() && ((left > 0 && has_too_many()) || is_too_large()) {
+        let _working = Working::begin();
         let at = engine.tracking.cursor.fetch_add(1, Ordering::Relaxed) % engine.shards.count();
         let found = engine.shards.try_lock_one(at as ShardId, |shard| {
             let name = shard.any_tracked()?;
@@ -137,7 +147,10 @@ pub fn trim(engine: &Engine, max: u64, mut left: usize) {
             Some(())
         });
         match found.flatten() {
-            Some(()) => (left, empty) = (left - 1, 0),
+            Some(()) => {
+                left = left.saturating_sub(1);
+                empty = 0;
+            }
             None => empty += 1,
         }
     }
@@ -200,9 +213,9 @@ fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &
     }
     match names {
         None => reply.null_array(),
-        Some(names) => {
-            reply.array(names.len());
-            names.iter().for_each(|name| reply.bulk(name));
+        Some(list) => {
+            reply.array(list.names.len());
+            list.names.iter().for_each(|name| reply.bulk(name));
         }
     }
 }
@@ -225,19 +238,19 @@ pub(crate) fn send(engine: &Engine, locked: &mut Locked<'_>, pushes: &Pushes, wr
 /// Sends an invalidation to the readers just removed from a key's tracking entry.
 fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
     engine.tracking.keys.fetch_sub(1, Ordering::Relaxed);
+    engine.tracking.bytes.fetch_sub((name.len() + size_of_val(readers)) as i64, Ordering::Relaxed);
     let targets: Vec<(u16, u64)> = readers
         .iter()
         .filter(|reader| !(reader.noloop && reader.client == writer))
         .map(|reader| (reader.event_loop, reader.client))
         .collect();
-    post(engine, targets, &Some(Arc::new([name.into()])), Cause::Read);
+    post(engine, targets, &Some(NameList::of(&[name])), Cause::Read);
 }
 
 /// Sends invalidations to the BCAST clients whose prefixes match.
 fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
     engine.tracking.prefixes.each_match(keys, writer, |names, targets| {
-        let names: Arc<[Box<[u8]>]> = names.iter().map(|name| Box::from(*name)).collect();
-        post(engine, targets.to_vec(), &Some(names), Cause::Prefix);
+        post(engine, targets.to_vec(), &Some(NameList::of(names)), Cause::Prefix);
     });
 }
 
@@ -250,6 +263,7 @@ pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
     // This also drops the registrations of clients that no longer track.
     locked.each_mut().for_each(|shard| shard.forget_readers());
     engine.tracking.keys.store(0, Ordering::Relaxed);
+    engine.tracking.bytes.store(0, Ordering::Relaxed);
     let all = engine.clients.all();
     let tracking = all.iter().filter(|info| info.has_flag(FLAG_TRACKING));
     let targets = tracking.map(|info| (info.event_loop, info.id)).collect();

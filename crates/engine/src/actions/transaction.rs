@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::memory::Uncounted;
 use ochre_keyspace::db::Key;
 
 use crate::context::Context;
@@ -12,9 +13,15 @@ use crate::state::clients::FLAG_MULTI;
 
 /// Discards all watches of a session.
 pub(crate) fn drop_watches(engine: &Engine, session: &mut Session) {
-    for Watch { db, name, .. } in session.watches.drain(..) {
+    for Watch { db, name, .. } in std::mem::take(&mut session.watches) {
         let flag = Arc::clone(&session.watch_flag);
-        engine.tidy_shard(Key::new(&name).hash, move |shard| shard.unwatch(db, &name, &flag));
+        // The name outlives the session if the shard is busy.
+        let size = Uncounted::new(name.len());
+        let held = (name, size);
+        engine.tidy_shard(Key::new(&held.0).hash, move |shard| {
+            let (name, _size) = &held;
+            shard.unwatch(db, name, &flag);
+        });
     }
     forget_watches(session);
 }

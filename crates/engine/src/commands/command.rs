@@ -13,6 +13,7 @@ use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::docs;
+use crate::request::watch::bounded_pattern;
 use crate::state::registry::{Registry, Row};
 
 const FLAGS: Flags = Flags::LOADING.union(Flags::STALE);
@@ -375,6 +376,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 };
                 rows.filter(has).collect()
             } else if is(kind, "pattern") {
+                bounded_pattern(value)?;
                 rows.filter(|row| matches(value, row.full_name.as_bytes(), Case::Ignored)).collect()
             } else {
                 return Err(SYNTAX);

@@ -22,6 +22,7 @@ use crate::context::{Context, SessionFn};
 use crate::request::admit::{self, Scope};
 use crate::request::script::local::{self, Local};
 use crate::request::script::running::{self, Call};
+use crate::request::watch::bounded_pattern;
 use crate::state::registry::Row;
 use crate::state::scripts::Kind;
 
@@ -269,7 +270,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             with_code = true;
         } else if is(word, "libraryname") && pattern.is_none() {
             let missing = ReplyError::fixed("ERR library name argument was not given");
-            pattern = Some(*words.next().ok_or(missing)?);
+            pattern = Some(bounded_pattern(words.next().ok_or(missing)?)?);
         } else {
             let word = String::from_utf8_lossy(word);
             return Err(ReplyError::new(format!("ERR Unknown argument {word}")));

@@ -8,6 +8,7 @@ use crate::actions::pubsub;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::request::watch::bounded_pattern;
 use crate::state::registry::Row;
 
 const LISTEN: Flags =
@@ -213,6 +214,9 @@ fn subscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn psubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    for pattern in &args[1..] {
+        bounded_pattern(pattern)?;
+    }
     listen(cx, args, Kind::Pattern, "psubscribe")
 }
 
@@ -311,7 +315,8 @@ fn names(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind) -> Result {
             "ERR unknown subcommand or wrong number of arguments for '{given}'. Try PUBSUB HELP."
         )));
     }
-    let names = cx.engine.channels.names(kind, args.get(2).copied());
+    let pattern = args.get(2).copied().map(bounded_pattern).transpose()?;
+    let names = cx.engine.channels.names(kind, pattern);
     let mut reply = cx.reply();
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));

@@ -221,7 +221,9 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     for command in &commands {
         let before = cx.out.buffer().len();
         locked = run_one(cx, locked, command);
-        retract_if_silent(cx, before);
+        if !run::answers_with_push(command.row) {
+            retract_if_silent(cx, before);
+        }
         if cx.worker.is_abandoned {
             cx.out.retract(start);
             return Some(());

@@ -13,6 +13,7 @@ use ochre_keyspace::db::Stored;
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::Locked;
 
+use crate::actions::survey;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
@@ -91,6 +92,9 @@ pub(crate) fn begin(
             Some(detached)
         }
         Err(held) => {
+            if before.is_none() && !held.is_exclusive() {
+                survey::renew_held(engine, worker, &held, held.ids());
+            }
             *locked = held;
             None
         }

@@ -23,6 +23,8 @@ use crate::worker::{Caller, PutBack, Worker};
 
 /// Immediate retries of a command before it takes a ticket.
 const RETRIES: u32 = 4;
+/// Capacity for large strings that a worker keeps after a huge reply.
+const BLOBS_KEPT: usize = 1024;
 
 /// The outcome of an attempt to run a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -236,6 +238,7 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
     let raw = std::mem::take(&mut cx.worker.work.raw);
     commit(cx.engine, cx.worker, &mut locked, cx.session.db);
     cx.worker.work.raw = raw;
+    cx.session.memory();
     Some(())
 }
 
@@ -304,6 +307,7 @@ pub(crate) fn run_for_client(
         for (at, blob) in cx.worker.work.blobs.drain(..) {
             cx.out.splice(at, blob);
         }
+        cx.worker.work.blobs.shrink_to(BLOBS_KEPT);
     }
     result.unwrap_or_else(|error| {
         fail(cx, call.row, &error);
@@ -339,6 +343,8 @@ fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
         }
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
         multi.bytes += args.iter().map(|arg| arg.capacity() + size_of::<Vec<u8>>()).sum::<usize>();
+        multi.padding +=
+            args.iter().map(|arg| memory::occupied(arg.len()) - arg.len()).sum::<usize>();
         multi.queue.push(Queued { row: row.id, args });
         let info = &cx.session.info;
         let relaxed = std::sync::atomic::Ordering::Relaxed;
@@ -422,11 +428,14 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
             return;
         }
     }
-    // A confirmation of SUBSCRIBE and similar is a push, not a reply.
-    const LISTENS: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT);
-    if !keeps_reply && !row.is_some_and(|row| row.spec.flags.contains(LISTENS)) {
+    if !keeps_reply && !row.is_some_and(answers_with_push) {
         cx.out.retract(start);
     }
+}
+
+/// Whether a command is SUBSCRIBE or similar. Its confirmation is a push, which CLIENT REPLY keeps.
+pub(crate) fn answers_with_push(row: &Row) -> bool {
+    row.spec.flags.contains(Flags::PUBSUB.union(Flags::NOSCRIPT))
 }
 
 /// Retracts a reply to a replica, which would corrupt its stream, and disconnects the replica.

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::token::{Stop, Watch, Watched};
 use ochre_command::spec::Extent;
+use ochre_command::{ReplyError, Result};
 use ochre_keyspace::shard::Peer;
 
 use crate::context::Context;
@@ -16,6 +17,19 @@ use crate::state::clients::ClientInfo;
 use crate::state::registry::Row;
 
 const GRACE_NS: u64 = 1_000_000_000;
+
+/// Most bytes of an unwatched pattern, from its first wildcard on.
+const PATTERN_BYTES_MAX: usize = 512;
+
+/// Bounds a glob pattern that is matched where no watch can stop it, as in a commit. A match can
+/// cost the product of the two lengths.
+pub(crate) fn bounded_pattern(pattern: &[u8]) -> Result<&[u8]> {
+    let start = &pattern[..pattern.len().saturating_sub(PATTERN_BYTES_MAX)];
+    if start.iter().any(|byte| b"*?[".contains(byte)) {
+        return Err(ReplyError::fixed("ERR pattern is too long"));
+    }
+    Ok(pattern)
+}
 
 /// Whether a command needs a watch. The others do little work for each byte of their request.
 #[inline]

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{
+    AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+};
 
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
@@ -136,6 +138,8 @@ pub struct ClientInfo {
     pub is_killed: AtomicBool,
     /// The client's name, library and user.
     pub names: Mutex<Names>,
+    /// Heap bytes of the names that the client has chosen.
+    pub name_bytes: AtomicUsize,
     /// The blocked client's waiter, for CLIENT UNBLOCK to claim.
     pub waiting: Mutex<Option<Arc<Waiter>>>,
 }
@@ -251,6 +255,7 @@ impl ClientInfo {
             flags: AtomicU32::new(0),
             is_killed: AtomicBool::new(false),
             names: Mutex::default(),
+            name_bytes: AtomicUsize::new(0),
             waiting: Mutex::default(),
         }
     }
@@ -262,12 +267,15 @@ impl ClientInfo {
 
     /// The user's name.
     pub fn user(&self) -> Box<[u8]> {
-        self.names().user.unwrap_or_else(|| (*b"default").into())
+        self.names.lock().user.clone().unwrap_or_else(|| (*b"default").into())
     }
 
     /// Changes the client's names. Only the owner calls it.
     pub fn change_names(&self, change: impl FnOnce(&mut Names)) {
-        change(&mut self.names.lock());
+        let mut names = self.names.lock();
+        change(&mut names);
+        let bytes = names.name.capacity() + names.lib_name.capacity() + names.lib_ver.capacity();
+        self.name_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Claims the client's wait: true for exactly one caller, which then ends it.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
+use ochre_base::memory::Uncounted;
 use ochre_pubsub::Prefixes;
 
 /// The tracking state shared by all event loops.
@@ -14,6 +15,8 @@ pub struct TrackingTables {
     pub clients: AtomicUsize,
     /// Number of tracked keys in all shards. May briefly lag behind a writer.
     pub keys: AtomicI64,
+    /// Bytes of the names of those keys, and of the registrations on them.
+    pub(crate) bytes: AtomicI64,
     /// A client has ever redirected its invalidations to another.
     pub(crate) has_redirects: AtomicBool,
     /// The position at which trimming resumes.
@@ -41,4 +44,20 @@ impl Cause {
 }
 
 /// The names of invalidated keys; `None` for all keys.
-pub type Names = Option<Arc<[Box<[u8]>]>>;
+pub type Names = Option<Arc<NameList>>;
+
+/// Key names on their way to tracking clients. They do not count towards `maxmemory`.
+#[derive(Debug)]
+pub struct NameList {
+    pub(crate) names: Vec<Box<[u8]>>,
+    _size: Uncounted,
+}
+
+impl NameList {
+    pub(crate) fn of(names: &[&[u8]]) -> Arc<Self> {
+        Arc::new(Self {
+            _size: Uncounted::new(names.iter().map(|name| name.len()).sum()),
+            names: names.iter().map(|name| Box::from(*name)).collect(),
+        })
+    }
+}

@@ -51,8 +51,31 @@ pub struct SyncRequest {
 pub struct SnapshotKind {
     /// The parts of the data set to include.
     pub content: SnapshotContent,
+    /// The server that reads the snapshot.
+    pub reader: ReplicaVersion,
+}
+
+/// The version of a replica, as far as its handshake shows it. Ochre announces Valkey 9.1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum ReplicaVersion {
+    /// A tool, or a Redis that announces `rdb-channel-repl`, as all from 8.0 on do by default.
+    #[default]
+    Unknown,
+    /// A replica that announces neither that capability nor a version.
+    OlderRedis,
+    /// Valkey before 9.0.
+    Valkey8,
+    /// Valkey 9.0.
+    Valkey90,
+    /// Valkey 9.1 or later.
+    Valkey91,
+}
+
+impl ReplicaVersion {
     /// Whether the replica reads Valkey 9's format. Other replicas receive the Redis format.
-    pub reads_valkey: bool,
+    pub fn reads_valkey(self) -> bool {
+        self >= Self::Valkey90
+    }
 }
 
 /// The parts of the data set in a snapshot, as selected by `REPLCONF rdb-filter-only`.

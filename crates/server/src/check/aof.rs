@@ -136,6 +136,8 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             let base = part(&base.name, "BASE AOF");
             let form = if self.magic(&base)?.1 { "RDB" } else { "RESP" };
             self.report.line(&format!("Start to check BASE AOF ({form} format)."));
+            let bytes = disk::metadata(&base.path).map_err(|error| reason(&error))?.bytes;
+            manifest.check_base(bytes).map_err(|short| short.to_string())?;
             self.part(&base)?;
         }
         if !manifest.increments.is_empty() {

@@ -8,10 +8,10 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::memory::{Uncounted, Working, occupied};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::{Processed, process};
-use ochre_engine::session::{Queued, Session, Wait, Watch};
+use ochre_engine::session::{Session, Wait};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::shard::Peer;
@@ -69,10 +69,8 @@ pub(crate) struct Connection {
     pub(crate) over_soft_since: Option<i64>,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
-    /// The buffers and the session's lists, which eviction cannot free.
+    /// The buffers, which eviction cannot free.
     uncounted: Uncounted,
-    /// Number of watched keys already accounted for, and their size in bytes.
-    watched: (usize, usize),
 }
 
 #[derive(Debug)]
@@ -123,7 +121,6 @@ impl Connection {
             over_soft_since: None,
             counted: 0,
             uncounted: Uncounted::default(),
-            watched: (0, 0),
         }
     }
 
@@ -388,6 +385,8 @@ impl Connection {
         if self.output.held() > SLACK * pending.max(WRITE_AT)
             && let Some(rest) = self.output.plain()
         {
+            // Eviction must not see the copy beside the original.
+            let _working = Working::begin();
             let mut trimmed = Output::default();
             trimmed.buffer().extend_from_slice(rest);
             self.output = trimmed;
@@ -397,33 +396,13 @@ impl Connection {
     /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`].
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
-        let session = &self.session;
-        let watches = &session.watches;
-        if watches.len() != self.watched.0 {
-            // The list is append-only until cleared, so only its new tail needs counting.
-            let from = if watches.len() > self.watched.0 { self.watched } else { (0, 0) };
-            let grown =
-                watches[from.0..].iter().map(|watch| watch.name.capacity() + size_of::<Watch>());
-            self.watched = (watches.len(), from.1 + grown.sum::<usize>());
-        }
-        let queued = session
-            .multi
-            .as_ref()
-            .map_or(0, |multi| multi.bytes + multi.queue.capacity() * size_of::<Queued>());
-        let waiter = session.blocked().and_then(|blocked| blocked.waiter.as_ref());
-        let waits = waiter.map_or(0, |waiter| {
-            waiter.command.keys.iter().map(|key| key.capacity() + size_of::<Vec<u8>>()).sum()
-        });
+        let lists = self.session.memory();
         let input = self.input.len() + self.input.room();
-        let lists = self.watched.1
-            + queued
-            + waits
-            + session.subscriptions.as_ref().map_or(0, |held| held.bytes())
-            + session.tracking.as_ref().map_or(0, |tracking| tracking.prefix_bytes);
+        let ranges = self.parser.held();
         // The large strings in the output are shared with the keys.
-        self.uncounted.set(occupied(input) + occupied(self.output.capacity()) + lists);
+        self.uncounted.set(occupied(input) + occupied(self.output.capacity()) + ranges);
         let fixed = size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + BOOKS;
-        fixed + self.socket.held() + input + self.output.held() + lists
+        fixed + self.socket.held() + input + ranges + self.output.held() + lists
     }
 
     /// Frees the spare buffer capacity of an idle client.

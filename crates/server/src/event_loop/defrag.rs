@@ -6,7 +6,8 @@
 //! every shard in steps of [`STEP_NS`].
 //!
 //! With `maxmemory`, resident memory has a bound too. Above it, free pages are returned at once, and
-//! a pass runs with [`URGENT_PERCENT`] of the time.
+//! a pass runs with [`URGENT_PERCENT`] of the time. If resident memory grows all the same, every event
+//! loop gives the pass that share. This back-pressure keeps writers from outrunning it.
 //!
 //! Invariants: the task holds one shard lock at a time, for one step, and never waits for a lock.
 //! All its state is here, so a pass can be abandoned at any point.
@@ -17,6 +18,7 @@
 use ochre_base::memory;
 use ochre_config::defrag::DefragSettings;
 use ochre_engine::engine::Engine;
+use ochre_engine::state::config::RuntimeConfig;
 use ochre_keyspace::db::{DbCursor, Defragged};
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::shard::DbIndex;
@@ -41,6 +43,8 @@ const RETRY_NS: u64 = 60_000_000_000;
 const LOOK_NS: u64 = 5_000_000;
 /// The share of the event loop's time that a pass takes while resident memory is above its bound.
 const URGENT_PERCENT: u64 = 80;
+/// Time that an event loop gives to a pass at once, while writers outrun it.
+const BACK_PRESSURE_NS: u64 = 2_000_000;
 /// Resident bytes that the process needs beside its allocations.
 const OVERHEAD: usize = 10 << 20;
 
@@ -57,6 +61,10 @@ pub(crate) struct Defragmenter {
     /// Time of the next look at resident memory, and the time between two of them.
     look_due_ns: u64,
     look_ns: u64,
+    /// Resident bytes when the last pass became urgent.
+    urgent_from: usize,
+    /// Resident memory has grown during an urgent pass.
+    is_outrun: bool,
 }
 
 /// Sums over the shards that the current survey has visited.
@@ -108,52 +116,72 @@ impl Defragmenter {
             due_ns: 0,
             look_due_ns: 0,
             look_ns: LOOK_NS,
+            urgent_from: 0,
+            is_outrun: false,
         }
     }
 
-    /// Keeps resident memory near `maxmemory`, which is not 0.
+    /// Keeps resident memory near `maxmemory`, which is not 0. `began_ns` is the time before the caller
+    /// has waited for the task. Returns the time of its next call.
     pub(crate) fn bound_resident(
         &mut self,
-        maxmemory: usize,
-        settings: &DefragSettings,
-        now_ns: u64,
-    ) {
-        if !self.is_look_due(now_ns) {
-            return;
+        engine: &Engine,
+        runtime: &RuntimeConfig,
+        clock: &Clock,
+        began_ns: u64,
+    ) -> u64 {
+        if self.slabs.is_none() {
+            return u64::MAX;
         }
-        let unused = maxmemory.saturating_sub(memory::counted());
-        let bound = memory::used() + unused + maxmemory / 8 + OVERHEAD;
-        let mut is_over = resident_anonymous() > bound;
-        if is_over {
-            allocator::purge();
-            // Some room must be gained, or the next purge would follow at once.
-            is_over = resident_anonymous() > bound - maxmemory / 32;
+        let settings = &runtime.settings.defrag;
+        if began_ns >= self.look_due_ns || self.is_outrun && self.pass.is_none() {
+            let may_pass = settings.is_on && !engine.loading.is_on();
+            self.look(runtime.maxmemory, may_pass, began_ns);
+            self.look_due_ns = began_ns + self.look_ns;
         }
-        match &mut self.pass {
-            Some(pass) => pass.is_urgent = is_over,
-            None if is_over && !settings.is_on => self.look_ns = (2 * self.look_ns).min(RETRY_NS),
-            None if is_over => {
-                self.pass = Some(Pass { is_urgent: true, began_ns: now_ns, ..Pass::default() });
-                self.due_ns = now_ns;
-                self.look_ns = (2 * self.look_ns).min(RETRY_NS);
+        if !self.is_outrun {
+            return self.look_due_ns;
+        }
+        let end_ns = began_ns + BACK_PRESSURE_NS;
+        let mut now_ns = clock.ticks_ns();
+        while now_ns < end_ns && self.continue_pass(engine, settings, clock, now_ns) {
+            now_ns = clock.ticks_ns();
+        }
+        now_ns + BACK_PRESSURE_NS * (100 - URGENT_PERCENT) / URGENT_PERCENT
+    }
+
+    /// Measures resident memory, and begins or ends the urgency of a pass.
+    fn look(&mut self, maxmemory: usize, may_pass: bool, now_ns: u64) {
+        let Some(resident) = resident_above_bound(maxmemory) else {
+            if let Some(pass) = &mut self.pass {
+                pass.is_urgent = false;
             }
-            None => {}
+            self.is_outrun = false;
+            self.look_ns = LOOK_NS;
+            return;
+        };
+        let has_grown = resident > self.urgent_from + maxmemory / 64;
+        if self.pass.as_ref().is_some_and(|pass| pass.is_urgent) {
+            self.is_outrun |= has_grown;
+        } else {
+            // A pass goes on with the back-pressure unless the one before has stopped the growth.
+            self.is_outrun &= has_grown;
+            self.urgent_from = resident;
+            self.look_ns = (2 * self.look_ns).min(RETRY_NS);
+            if may_pass {
+                let new = Pass { began_ns: now_ns, ..Pass::default() };
+                self.pass.get_or_insert(new).is_urgent = true;
+                self.due_ns = now_ns;
+            }
         }
-        if !is_over {
+        if has_grown {
             self.look_ns = LOOK_NS;
         }
-        self.look_due_ns = now_ns + self.look_ns;
     }
 
-    /// Time until the next step of a pass, in nanoseconds; `None` if no pass is running. The survey
-    /// needs no wake-up.
-    pub(crate) fn wait_ns(&self, clock: &Clock) -> Option<u64> {
-        self.pass.as_ref().map(|_| self.due_ns.saturating_sub(clock.ticks_ns()))
-    }
-
-    /// Whether [`Defragmenter::bound_resident`] has work.
-    pub(crate) fn is_look_due(&self, now_ns: u64) -> bool {
-        self.slabs.is_some() && now_ns >= self.look_due_ns
+    /// Time of the next step of a pass; `None` if no pass is running. The survey needs no wake-up.
+    pub(crate) fn step_due_ns(&self) -> Option<u64> {
+        self.pass.as_ref().map(|_| self.due_ns)
     }
 
     /// Runs one defragmentation step if it is due.
@@ -199,14 +227,15 @@ impl Defragmenter {
         }
     }
 
+    /// Runs one step. Returns whether the next one could follow at once.
     fn continue_pass(
         &mut self,
         engine: &Engine,
         settings: &DefragSettings,
         clock: &Clock,
         now_ns: u64,
-    ) {
-        let Some(pass) = &mut self.pass else { return };
+    ) -> bool {
+        let Some(pass) = &mut self.pass else { return false };
         let is_late = || clock.ticks_ns() >= now_ns + STEP_NS;
         let mut step = Defrag::new(self.slabs.as_ref().map(|slabs| slabs as &dyn Heap), &is_late);
         let outcome = allocator::without_thread_cache(|| pass.step(&engine.shards, &mut step));
@@ -232,6 +261,7 @@ impl Defragmenter {
             Some(Defragged::Blocked) => self.due_ns = now_ns + IDLE_NS,
             None => self.due_ns = self.due_ns.max(now_ns + STEP_NS),
         }
+        outcome == Some(Defragged::Paused)
     }
 
     fn end_pass(&mut self, engine: &Engine, now_ns: u64) {
@@ -241,6 +271,18 @@ impl Defragmenter {
         stats.finished_ms += std::mem::take(&mut stats.current_ms);
         stats.running_percent = 0;
     }
+}
+
+/// The resident bytes, if they are above their bound even after free pages have been returned.
+fn resident_above_bound(maxmemory: usize) -> Option<usize> {
+    let unused = maxmemory.saturating_sub(memory::counted());
+    let bound = memory::used() + unused + maxmemory / 8 + OVERHEAD;
+    if resident_anonymous() <= bound {
+        return None;
+    }
+    allocator::purge();
+    // Some room must be gained, or the next purge would follow at once.
+    Some(resident_anonymous()).filter(|resident| *resident > bound - maxmemory / 32)
 }
 
 impl Survey {

@@ -15,6 +15,7 @@ use ochre_engine::maintenance::{expiry, field_expiry};
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::expire::Expired;
+use ochre_os::sync::Mutex;
 
 use crate::event_loop::defrag::Defragmenter;
 use crate::process::clock::Clock;
@@ -46,7 +47,11 @@ pub(crate) struct Maintenance {
     has_keys_left: bool,
     has_fields_left: bool,
     files_at_ms: i64,
-    defrag: Option<Defragmenter>,
+    defrag: &'static Mutex<Defragmenter>,
+    /// Time of the next step of defragmentation. Only loop 0 has one.
+    defrag_due_ns: Option<u64>,
+    /// Time of the next look at resident memory.
+    resident_due_ns: u64,
     huge_pages: HugePages,
 }
 
@@ -55,13 +60,8 @@ fn over_maxmemory(worker: &Worker) -> bool {
     worker.runtime.maxmemory > 0 && ochre_base::memory::counted() > worker.runtime.maxmemory
 }
 
-fn is_near_maxmemory(worker: &Worker) -> bool {
-    let limit = worker.runtime.maxmemory;
-    limit > 0 && ochre_base::memory::counted() > limit - limit / 8
-}
-
 impl Maintenance {
-    pub(crate) fn new(owner: usize, loops: usize) -> Self {
+    pub(crate) fn new(owner: usize, loops: usize, defrag: &'static Mutex<Defragmenter>) -> Self {
         Self {
             owner,
             loops,
@@ -72,7 +72,9 @@ impl Maintenance {
             has_keys_left: false,
             has_fields_left: false,
             files_at_ms: 0,
-            defrag: (owner == 0).then(Defragmenter::new),
+            defrag,
+            defrag_due_ns: None,
+            resident_due_ns: 0,
             huge_pages: HugePages::begin(),
         }
     }
@@ -87,15 +89,13 @@ impl Maintenance {
         let ms = match self.more {
             true if self.credit_ns >= STEP_NS => 0,
             true => 1,
-            // Other loops may write much while this one sleeps.
-            false if self.owner == 0 && is_near_maxmemory(worker) => Self::look_ms(worker).min(20),
             false => Self::look_ms(worker),
         };
         self.defrag_wait_ns(clock).map_or(ms, |ns| ms.min(ns.div_ceil(1_000_000)))
     }
 
     fn defrag_wait_ns(&self, clock: &Clock) -> Option<u64> {
-        self.defrag.as_ref()?.wait_ns(clock)
+        Some(self.defrag_due_ns?.saturating_sub(clock.ticks_ns()))
     }
 
     /// Runs the next step as soon as the time budget allows.
@@ -114,12 +114,13 @@ impl Maintenance {
 
     /// Whether a maintenance step is due.
     pub(crate) fn is_due(&self, worker: &Worker, clock: &Clock) -> bool {
-        let watches_resident = |defrag: &Defragmenter| {
-            worker.runtime.maxmemory > 0 && defrag.is_look_due(clock.ticks_ns())
-        };
         self.is_look_due(worker, clock)
             || self.defrag_wait_ns(clock) == Some(0)
-            || self.defrag.as_ref().is_some_and(watches_resident)
+            || self.is_resident_due(worker, clock)
+    }
+
+    fn is_resident_due(&self, worker: &Worker, clock: &Clock) -> bool {
+        worker.runtime.maxmemory > 0 && clock.ticks_ns() >= self.resident_due_ns
     }
 
     fn is_look_due(&self, worker: &Worker, clock: &Clock) -> bool {
@@ -139,15 +140,16 @@ impl Maintenance {
 
     /// Runs one step at the end of an iteration, if due.
     pub(crate) fn run(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock) {
-        if let Some(defrag) = &mut self.defrag {
-            if worker.runtime.maxmemory > 0 {
-                defrag.bound_resident(
-                    worker.runtime.maxmemory,
-                    &worker.runtime.settings.defrag,
-                    clock.ticks_ns(),
-                );
-            }
-            defrag.step(engine, &worker.runtime.settings.defrag, clock);
+        let settings = &worker.runtime.settings.defrag;
+        if self.is_resident_due(worker, clock) {
+            let began_ns = clock.ticks_ns();
+            self.resident_due_ns =
+                self.defrag.lock().bound_resident(engine, &worker.runtime, clock, began_ns);
+        }
+        if self.owner == 0 {
+            let mut defrag = self.defrag.lock();
+            defrag.step(engine, settings, clock);
+            self.defrag_due_ns = defrag.step_due_ns();
         }
         // Data that is being loaded neither expires nor is evicted.
         self.more &= !engine.loading.is_on();

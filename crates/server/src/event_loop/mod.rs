@@ -20,7 +20,7 @@
 mod accept;
 mod connection;
 mod connections;
-mod defrag;
+pub(crate) mod defrag;
 mod hand_off;
 mod limits;
 mod maintenance;
@@ -48,6 +48,7 @@ use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
 use ochre_engine::worker::Worker;
 use ochre_net::input::SCRATCH;
 use ochre_os::poll::{Events, Poll, Registry, Token, Waker};
+use ochre_os::sync::Mutex;
 use ochre_os::thread;
 use ochre_resp::request::ArgRange;
 
@@ -93,6 +94,8 @@ pub(crate) struct Shared {
     pub(crate) unix_path: String,
     /// The thread pool of the event loops.
     pub(crate) pool: ThreadPool,
+    /// The defragmentation task. Its holder waits for no shard.
+    pub(crate) defrag: Mutex<defrag::Defragmenter>,
 }
 
 /// Interrupts an event loop's poll. Does nothing after the loop has ended.
@@ -238,7 +241,8 @@ impl EventLoop {
         poll: LoopPoll,
         worker: Box<Worker>,
     ) -> Self {
-        let maintenance = Maintenance::new(usize::from(worker.index), shared.intakes.len());
+        let maintenance =
+            Maintenance::new(usize::from(worker.index), shared.intakes.len(), &shared.defrag);
         let mut event_loop = Self::spare(engine, shared, worker);
         event_loop.io.maintenance = Some(Box::new(maintenance));
         event_loop.io.poll = Some(poll);

@@ -25,8 +25,10 @@ pub(crate) mod save;
 mod share;
 pub(crate) mod sync;
 
+use ochre_base::backlen::Backlen;
 use ochre_base::compat::{Compat, Predecessor, Readers};
 use ochre_config::Settings;
+use ochre_engine::state::transfer::ReplicaVersion;
 use ochre_rdb::{Content, Dialect};
 
 /// The purpose of a snapshot.
@@ -37,10 +39,7 @@ enum Reader {
     /// The base file of this server's AOF.
     AofBase,
     /// A full synchronization of a connected replica.
-    Replica {
-        /// The replica supports Valkey 9's RDB format.
-        valkey: bool,
-    },
+    Replica(ReplicaVersion),
 }
 
 /// The output format of a snapshot.
@@ -50,6 +49,8 @@ struct Form {
     server: Compat,
     /// The version that the file bears.
     version: &'static str,
+    /// The data has come from no other server, and no setting names one.
+    is_native: bool,
     dialect: Dialect,
     /// The explicitly requested format, if any. Values that its readers cannot load are rejected.
     strict: Option<&'static str>,
@@ -58,28 +59,41 @@ struct Form {
 impl Form {
     /// Chooses a snapshot's format: see [`Dialect::choose`]. `save-format` applies to files only.
     fn of(settings: &Settings, predecessor: Predecessor, reader: Reader, content: Content) -> Self {
-        let asked = settings.save_format.filter(|_| !matches!(reader, Reader::Replica { .. }));
+        let asked = settings.save_format.filter(|_| !matches!(reader, Reader::Replica(_)));
         let readers = Readers::new(settings.save_format, settings.compat, predecessor);
         let dialect = match reader {
             Reader::File | Reader::AofBase => Dialect::choose(readers, content),
-            Reader::Replica { valkey: true } if content.has_field_expiry => Dialect::VALKEY_9,
+            Reader::Replica(version) if version.reads_valkey() && content.has_field_expiry => {
+                Dialect::VALKEY_9
+            }
             // All replicas that read Valkey 9's format read this one, which stores more about
             // stream consumers.
-            Reader::Replica { valkey: true } => Dialect::REDIS_7_2,
-            Reader::Replica { valkey: false } if content.has_field_expiry => Dialect::REDIS_8,
+            Reader::Replica(version) if version.reads_valkey() => Dialect::REDIS_7_2,
+            Reader::Replica(_) if content.has_field_expiry => Dialect::REDIS_8,
             // A replica of Redis does not tell its version.
-            Reader::Replica { valkey: false } => {
-                Dialect::choose(Readers { named: None, ..readers }, content)
+            Reader::Replica(_) => Dialect::choose(Readers { named: None, ..readers }, content),
+        };
+        let backlen = match reader {
+            Reader::Replica(ReplicaVersion::Valkey91) => Some(Backlen::Short),
+            Reader::Replica(ReplicaVersion::Valkey8 | ReplicaVersion::Valkey90) => {
+                Some(Backlen::Wide)
             }
+            // Redis 8.8 with `repl-rdb-channel no` looks like an older one.
+            Reader::Replica(ReplicaVersion::OlderRedis) if predecessor != Predecessor::Redis88 => {
+                Some(Backlen::Wide)
+            }
+            _ => readers.backlen,
         };
         let server = if asked == readers.named { readers.server() } else { settings.compat };
-        let dialect = dialect.read_by(readers).compress(settings.rdb_compression);
+        let dialect =
+            dialect.read_by(Readers { backlen, ..readers }).compress(settings.rdb_compression);
         let strict = asked.map(|server| match server {
             Compat::Redis70 => "redis-7.0",
             Compat::Redis72 => "redis-7.2",
             Compat::Redis8 => "redis-8",
             Compat::Valkey9 => "valkey-9",
         });
-        Self { server, version: readers.version_of(server), dialect, strict }
+        let is_native = readers.backlen.is_none();
+        Self { server, version: readers.version_of(server), is_native, dialect, strict }
     }
 }

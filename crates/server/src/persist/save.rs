@@ -31,7 +31,7 @@ use ochre_resp::push_command;
 
 use super::aof::command_base;
 use super::capture::{Encoded, Records};
-use super::load::LINEAGE_FIELD;
+use super::load::{LINEAGE_FIELD, NATIVE_FIELD};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
@@ -121,7 +121,7 @@ pub(super) fn write_base(
     }
     let dialect = cut.form.dialect.common();
     let snapshot = cut.write(engine, settings, &path.with_extension("rdb"), true)?;
-    command_base::translate(engine, &snapshot, path, &dialect, &definitions)
+    command_base::translate(engine, &snapshot, path, &dialect, &definitions, now)
 }
 
 /// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
@@ -266,7 +266,7 @@ impl Cut {
             at_cut();
             // After a restart, a replica that lacks a write must synchronize in full.
             let is_sound = engine.primary_link.divergence().is_none();
-            if !is_sound && matches!(reader, Reader::Replica { .. }) {
+            if !is_sound && matches!(reader, Reader::Replica(_)) {
                 log::warning(
                     "No snapshot is sent, because this replica lacks a write of its primary",
                 );
@@ -412,7 +412,7 @@ pub(super) fn empty(engine: &'static Engine, path: &Path, now: Now) -> io::Resul
         return without_keys(engine, path, now, Reader::AofBase, true)?.finish();
     }
     let snapshot = without_keys(engine, &path.with_extension("rdb"), now, Reader::AofBase, true)?;
-    command_base::translate(engine, &snapshot, path, &Dialect::REDIS_7_0, &[])
+    command_base::translate(engine, &snapshot, path, &Dialect::REDIS_7_0, &[], now)
 }
 
 /// Writes a file without keys.
@@ -464,6 +464,9 @@ fn header(
         (b"ctime", ctime.as_bytes()),
         (b"used-mem", used.as_bytes()),
     ];
+    if form.is_native {
+        facts.push((NATIVE_FIELD, b"1"));
+    }
     let fields = origin.map(Origin::fields).unwrap_or_default();
     facts.extend(fields.iter().map(|(name, value)| (*name, value.as_bytes())));
     facts.push((b"aof-base", if is_aof_base { b"1" } else { b"0" }));

@@ -285,7 +285,7 @@ fn refuse(engine: &Engine, requests: &[SyncRequest]) {
 
 /// The RDB format for replicas with identical requirements.
 fn reader(requests: &[SyncRequest]) -> Reader {
-    Reader::Replica { valkey: requests.iter().all(|request| request.wants.reads_valkey) }
+    Reader::Replica(requests.first().map(|request| request.wants.reader).unwrap_or_default())
 }
 
 fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io::Result<()> {
@@ -441,7 +441,7 @@ mod tests {
     #[test]
     fn replicas_that_want_the_same_share_a_snapshot() {
         let mut all = [waiting(1, 1000, true), waiting(2, 2000, true), waiting(3, 1000, true)];
-        all[1].request.wants.reads_valkey = true;
+        all[1].request.wants.reader = ochre_engine::state::transfer::ReplicaVersion::Valkey91;
         assert_eq!(due((true, 5000, 0), &all, 1000), "Later(5000)");
         assert_eq!(due((true, 5000, 0), &all, 6000), "Stream([1, 3])");
         assert_eq!(due((true, 5000, 0), &all[1..2], 7000), "Stream([2])");

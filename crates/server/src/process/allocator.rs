@@ -5,11 +5,13 @@
 //! to a doubling, then pages), so that the count is what the heap really holds.
 //!
 //! Defragmentation asks here which allocations lie in sparse slabs ([`Slabs`]), and replaces them
-//! while the thread cache is bypassed ([`without_thread_cache`]).
+//! while the thread cache is bypassed ([`without_thread_cache`]). A copy stays in the jemalloc arena of
+//! its original, where it fills a hole. In another arena it would take new pages, long before the
+//! old slab is empty.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::c_int;
+use std::ffi::{c_int, c_uint};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ::tikv_jemalloc_sys as sys;
@@ -27,6 +29,8 @@ static IS_GLOBAL: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static BYPASS_CACHE: Cell<bool> = const { Cell::new(false) };
+    /// jemalloc's flag for the arena of the allocation that is being moved; 0 for the thread's own.
+    static ARENA_FLAG: Cell<c_int> = const { Cell::new(0) };
 }
 
 /// The server's allocator: jemalloc, with its bytes counted.
@@ -47,7 +51,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe {
             match bypass_flags(layout) {
                 None => Jemalloc.alloc(layout),
-                Some(flags) => sys::mallocx(layout.size(), flags).cast(),
+                Some(flags) => sys::mallocx(layout.size(), flags | ARENA_FLAG.get()).cast(),
             }
         }
     }
@@ -100,6 +104,7 @@ pub(crate) fn without_thread_cache<R>(work: impl FnOnce() -> R) -> R {
     BYPASS_CACHE.set(true);
     let result = work();
     BYPASS_CACHE.set(false);
+    ARENA_FLAG.set(0);
     result
 }
 
@@ -108,6 +113,8 @@ pub(crate) fn without_thread_cache<R>(work: impl FnOnce() -> R) -> R {
 pub(crate) struct Slabs {
     /// The numeric name of `experimental.utilization.query`.
     query: [usize; 3],
+    /// The numeric name of `arenas.lookup`.
+    lookup: [usize; 2],
 }
 
 /// The result of `experimental.utilization.query`.
@@ -133,29 +140,44 @@ impl Slabs {
         let mut query = [0; 3];
         tikv_jemalloc_ctl::raw::name_to_mib(b"experimental.utilization.query\0", &mut query)
             .ok()?;
-        Some(Self { query })
+        let mut lookup = [0; 2];
+        tikv_jemalloc_ctl::raw::name_to_mib(b"arenas.lookup\0", &mut lookup).ok()?;
+        Some(Self { query, lookup })
     }
-}
 
-impl Heap for Slabs {
-    fn should_move(&self, allocation: Allocation<'_>) -> bool {
-        let (mut address, mut slab) = (allocation.as_ptr(), Utilization::default());
-        let mut len = size_of::<Utilization>();
+    /// Asks one of the two controls about an allocation. `T` consists of integers.
+    fn ask<T: Default>(&self, control: &[usize], allocation: &Allocation<'_>) -> Option<T> {
+        let mut address = allocation.as_ptr();
+        let mut answer = T::default();
+        let mut len = size_of::<T>();
         // SAFETY: `Allocation` vouches for a live allocation of the global allocator, which is
-        // jemalloc since `self` exists. The control reads one pointer and writes `len` bytes of
-        // integers; it fails without writing if it expects other lengths.
+        // jemalloc since `self` exists. Both controls read one pointer and write at most `len` bytes
+        // of integers. They fail if they expect other lengths.
         let error = unsafe {
             sys::mallctlbymib(
-                self.query.as_ptr(),
-                self.query.len(),
-                (&raw mut slab).cast(),
+                control.as_ptr(),
+                control.len(),
+                (&raw mut answer).cast(),
                 &raw mut len,
                 (&raw mut address).cast(),
                 size_of::<*const u8>(),
             )
         };
-        let is_current = address.addr().wrapping_sub(slab.current_slab) < slab.slab_bytes;
-        error == 0 && !is_current && slab.free_regions * SPARSE >= slab.regions
+        (error == 0).then_some(answer)
+    }
+}
+
+impl Heap for Slabs {
+    fn should_move(&self, allocation: Allocation<'_>) -> bool {
+        let Some(slab) = self.ask::<Utilization>(&self.query, &allocation) else { return false };
+        let offset = allocation.as_ptr().addr().wrapping_sub(slab.current_slab);
+        let is_current = offset < slab.slab_bytes;
+        if is_current || slab.free_regions * SPARSE < slab.regions {
+            return false;
+        }
+        let arena = self.ask::<c_uint>(&self.lookup, &allocation);
+        ARENA_FLAG.set(arena.map_or(0, |index| sys::MALLOCX_ARENA(index as usize)));
+        true
     }
 }
 

@@ -19,8 +19,10 @@ use ochre_engine::state::config::RuntimeConfig;
 use ochre_engine::state::mailbox::{Mailbox, Message};
 use ochre_engine::worker::Worker;
 use ochre_keyspace::lazyfree::{self, LazyFree};
+use ochre_os::sync::Mutex;
 
 use crate::cluster::driver::Driver;
+use crate::event_loop::defrag::Defragmenter;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
 use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, holds};
@@ -96,6 +98,7 @@ pub(crate) fn assemble(
         client_memory: (0..intakes.len()).map(|_| AtomicI64::new(0)).collect(),
         intakes,
         aof: Aof::default(),
+        defrag: Mutex::new(Defragmenter::new()),
         oom_score: OomScore::default(),
         unix_path: settings.unixsocket.iter().map(|path| path.display().to_string()).collect(),
     }));
@@ -203,6 +206,7 @@ impl Running {
         shared.aof.finish(engine);
         // There is such a file only if a background save is running.
         drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
+        crate::persist::aof::rewrite::remove_temporary(&engine.runtime().0.settings);
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
             log::notice("Removing the unix socket file.");

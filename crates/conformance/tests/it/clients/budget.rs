@@ -98,6 +98,9 @@ fn no_script_evicts_a_key_or_causes_oom() {
             for script in [
                 "local t = {} for i = 1, 1e6 do t[i] = i end return 1",
                 "return #redis.call('SMEMBERS', KEYS[1])",
+                "return #redis.call('ECHO', ('x'):rep(4e6))",
+                "redis.pcall('GET', ('x'):rep(4e6), {}) return 1",
+                "for i = 1, 2e5 do redis.call('SCARD', KEYS[1]) end return 1",
                 "return #redis.call('SORT_RO', KEYS[1], 'ALPHA', 'LIMIT', 0, 1)",
             ] {
                 assert!(client.cmd(&["EVAL_RO", script, "1", "set"]).integer().is_some());
@@ -106,6 +109,55 @@ fn no_script_evicts_a_key_or_causes_oom() {
         assert_eq!(client.shown("SET after 1"), "OK");
         assert_eq!(client.info("stats", "evicted_keys"), "0");
     }
+}
+
+#[test]
+fn the_state_of_a_client_causes_no_oom() {
+    let server = Server::ochre(&["--save", ""]);
+    let mut admin = server.client();
+    let long = "x".repeat(4 << 20);
+    leave_room(&mut admin, 2 * MB);
+    beside_a_writer(&server, || {
+        for command in [
+            &["GET", &long][..],
+            &["WATCH", &long],
+            &["CLIENT", "SETNAME", &long],
+            &["CLIENT", "SETINFO", "lib-name", &long],
+            &["SUBSCRIBE", &long],
+            &["PSUBSCRIBE", &long],
+            &["EVAL_RO", "return 1", "1", &long],
+        ] {
+            let mut client = server.client();
+            client.line("CLIENT TRACKING on");
+            assert!(!matches!(client.cmd(command), Value::Error(_)), "{}", command[0]);
+            assert_eq!(admin.shown("SET after 1"), "OK", "{}", command[0]);
+        }
+        let mut blocked = server.client();
+        blocked.send(&["XREAD", "BLOCK", "0", "STREAMS", &long, "$"]);
+        let mut unfinished = server.client();
+        let request = format!("*900000\r\n{}", "$1\r\na\r\n".repeat(500_000));
+        unfinished.send_raw(request.as_bytes());
+        wait_until("both requests are read", || {
+            let list = admin.line("CLIENT LIST");
+            let list = String::from_utf8_lossy(list.bytes().unwrap());
+            let is_read = list.contains(&format!("qbuf={} ", request.len()));
+            (is_read && admin.info("clients", "blocked_clients") == "1").then_some(())
+        });
+        assert_eq!(admin.shown("SET after 1"), "OK");
+    });
+}
+
+#[test]
+fn the_tracking_table_is_bounded_in_bytes() {
+    let server = Server::ochre(&["--tracking-table-max-keys", "100"]);
+    let mut client = server.client();
+    client.line("CLIENT TRACKING on");
+    for letter in ["a", "b", "c", "d"] {
+        client.cmd(&["GET", &letter.repeat(400_000)]);
+    }
+    wait_until("the table is trimmed", || {
+        client.info("stats", "tracking_total_keys").parse().ok().filter(|keys: &u64| *keys <= 2)
+    });
 }
 
 #[test]
@@ -148,6 +200,13 @@ fn a_small_request_cannot_take_much_memory() {
     is_over_budget(client, &["JSON.GET", "json", &many]);
     is_over_budget(client, &["JSON.GET", "deep", "INDENT", &text, "$"]);
     is_over_budget(client, &["FT.SEARCH", "h", "word", "HIGHLIGHT", "TAGS", &tag, &tag]);
+    let word = "w".repeat(1_000_000);
+    for query in ["$p ", "\"$p\" "].map(|part| part.repeat(300)) {
+        is_over_budget(
+            client,
+            &["FT.SEARCH", "h", &query, "PARAMS", "2", "p", &word, "DIALECT", "2"],
+        );
+    }
     let copies = String::from_iter((0..200).map(|n| format!(" APPLY upper(@text) AS t{n}")));
     let aggregate = format!("FT.AGGREGATE h * LOAD 1 text{copies}");
     is_over_budget(client, &line::words(&aggregate));
@@ -174,6 +233,7 @@ fn a_write_over_its_budget_has_changed_nothing() {
     let client = &mut server.client();
     sample::fill(client, 5000);
     let long = format!("\"{}\"", "x".repeat(50_000));
+    client.line("SETRANGE large 1000000 x");
     client.line("CONFIG SET command-memory-limit 100kb");
     let before = client.line("DEBUG DIGEST");
     is_over_budget(client, &["JSON.SET", "json", "$.a[*].n", &long]);
@@ -185,9 +245,51 @@ fn a_write_over_its_budget_has_changed_nothing() {
         "ZUNIONSTORE list 2 sorted-set geo",
         "COPY sorted-set string REPLACE",
         "BF.RESERVE new 0.0001 10000000",
+        "BF.RESERVE new 0.01 1000000",
+        "CF.RESERVE new 1000000",
+        "CMS.INITBYDIM new 250000 1",
+        "TOPK.RESERVE new 1 125000 1 0.9",
+        "BITOP NOT new large",
+        "BITOP OR string large large",
     ] {
         is_over_budget(client, &line::words(command));
     }
+    assert_eq!(client.line("DEBUG DIGEST"), before);
+}
+
+#[test]
+fn a_write_over_its_budget_is_not_logged() {
+    let server = crate::support::debug_server(&["--appendonly", "yes"]);
+    let client = &mut server.client();
+    client.cmd(&["ZADD", "source", "1", &"m".repeat(1_000_000)]);
+    client.line("CONFIG SET command-memory-limit 100kb");
+    is_over_budget(client, &line::words("ZUNIONSTORE new 1 source AGGREGATE COUNT"));
+    client.line("CONFIG SET command-memory-limit 0");
+    assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
+    assert_eq!(client.integer("EXISTS new"), 0);
+}
+
+#[test]
+fn a_sketch_costs_its_full_size() {
+    let server = crate::support::debug_server(&["--save", ""]);
+    let client = &mut server.client();
+    let empty = counted(client);
+    client.line("BF.RESERVE large 0.01 3000000");
+    assert!(counted(client) > empty + 3 * MB);
+    let payload = client.line("DUMP large");
+    let header = client.line("BF.SCANDUMP large 0");
+    let header = header.items().unwrap()[1].bytes().unwrap();
+    client.line("BF.RESERVE bloom 1e-100 2 EXPANSION 32768");
+    client.line("CF.RESERVE cuckoo 128 BUCKETSIZE 1 EXPANSION 32768");
+    client.line("CF.INSERT cuckoo ITEMS a a");
+    let before = client.line("DEBUG DIGEST");
+    client.line("CONFIG SET command-memory-limit 1mb");
+    for command in ["DUMP large", "BF.MADD bloom a b c", "CF.ADD cuckoo a"] {
+        is_over_budget(client, &line::words(command));
+    }
+    is_over_budget(client, &[&b"RESTORE"[..], b"new", b"0", payload.bytes().unwrap()]);
+    is_over_budget(client, &[&b"BF.LOADCHUNK"[..], b"new", b"1", header]);
+    assert_eq!(client.shown("DEBUG RELOAD"), "OK");
     assert_eq!(client.line("DEBUG DIGEST"), before);
 }
 

@@ -120,6 +120,12 @@ fn list_has_the_peers_fields() {
     assert_eq!(value("id"), id.to_string());
 }
 
+#[test]
+fn no_client_has_the_id_zero() {
+    let server = Server::ochre(&[]);
+    assert_eq!(server.client().line("CLIENT LIST ID 0").bytes().unwrap(), b"");
+}
+
 /// The caller's `qbuf` counts its whole command, even if that arrived in pieces.
 #[test]
 fn a_command_in_two_pieces_counts_whole() {

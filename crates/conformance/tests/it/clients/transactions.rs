@@ -339,3 +339,13 @@ fn a_transaction_may_turn_replies_off() {
     let expected = b"+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n+OK\r\n$1\r\n2\r\n";
     assert_eq!(client.raw(expected.len()), expected);
 }
+
+#[test]
+fn a_silent_transaction_still_confirms_a_subscription() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("PING");
+    client.send_raw(b"MULTI\r\nCLIENT REPLY OFF\r\nSUBSCRIBE a\r\nEXEC\r\n");
+    let expected = b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n";
+    assert_eq!(client.raw(expected.len()), expected);
+}

@@ -68,6 +68,43 @@ fn a_long_read_ends_with_its_client_and_with_the_server() {
 }
 
 #[test]
+fn a_read_whose_arguments_multiply_its_work_can_be_killed() {
+    let server = Server::ochre(&["--io-threads", "1", "--save", ""]);
+    let mut admin = server.client();
+    let fill = "for i = 1, 5e4 do redis.call('SADD', 's', 'm' .. i) \
+        redis.call('GEOADD', 'z', 1, 1, i) redis.call('PFADD', 'p', i) end";
+    admin.cmd(&["EVAL", fill, "0"]);
+    admin.line("CMS.INITBYDIM cms 1 1000000");
+    for read in [
+        format!("SUNION{}", " s".repeat(100_000)),
+        format!("SINTERCARD 100000{}", " s".repeat(100_000)),
+        format!("ZUNION 100000{}", " z".repeat(100_000)),
+        format!("ZINTERCARD 100000{}", " z".repeat(100_000)),
+        format!("PFCOUNT{}", " p".repeat(500_000)),
+        format!("GEOSEARCH z BYPOLYGON 120000{}", " 0 0 2 0 1 2".repeat(40_000)),
+        format!("CMS.QUERY cms{}", " a".repeat(100_000)),
+    ] {
+        let words = Vec::from_iter(read.split(' '));
+        let _killed = begin(&server, &words);
+        assert_eq!(admin.integer("CLIENT KILL NAME slow"), 1, "{}", words[0]);
+        assert_eq!(admin.shown("SAVE"), "OK", "{}", words[0]);
+    }
+}
+
+#[test]
+fn a_match_that_could_take_minutes_is_refused() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let text = "x".repeat(1_000_000);
+    client.cmd(&["JSON.SET", "json", "$", &format!("[\"{text}\"]")]);
+    client.cmd(&["ARSET", "array", "0", &text]);
+    for read in [r#"JSON.GET json '$[?(@ =~ "PATTERN")]'"#, "ARGREP array - + RE PATTERN"] {
+        assert!(client.shown(&read.replace("PATTERN", "a[ab]{2000}[cd]")).contains("too complex"));
+        assert!(client.shown(&read.replace("PATTERN", "a[ab]+[cd]")).contains("[]"));
+    }
+}
+
+#[test]
 fn a_query_ends_at_its_timeout() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -130,6 +167,20 @@ fn whatever_waits_behind_an_endless_script_gets_an_answer() {
 }
 
 #[test]
+fn function_stats_names_a_function_that_was_not_yet_busy() {
+    let server = Server::ochre(&["--busy-reply-threshold", "300"]);
+    let library = format!("#!lua name=l\nredis.register_function('f', function() {ENDLESS} end)");
+    let mut admin = server.client();
+    let mut runner = server.client();
+    admin.cmd(&["FUNCTION", "LOAD", &library]);
+    runner.send(&["FCALL", "f", "0"]);
+    eventually("the function has begun", || server.log().contains("it has begun"));
+    let stats = admin.shown("FUNCTION STATS");
+    assert!(stats.starts_with(r#"["running_script", ["name", "f","#), "{stats}");
+    assert_eq!(admin.shown("FUNCTION KILL"), "OK");
+}
+
+#[test]
 fn a_function_on_a_replica_can_be_killed_in_every_state() {
     let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
     let other = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
@@ -173,6 +224,35 @@ fn readers_without_key_names_see_the_keys_of_a_slow_script() {
     assert_eq!(client.shown("RANDOMKEY"), r#""k""#);
     assert_eq!(client.integer("DBSIZE"), 1);
     assert!(client.info("keyspace", "db0").starts_with("keys=1,"));
+}
+
+#[test]
+fn info_counts_a_new_key_whose_shard_a_script_holds() {
+    for first in ["", "redis.call('DEL', KEYS[1])", "redis.call('DEL', 'k' .. #KEYS)"] {
+        let server = Server::ochre(&["--busy-reply-threshold", "60000"]);
+        let mut runner = server.client();
+        // No INFO may come between these two, because it would renew the counts.
+        runner.line("TS.CREATE k1 LABELS l v");
+        runner.send(&["EVAL", &format!("{first} {ENDLESS}"), "1", "k1"]);
+        eventually("the script has begun", || server.log().contains("it has begun"));
+        let mut client = server.client();
+        eventually("INFO has the key", || client.shown("INFO keyspace").contains("db0:keys=1,"));
+    }
+}
+
+#[test]
+fn a_long_pattern_is_refused_where_its_match_cannot_be_stopped() {
+    let server = Server::ochre(&[]);
+    let pattern = format!("*{}b*", "?a".repeat(1000));
+    for command in [
+        "PSUBSCRIBE",
+        "PUBSUB CHANNELS",
+        "COMMAND LIST FILTERBY PATTERN",
+        "FUNCTION LIST LIBRARYNAME",
+    ] {
+        let reply = server.client().shown(&format!("{command} {pattern}"));
+        assert_eq!(reply, "(err) ERR pattern is too long", "{command}");
+    }
 }
 
 #[test]

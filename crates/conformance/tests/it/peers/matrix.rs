@@ -268,6 +268,36 @@ impl Trial {
         }
     }
 
+    /// The peer follows an Ochre server whose data has come from no other server.
+    fn to_a_new_replica(&self) {
+        let primary = Server::ochre(&FAST);
+        let mut source = primary.client();
+        Self::write_edges(&mut source);
+        let replica = Server::start(&self.peer, &FAST);
+        let mut target = replica.client();
+        follow(&mut target, &primary);
+        wait_until("the link is up", || is_linked(&mut target).then_some(()));
+        self.check("a new replica", &self.contents(&mut source), &mut target);
+    }
+
+    /// The peer's snapshot becomes an AOF of commands. After a restart on it, Ochre saves for the peer.
+    fn through_a_restart(&mut self) {
+        let folder = Folder::new("matrix");
+        let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"];
+        let server = folder.run(&self.peer, &[]);
+        let mut client = server.client();
+        self.write(&mut client);
+        Self::write_edges(&mut client);
+        let wanted = self.contents(&mut client);
+        assert_eq!(client.shown("SAVE"), "OK");
+        stop(server);
+        stop(folder.run(&Program::Ochre, &options));
+        let server = folder.run(&Program::Ochre, &options);
+        assert_eq!(server.client().shown("SAVE"), "OK");
+        stop(server);
+        self.check("a restart", &wanted, &mut folder.run(&self.peer, &[]).client());
+    }
+
     /// MIGRATE takes all keys to Ochre and back. It uses DUMP and RESTORE.
     fn through_migrate(&mut self) {
         let servers = [&self.peer, &Program::Ochre].map(|program| Server::start(program, &[]));
@@ -409,7 +439,12 @@ fn both_ways(peer: Program) {
             &["--appendonly", "yes", "--aof-use-rdb-preamble", "no"],
         );
     }
+    trial.through_a_restart();
     trial.through_replication();
+    // Redis 6 cannot read the default format, and the handshake of Redis 8.0 is that of 8.8.
+    if trial.has_counters && trial.peer != Program::Redis8 {
+        trial.to_a_new_replica();
+    }
     trial.has_dates = false;
     trial.through_migrate();
     trial.through_slots();

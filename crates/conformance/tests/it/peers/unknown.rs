@@ -67,6 +67,16 @@ fn a_newer_version_loads_if_its_types_are_known() {
 }
 
 #[test]
+fn the_log_hides_the_names_of_keys_on_request() {
+    let (listener, port) = primary();
+    let options = ["--hide-user-data-from-log", "yes", "--replicaof", "127.0.0.1", &port];
+    let replica = Server::ochre(&[&NO_PASSWORD[..], &options].concat());
+    let _link = serve(&listener, &rdb("0012", JSON));
+    await_log(&replica, "'*redacted*' in DB 0");
+    assert!(!replica.log().contains("'doc'"), "{}", replica.log());
+}
+
+#[test]
 fn keys_of_unknown_types_are_named_and_skipped_only_on_request() {
     let (listener, port) = primary();
     let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();

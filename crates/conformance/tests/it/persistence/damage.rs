@@ -192,3 +192,28 @@ fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
         assert!(log.contains(&position), "{commands:?}: {position}{log}");
     }
 }
+
+#[test]
+fn a_base_of_commands_is_loaded_whole_or_not_at_all() {
+    const BASE: &str = "appendonlydir/appendonly.aof.2.base.aof";
+    let folder = written(&[]);
+    // `refusal` reads the first incremental file.
+    let options = ["--aof-use-rdb-preamble", "no", "--aof-disable-auto-gc", "yes"];
+    let mut server = folder.server(&[AOF, &options].concat());
+    let mut client = server.client();
+    client.line("BGREWRITEAOF");
+    await_idle(&mut client);
+    server.kill();
+    let earlier = "--port 0 --unixsocket socket --appendonly yes --recover-until time:1000000000";
+    let log = refusal(&folder, &Vec::from_iter(earlier.split(' ')));
+    assert!(log.contains("the base was written at"), "{log}");
+
+    let whole = fs::read_to_string(folder.join(BASE)).unwrap();
+    let last_command = whole.rfind('*').unwrap();
+    for damaged in ["", &whole[..last_command], &whole.replace("value:7:", "value:8:")] {
+        fs::write(folder.join(BASE), damaged).unwrap();
+        refusal(&folder, &["--check-aof", MANIFEST]);
+        let log = refused_start(&folder);
+        assert!(log.contains("a replica or a backup") && !log.contains("--fix"), "{log}");
+    }
+}

@@ -336,7 +336,8 @@ fn save_points_count_elements_as_redis_does() {
     });
     let commands = "SADD s a b c d e f, SREM s a b, SPOP s 2, SPOP s 9, HSET h a 1 b 2 c 3, HDEL h a b, \
         RPUSH l 1 1 2 3 4 5 6, LREM l 0 1, LPOP l 2, SORT l STORE sorted, LTRIM l 2 2, ZADD z 1 a 2 b 3 c 4 d 5 e 6 f, \
-        ZREM z a b, ZPOPMIN z 2, ZREMRANGEBYRANK z 0 1, GEOADD g 1 1 a 2 2 b, BITFIELD b SET u8 0 1 SET u8 8 1";
+        ZREM z a b, ZPOPMIN z 2, ZREMRANGEBYRANK z 0 1, GEOADD g 1 1 a 2 2 b, BITFIELD b SET u8 0 1 SET u8 8 1, \
+        PFADD p a b c, PFADD p a d e";
     for command in commands.split(", ") {
         let [ours, theirs] = clients.each_mut().map(|(client, _)| {
             client.line(command);

@@ -42,6 +42,10 @@ fn built_in_modules_are_named() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     assert!(client.shown("MODULE LIST").starts_with("[[\"name\", \"bf\", \"ver\", (int) "));
+    let modules = client.shown("MODULE LIST");
+    for name in ["bf", "ReJSON", "search", "timeseries"] {
+        assert!(modules.contains(&format!(r#""{name}", "ver", (int) 80800,"#)), "{modules}");
+    }
     assert!(client.shown("HELLO 2").contains("\"bf\""));
     assert!(client.shown("INFO modules").contains("module:name=bf,ver="));
     ok(&mut client, "BF.RESERVE filter 0.01 100");

@@ -420,3 +420,15 @@ fn a_pause_of_writes_holds_scripts() {
     control.cmd(&["CLIENT", "UNPAUSE"]);
     assert_eq!(client.reply(), Value::Integer(1));
 }
+
+/// The expected texts are those of Redis 8.8.
+#[test]
+fn numbers_reach_commands_in_their_shortest_exact_form() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    for (number, text) in [("19.99", "19.99"), ("-ARGV[1]", "0"), ("2^60", "1152921504606846976")] {
+        let script = format!("return redis.call('ECHO', {number})");
+        let reply = client.cmd(&["EVAL", &script, "0", "0"]);
+        assert_eq!(reply.bytes().unwrap(), text.as_bytes(), "{number}");
+    }
+}

@@ -25,6 +25,7 @@ use ochre_types::value::Type;
 use super::{count_all, parse_slot, visit_slot};
 use crate::cluster::DISABLED;
 use crate::context::Context;
+use crate::request::watch::bounded_pattern;
 use crate::state::registry::Row;
 
 const BAD_CURSOR: ReplyError = ReplyError::fixed("ERR Invalid cursor");
@@ -45,7 +46,7 @@ impl<'a> Query<'a> {
         while let Some(word) = options.take_next() {
             let value = options.need()?;
             match () {
-                () if is(word, "match") => query.pattern = Some(value),
+                () if is(word, "match") => query.pattern = Some(bounded_pattern(value)?),
                 () if is(word, "count") => {
                     let count = int(value)?;
                     query.count = usize::try_from(count).ok().filter(|n| *n > 0).ok_or(SYNTAX)?;

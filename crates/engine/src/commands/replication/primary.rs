@@ -22,10 +22,8 @@ use crate::state::clients::FLAG_REPLICA;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::replicas::{AckWait, Replica, Required};
-use crate::state::transfer::{SnapshotContent, SyncRequest};
+use crate::state::transfer::{ReplicaVersion, SnapshotContent, SyncRequest};
 
-/// First version of Valkey that reads its own format.
-const VALKEY_FORMAT_SINCE: u8 = 9;
 /// First version of Valkey whose replicas accept CLUSTER SETSLOT.
 const SETSLOT_SINCE: u8 = 8;
 const NOT_ZERO_OR_ONE: ReplyError =
@@ -150,12 +148,17 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
     let epoch = cx.engine.history.epoch();
     become_replica(cx, None, announces, epoch)?;
+    let says = &cx.session.replica_says;
+    let mut wants = says.wants;
+    if wants.reader == ReplicaVersion::Unknown && says.psync2 && !says.has_rdb_channel {
+        wants.reader = ReplicaVersion::OlderRedis;
+    }
     let request = SyncRequest {
         event_loop: cx.worker.index,
         client: cx.session.id(),
         announces,
-        takes_stream: cx.session.replica_says.eof,
-        wants: cx.session.replica_says.wants,
+        takes_stream: says.eof,
+        wants,
     };
     cx.engine
         .host
@@ -193,7 +196,7 @@ fn become_replica(
         acknowledges,
         has_loaded: from.is_some().into(),
         has_diverged: false.into(),
-        obeys_failover: says.wants.reads_valkey,
+        obeys_failover: says.wants.reader.reads_valkey(),
     });
     let rdb_only = says.rdb_only;
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
@@ -232,6 +235,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         } else if is(word, "capa") {
             says.psync2 |= is(value, "psync2");
             says.eof |= is(value, "eof");
+            says.has_rdb_channel |= is(value, "rdb-channel-repl");
             says.holds_out |= is(value, "holds-out");
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 says.lineage = str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
@@ -260,11 +264,15 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                 ReplyError::new(format!("ERR Unsupported rdb-filter-only option: {value}"))
             })?;
         } else if is(word, "version") {
-            let major = major_version(value).ok_or_else(|| {
+            let (major, minor) = version(value).ok_or_else(|| {
                 let value = String::from_utf8_lossy(value);
                 ReplyError::new(format!("ERR Unrecognized version format: {value}"))
             })?;
-            says.wants.reads_valkey = major >= VALKEY_FORMAT_SINCE;
+            says.wants.reader = match (major, minor) {
+                (..9, _) => ReplicaVersion::Valkey8,
+                (9, 0) => ReplicaVersion::Valkey90,
+                _ => ReplicaVersion::Valkey91,
+            };
             cx.engine.replicas.accept_setslot.fetch_or(major >= SETSLOT_SINCE, Ordering::Relaxed);
         } else {
             let word = String::from_utf8_lossy(word);
@@ -279,14 +287,14 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     Ok(())
 }
 
-/// Parses the major version that a replica announces. Only Valkey and Ochre replicas send one, both
+/// Parses the major and minor version that a replica announces. Only Valkey and Ochre replicas send one, both
 /// in Valkey's numbering.
-fn major_version(text: &[u8]) -> Option<u8> {
+fn version(text: &[u8]) -> Option<(u8, u8)> {
     let numbers: Option<Vec<u8>> = text
         .split(|byte| *byte == b'.')
         .map(|number| parse_i64(number).and_then(|number| u8::try_from(number).ok()))
         .collect();
-    numbers.filter(|numbers| numbers.len() == 3).map(|numbers| numbers[0])
+    numbers.filter(|numbers| numbers.len() == 3).map(|numbers| (numbers[0], numbers[1]))
 }
 
 fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {

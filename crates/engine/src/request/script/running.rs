@@ -29,14 +29,14 @@ use ochre_base::token::{self, Stop, Watched};
 use ochre_command::spec::Flags;
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
-use ochre_keyspace::lock::Locked;
+use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_resp::{Output, Protocol, Reply};
 use ochre_script::vm::{Done, Entry};
 use ochre_script::{Function, shebang};
 use smallvec::SmallVec;
 
 use self::watch::ScriptWatch;
-use crate::actions::{output_limit, tracking};
+use crate::actions::{output_limit, survey, tracking};
 use crate::cluster;
 use crate::context::Context;
 use crate::engine::Engine;
@@ -47,6 +47,7 @@ use crate::request::handler::{self, UNDECLARED, keys_of};
 use crate::request::script::local::Local;
 use crate::request::{self, detach, obey, run};
 use crate::session::Session;
+use crate::state::clients::ClientInfo;
 use crate::state::registry::Row;
 use crate::state::scripts::{Fate, Kind, Slow};
 use crate::worker::Worker;
@@ -54,6 +55,9 @@ use crate::worker::Worker;
 /// Maximum arguments of the calling command that FUNCTION STATS shows.
 const SHOWN_WORDS: usize = 32;
 const SHOWN_BYTES: usize = 1024;
+/// Most bytes of a buffer, and most keys, that the state may have held if it is to be reused.
+const KEPT_BYTES: usize = 16 << 10;
+const KEPT_KEYS: usize = 256;
 
 /// Passes a script with these flags through the gate. `row` and `args` are those of EVAL or FCALL.
 pub(crate) fn admit(
@@ -121,7 +125,7 @@ impl Running {
         Self {
             engine: cx.engine,
             worker: Worker::new(cx.engine, cx.worker.index, cx.worker.bin.clone(), 0),
-            session: Session::new(Arc::clone(&cx.session.info), true),
+            session: Session::new(Arc::new(ClientInfo::internal()), true),
             scratch: Output::default(),
             locked: cx.engine.shards.lock_none(),
             kind: Kind::Script,
@@ -165,6 +169,13 @@ impl Running {
             let words = call.command.iter().take(SHOWN_WORDS);
             self.command.extend(words.map(|w| w[..w.len().min(SHOWN_BYTES)].to_vec()));
         }
+    }
+
+    /// Whether the state may wait for the next script. Its buffers count towards `maxmemory` then.
+    fn is_small(&self) -> bool {
+        let (names, ends) = &self.declared;
+        let largest = self.scratch.capacity().max(names.len()).max(self.name.len());
+        largest <= KEPT_BYTES && ends.len() <= KEPT_KEYS
     }
 
     /// Swaps the session and worker between `cx` and the running script.
@@ -222,7 +233,7 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
     if let Some(watch) = state.watch.take() {
         watch.end();
     }
-    local.spare = Some(state);
+    local.spare = state.is_small().then_some(state);
     match in_transaction {
         true => cx.held = Some(locked),
         false => commit(engine, cx.worker, &mut { locked }, db),
@@ -292,7 +303,20 @@ impl Running {
         if self.detached.is_some() && !keys.iter().all(|key| self.has_declared(*key)) {
             return Err(UNDECLARED);
         }
+        if self.locked.is_exclusive() && !self.locked.holds_all() {
+            if handler::goes_beyond(row, keys) {
+                self.engine.shards.ids().for_each(|id| self.take_shard(id));
+            }
+            keys.iter().for_each(|key| self.take_shard(self.engine.shards.of(key.hash)));
+        }
         handler::reach(&mut self.locked, row, keys)
+    }
+
+    /// Locks a shard for an exclusive script, which may keep it for long.
+    fn take_shard(&mut self, id: ShardId) {
+        if !self.locked.holds(u64::from(id)) && self.locked.widen(u64::from(id)) {
+            survey::renew_held(self.engine, &self.worker, &self.locked, [id]);
+        }
     }
 
     fn run_data(
@@ -307,7 +331,10 @@ impl Running {
         if keys.iter().any(|key| self.may_be_elsewhere(*key)) {
             return Err(cluster::route::NOT_LOCAL);
         }
-        if row.spec.flags.contains(Flags::DENYOOM) {
+        // A tracked read leaves the names of its keys in the tracking table.
+        let is_tracked =
+            self.session.tracking.is_some() && row.spec.flags.contains(Flags::READONLY);
+        if is_tracked || row.spec.flags.contains(Flags::DENYOOM) {
             token::check()?;
         }
         let is_watched = request::watch::may_take_long(row) && !self.worker.must_obey();
@@ -320,7 +347,7 @@ impl Running {
         if let Some(kept) = kept {
             worker.work.effects = kept;
         }
-        self.read |= session.tracking.is_some() && row.spec.flags.contains(Flags::READONLY);
+        self.read |= is_tracked;
         // The script must not go on as if a command that the shutdown has stopped had failed by itself.
         worker.is_abandoned |= result.is_err() && engine.is_stopping();
         if !worker.work.blobs.is_empty() {
@@ -385,6 +412,17 @@ impl Running {
         cx.count_call(row, args, time, replied);
     }
 
+    /// Adds the buffered calls and errors to the statistics, so that a long script does not pile them up.
+    #[cold]
+    fn flush_calls(&mut self) {
+        // The changes count only after the commit, and CLIENT LIST goes on showing the script.
+        let counts = std::mem::take(&mut self.worker.work.counts);
+        let shown = self.session.info.last_row.load(Ordering::Relaxed);
+        self.cx().flush_counts();
+        self.session.info.last_row.store(shown, Ordering::Relaxed);
+        self.worker.work.counts = counts;
+    }
+
     fn cx(&mut self) -> Context<'_> {
         Context {
             engine: self.engine,
@@ -406,6 +444,7 @@ impl Running {
         self.script.has_written = true;
         if !self.is_long && !self.locked.is_exclusive() {
             self.before.note(&self.locked, split(&self.declared).map(Key::new));
+            survey::renew_held(self.engine, &self.worker, &self.locked, self.locked.ids());
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use ochre_disk::File;
 use ochre_rdb::reader::key_of;
 use ochre_rdb::{Item, Piece, RdbReader, ReadOptions};
 
+use super::command_base::Head;
 use super::load::begins_with_snapshot;
 use super::recover::{Place, Until, date};
 use crate::process::reason;
@@ -136,6 +137,8 @@ impl Scanner<'_> {
         if begins_with_snapshot(&mut file).map_err(failed)? {
             let ahead = self.snapshot(&mut file, bytes)?;
             at = file.stream_position().map_err(failed)? - ahead.len() as u64;
+        } else if let Some(head) = Head::read(&mut file).map_err(failed)? {
+            self.scan.base_written_s = Some(head.written_s);
         }
         let verdict = verify(&mut file, at..bytes).map_err(failed)?;
         file.seek(SeekFrom::Start(at)).map_err(failed)?;

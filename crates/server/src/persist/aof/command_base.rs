@@ -4,12 +4,15 @@
 //! has one path, and the price is a second pass and the room for both files.
 //!
 //! The result has checksums like any AOF. It has no replication position: a restart before the next
-//! write leads to a full synchronization.
+//! write leads to a full synchronization. Its first note, the [`Head`], has the facts that a snapshot
+//! has in aux fields. The manifest has its size, because commands have no mark for their end.
 
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufReader, Read, Seek, Write};
 use std::path::Path;
 
 use ochre_aof::notes::Sealer;
+use ochre_base::clock::Now;
+use ochre_base::compat::Predecessor;
 use ochre_base::memory::Working;
 use ochre_disk::{File, Replacement, Temporary};
 use ochre_engine::engine::Engine;
@@ -21,6 +24,37 @@ use ochre_resp::push_command;
 /// The size from which a part is sealed and written, in bytes.
 const PART: usize = 256 << 10;
 
+/// The most bytes of a base file without commands: its head and one seal.
+pub(super) const EMPTY_MAX: u64 = 64;
+
+/// The note `#BASE:UNIX_SECONDS PREDECESSOR`, which is the first part of the file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Head {
+    /// The time of the cut.
+    pub(super) written_s: i64,
+    pub(super) predecessor: Predecessor,
+}
+
+impl Head {
+    /// Reads the head of a file, if it has one. Leaves the file at its start.
+    pub(super) fn read(file: &mut File) -> io::Result<Option<Self>> {
+        let mut start = Vec::new();
+        file.take(EMPTY_MAX).read_to_end(&mut start)?;
+        file.rewind()?;
+        Ok(Self::parse(&String::from_utf8_lossy(&start)))
+    }
+
+    fn parse(start: &str) -> Option<Self> {
+        let (time, word) = start.lines().next()?.strip_prefix("#BASE:")?.split_once(' ')?;
+        let predecessor = Predecessor::of_word(word.as_bytes())?;
+        Some(Self { written_s: time.parse().ok()?, predecessor })
+    }
+
+    fn line(self) -> String {
+        format!("#BASE:{} {}\r\n", self.written_s, self.predecessor.word())
+    }
+}
+
 /// Writes the commands for the snapshot in `snapshot` under the temporary name `path`. `definitions`
 /// are the encoded commands of the modules' services.
 pub(crate) fn translate(
@@ -29,6 +63,7 @@ pub(crate) fn translate(
     path: &Path,
     dialect: &Dialect,
     definitions: &[u8],
+    now: Now,
 ) -> io::Result<Replacement> {
     // None of this memory is data.
     let _working = Working::begin();
@@ -40,12 +75,14 @@ pub(crate) fn translate(
     };
     let source = BufReader::new(File::open(snapshot.path())?);
     let mut reader = RdbReader::new(source, options).map_err(io::Error::other)?;
+    let head = Head { written_s: now.unix_ms / 1000, predecessor: engine.saves.predecessor() };
     let mut target = Target {
         file: Temporary::create(path)?,
         sealer: Sealer::default(),
-        part: Vec::new(),
+        part: head.line().into_bytes(),
         failure: None,
     };
+    target.write_part();
     loop {
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));

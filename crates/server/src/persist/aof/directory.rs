@@ -123,8 +123,12 @@ impl Directory {
         let mut manifest = self.manifest.clone();
         let is_snapshot = super::load::begins_with_snapshot(&mut File::open(base.path())?)?;
         let entry = manifest.next_base(&self.stem, is_snapshot);
+        let bytes = disk::metadata(base.path())?.bytes;
         base.commit(&self.path.join(&entry.name))?;
         manifest.replace_base(entry, first_kept);
+        if !is_snapshot && bytes > super::command_base::EMPTY_MAX {
+            manifest.base_bytes = Some(bytes);
+        }
         self.commit(manifest)
     }
 

@@ -18,11 +18,12 @@ use ochre_config::Settings;
 use ochre_disk::File;
 use ochre_engine::engine::Engine;
 
+use super::command_base::Head;
 use super::directory::sizes;
 use super::recover::Place;
 use super::replay::{Commands, End, replay, workers};
 use crate::persist::keep;
-use crate::persist::load::{How, load_from, seconds_since};
+use crate::persist::load::{How, load_from, seconds_since, succeed};
 use crate::process::{log, reason};
 
 /// The way out for a file of which no part can be used.
@@ -38,6 +39,8 @@ struct Source<'a> {
     /// No data follows this file, so a torn tail may be truncated. A rewrite may have left an empty
     /// incremental file after it.
     is_last: bool,
+    /// The file is the result of a rewrite, so its first part is no earlier state of the data.
+    is_rewritten: bool,
     /// Offset at which recovery stops.
     stop: Option<u64>,
 }
@@ -61,8 +64,12 @@ pub(crate) fn read_all(
             bytes: sizes[at],
             before: sizes[..at].iter().sum(),
             is_last: sizes[at + 1..].iter().all(|&bytes| bytes == 0),
+            is_rewritten: entry.part == Part::Base && manifest.base_bytes.is_some(),
             stop: until.filter(|place| place.file == at).map(|place| place.offset),
         };
+        if source.is_rewritten && source.stop.is_none() {
+            manifest.check_base(source.bytes).map_err(|short| format!("{short} {NO_REPAIR}"))?;
+        }
         let file_began = now();
         let verdict = read(engine, &source, settings, file_began)
             .map_err(|why| format!("{} {why}", source.path.display()))?;
@@ -111,6 +118,8 @@ fn read(
         let (_, (rest, _)) =
             load_from(engine, &mut file, &how).map_err(|why| format!("{why}. {NO_REPAIR}"))?;
         at = file.stream_position().map_err(failed)? - rest.len() as u64;
+    } else if let Some(head) = Head::read(&mut file).map_err(failed)? {
+        succeed(engine, head.predecessor);
     }
     let mut reader = UntilShutdown { engine, file: &mut file };
     let verdict = verify(&mut reader, at..source.bytes).map_err(failed)?;
@@ -144,6 +153,9 @@ fn read(
 fn check_tail(source: &Source<'_>, verdict: &Verdict, settings: &Settings) -> Result<(), String> {
     let why = match &verdict.tail {
         Tail::Whole => return Ok(()),
+        _ if source.is_rewritten => {
+            return Err(format!("is damaged at offset {}. {NO_REPAIR}", verdict.good));
+        }
         Tail::Torn if source.is_last && settings.aof_load_truncated => return Ok(()),
         Tail::Torn if source.is_last => {
             return Err("Unexpected end of file reading the append only file. You can: 1) Make a \

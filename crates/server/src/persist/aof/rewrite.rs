@@ -35,6 +35,14 @@ pub(super) fn temporary(settings: &Settings) -> PathBuf {
     settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", ochre_os::process::id()))
 }
 
+/// Removes the temporary files of a rewrite that the end of the process interrupts.
+pub(crate) fn remove_temporary(settings: &Settings) {
+    let base = temporary(settings);
+    // They exist only if a rewrite is running.
+    drop(ochre_disk::remove(&base.with_extension("rdb")));
+    drop(ochre_disk::remove(&base));
+}
+
 /// Fails if the rewrite was cancelled. [`Aof::switch_off`] cancels under the AOF mutex, so the result
 /// holds while the caller has that mutex.
 fn check_wanted(engine: &Engine) -> io::Result<()> {

@@ -49,7 +49,7 @@ use crate::process::{log, reason};
 
 pub(crate) use self::aside::Aside;
 pub(crate) use self::expired::Expired;
-pub(crate) use self::origin::{LINEAGE_FIELD, Origin};
+pub(crate) use self::origin::{LINEAGE_FIELD, NATIVE_FIELD, Origin};
 pub(crate) use self::pace::Pace;
 
 /// Batch size in bytes that triggers a hand-over to a worker.
@@ -305,6 +305,9 @@ where
                 Some(aside) => aside.keep_function(source),
                 None => load_functions(engine, how.now, &source)?,
             },
+            Piece::Item(Item::Aux { name, .. }) if name == NATIVE_FIELD => {
+                predecessor = Predecessor::None;
+            }
             Piece::Item(Item::ModuleAux(aux)) => definitions.push(aux),
             Piece::Item(Item::Aux { name, value }) if name.starts_with(AUX_PREFIX.as_bytes()) => {
                 let name = String::from_utf8_lossy(&name).into_owned();

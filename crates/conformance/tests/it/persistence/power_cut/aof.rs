@@ -63,6 +63,14 @@ fn a_rewrite_keeps_the_confirmed_writes_on_both_sides_of_its_cut() {
 }
 
 #[test]
+fn a_rewrite_as_commands_keeps_the_confirmed_writes() {
+    let mut trial = Trial::new(&format!("{ALWAYS} --aof-use-rdb-preamble no"));
+    trial.run("INCR n").confirmed();
+    during_rewrite(&mut trial, "BGREWRITEAOF", |trial| _ = trial.run("INCR n").confirmed());
+    trial.run("INCR n").confirmed().cut_everywhere();
+}
+
+#[test]
 fn a_rewrite_keeps_no_later_write_without_the_earlier_ones() {
     let mut trial = Trial::new(NEVER);
     let first = trial.run("SET a 1").disk.moment_count();

@@ -11,9 +11,13 @@ use crate::actions::{acl, monitor};
 use crate::request::detach::SLOW_NS;
 use crate::state::registry::Run;
 use crate::state::scripts::Kind;
+use crate::worker::COUNTS_KEPT;
 
 impl Host for Box<Running> {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
+        if self.worker.calls.len() + self.worker.errors.len() >= COUNTS_KEPT {
+            self.flush_calls();
+        }
         let row = match self.admit(args) {
             Ok(row) => row,
             Err((row, error)) => {
