@@ -207,6 +207,8 @@ pub struct Link {
     who: Introduction,
     phase: Phase,
     heard_ms: i64,
+    /// Bytes that the last call has left unconsumed. They are no sign of life when they come again.
+    held: usize,
     acked_ms: i64,
     /// Time of the last keepalive newline.
     newline_ms: i64,
@@ -224,6 +226,7 @@ impl Link {
             who,
             phase: Phase::Greeting(Step::Ping),
             heard_ms: now_ms,
+            held: 0,
             acked_ms: now_ms,
             newline_ms: now_ms,
         }
@@ -249,7 +252,17 @@ impl Link {
         if bytes.is_empty() {
             return Ok(Received { consumed: 0, event: None });
         }
-        self.heard_ms = now_ms;
+        // Stream bytes are always consumed, so they are always new.
+        if bytes.len() > self.held || self.is_streaming() {
+            self.heard_ms = now_ms;
+        }
+        let received = self.take(bytes, out)?;
+        // After an event the caller may work for long, and then go on with what it has read before.
+        self.held = if received.event.is_some() { 0 } else { bytes.len() - received.consumed };
+        Ok(received)
+    }
+
+    fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<Received, Failure> {
         match &mut self.phase {
             Phase::Greeting(step) => {
                 let step = *step;

@@ -188,3 +188,19 @@ fn acknowledgements_and_silence() {
         Err(Failure::TimedOut(Wait::Answer))
     );
 }
+
+#[test]
+fn a_primary_that_falls_silent_after_any_byte_is_given_up() {
+    let greeting = format!("+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+FULLRESYNC {} 0\r\n", id('a'));
+    let whole = format!("{greeting}$EOF:{}\r\n{}", id('b'), "x".repeat(100));
+    for end in 0..whole.len() {
+        let mut out = Vec::new();
+        let mut link = Link::connected(someone(), 0, &mut out);
+        let mut bytes = &whole.as_bytes()[..end];
+        for now_ms in (0..70_000).step_by(100) {
+            bytes = &bytes[link.receive(bytes, now_ms, &mut out).unwrap().consumed..];
+        }
+        let outcome = link.tick(progress(0, None), 70_000, &mut out);
+        assert!(matches!(outcome, Err(Failure::TimedOut(_))), "after {end} bytes");
+    }
+}
