@@ -27,7 +27,8 @@ use crate::request::apply;
 use crate::request::commit::commit;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
-use crate::state::primary_link::{Freshness, LinkState, Primary};
+use crate::state::primary_link::{Freshness, LinkState, Primary, Relocation};
+use crate::state::slot_migration::Side;
 use crate::worker::{Caller, Worker};
 
 /// Maximum keys deleted per acquisition of a shard lock.
@@ -85,7 +86,11 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
         match job {
             Job::Follow { primary, is_same_shard } => {
                 if !is_same_shard {
-                    engine.primary_link.follow_other_shard(primary);
+                    let is_leaving = engine.primary_link.is_on()
+                        || !engine.cluster.running(Side::Export).is_empty();
+                    let relocation =
+                        if is_leaving { Relocation::Leaving } else { Relocation::Displaced };
+                    engine.primary_link.follow_other_shard(primary, relocation);
                 } else if engine.primary_link.primary().as_ref() != Some(&primary) {
                     engine.primary_link.follow(primary);
                 }

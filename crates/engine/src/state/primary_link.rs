@@ -71,6 +71,17 @@ pub enum Freshness {
     At(i64),
 }
 
+/// The way in which a cluster node changes its shard. Its data is then of no use to its primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Relocation {
+    /// The node stays in its shard.
+    None,
+    /// Other nodes have the data: those of the old shard, or the target of a slot move.
+    Leaving,
+    /// A primary has lost its slots without moving them. It may have the only copy of the data.
+    Displaced,
+}
+
 /// The link's status for INFO and ROLE.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkView {
@@ -88,6 +99,8 @@ pub struct LinkView {
     pub freshness: Freshness,
     /// The primary has said that this replica is ahead, and waits for a failover.
     pub holds_out: bool,
+    /// Data that is [`Freshness::Unrelated`] needs no copy, because others have it or it was dropped.
+    pub has_left_data: bool,
 }
 
 /// The first write of the primary that this replica could not apply.
@@ -151,20 +164,22 @@ impl PrimaryLink {
 
     /// Changes the primary, which the link's thread will act on.
     pub(crate) fn set(&self, primary: Option<Primary>) {
-        self.change(primary, false);
+        self.change(primary, Relocation::None);
     }
 
-    /// Changes the primary. `is_other_shard` means that the data is of no use to the new one.
-    fn change(&self, primary: Option<Primary>, is_other_shard: bool) {
+    /// Changes the primary.
+    fn change(&self, primary: Option<Primary>, relocation: Relocation) {
         let mut current = self.lock_primary();
         self.linked.store(false, Ordering::Release);
         self.follows.store(primary.is_some(), Ordering::Release);
         *current = primary;
         let mut view = self.view.lock();
-        let is_unrelated =
-            is_other_shard || current.is_some() && view.freshness == Freshness::Unrelated;
+        let was_unrelated = current.is_some() && view.freshness == Freshness::Unrelated;
+        let is_unrelated = was_unrelated || relocation != Relocation::None;
+        let has_left_data =
+            if was_unrelated { view.has_left_data } else { relocation == Relocation::Leaving };
         let freshness = if is_unrelated { Freshness::Unrelated } else { Freshness::Unknown };
-        *view = LinkView { freshness, ..LinkView::default() };
+        *view = LinkView { freshness, has_left_data, ..LinkView::default() };
         self.version.fetch_add(1, Ordering::AcqRel);
         self.changed.notify_all();
     }
@@ -175,13 +190,15 @@ impl PrimaryLink {
     }
 
     /// Starts replicating from a primary of another cluster shard.
-    pub(crate) fn follow_other_shard(&self, primary: Primary) {
-        self.change(Some(primary), true);
+    pub(crate) fn follow_other_shard(&self, primary: Primary, relocation: Relocation) {
+        self.change(Some(primary), relocation);
     }
 
     /// Records that the data was dropped.
     pub(crate) fn forget_data(&self) {
-        self.view.lock().freshness = Freshness::Unrelated;
+        let mut view = self.view.lock();
+        view.freshness = Freshness::Unrelated;
+        view.has_left_data = true;
     }
 
     /// Waits up to `patience` for the version to differ from `known`. Returns the primary and the

@@ -44,19 +44,20 @@ impl SetAside {
     /// Begins a copy, if data with this lineage and this relation to the primary's needs one.
     pub(super) fn begin(&mut self, engine: &'static Engine, lineage: &Lineage, relation: Relation) {
         let settings = &engine.runtime().0.settings;
-        let freshness = engine.primary_link.view().freshness;
+        let view = engine.primary_link.view();
         if is_planted("NoCopyAfterRestart")
             && settings.append_only
-            && freshness == Freshness::Unknown
+            && view.freshness == Freshness::Unknown
         {
             return;
         }
         // Keys in a data set that has had no write, as after DEBUG POPULATE, are in no history.
         let is_proved = relation == Relation::Behind && lineage.last_write != Point::EMPTY;
         // A replica that leaves its shard leaves the data with that shard.
+        let is_left = view.freshness == Freshness::Unrelated && view.has_left_data;
         let is_needed = !is_proved
             && settings.restart_protection
-            && freshness != Freshness::Unrelated
+            && !is_left
             && !(is_empty(engine) && engine.scripts.sources().is_empty());
         // This forgets a copy that has failed.
         self.await_end(Duration::ZERO);

@@ -121,6 +121,21 @@ fn a_cluster_elects_no_stale_replica_when_the_one_that_is_ahead_dies() {
 }
 
 #[test]
+fn a_primary_whose_slots_another_shard_has_taken_sets_its_data_aside() {
+    simulate!();
+    let mut cluster = Cluster::start(&[&Program::Ochre; 2], 2);
+    cluster.0[0].ok("SET b v");
+    cluster.0[0].ok("SAVE");
+    cluster.0[0].kill();
+    cluster.0[1].ok("CLUSTER DELSLOTSRANGE 0 8191");
+    cluster.0[1].ok("CLUSTER ADDSLOTSRANGE 0 8191");
+    cluster.0[1].client().line("CLUSTER BUMPEPOCH");
+    cluster.0[0].restart();
+    eventually("it has synchronized", || cluster.0[0].log().contains("Finished with success"));
+    assert!(cluster.0[0].log().contains("The old data is in"));
+}
+
+#[test]
 fn no_replica_goes_on_from_a_diverged_one_that_is_promoted() {
     simulate!();
     let primary = Primary::start(Program::Ochre, &[]);
