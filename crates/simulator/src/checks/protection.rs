@@ -197,8 +197,9 @@ fn could_fail_over(
         state.last.iter().map(|last| history.journals.entries[*last].position).sum()
     };
     let most_entries = replica.states.iter().filter(|it| it.time <= time).map(entries).max();
-    let is_outweighed =
-        primary.logs("those weigh more", Duration::ZERO..time) && most_entries < Some(60);
+    let loaded_entries = primary.states.first().map_or(0, entries);
+    let is_outweighed = primary.logs("those weigh more", Duration::ZERO..time)
+        && most_entries < Some(loaded_entries + 60);
     has_electors
         && !has_tilted
         && !is_outweighed
