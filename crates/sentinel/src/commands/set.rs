@@ -21,6 +21,9 @@ impl Sentinel {
         quorum: &[u8],
         reply: &mut Reply<'_>,
     ) {
+        if let Err(error) = check_printable("MONITOR", 2, &[name.as_bytes(), host.as_bytes()]) {
+            return reply.error(error);
+        }
         let Some(quorum) = parse_i64(quorum) else {
             reply.error("ERR Invalid quorum");
             return;
@@ -59,14 +62,8 @@ impl Sentinel {
     }
 
     pub(super) fn set_command(&mut self, name: &str, options: &[&[u8]], reply: &mut Reply<'_>) {
-        if let Some(at) = options.iter().position(|option| has_control(text(option))) {
-            // Skip the three arguments `SENTINEL SET name`.
-            let index = at + 3;
-            reply.error(format!(
-                "ERR Invalid argument at index {index} for SENTINEL SET: control characters are not \
-                 allowed"
-            ));
-            return;
+        if let Err(error) = check_printable("SET", 3, options) {
+            return reply.error(error);
         }
         let Some(mut primary) = self.primaries.remove(name) else {
             reply.error(NO_SUCH);
@@ -209,12 +206,11 @@ impl Sentinel {
         let verb = args.first().map(|verb| verb.to_ascii_lowercase()).unwrap_or_default();
         match (text(&verb), args.get(1..).unwrap_or_default()) {
             ("get", patterns) if !patterns.is_empty() => self.config_get(patterns, reply),
-            ("set", pairs) if !pairs.is_empty() && pairs.len() % 2 == 0 => {
-                for pair in pairs.chunks_exact(2) {
-                    if let Err(error) = self.config_set(text(pair[0]), text(pair[1])) {
-                        reply.error(error);
-                        return;
-                    }
+            ("set", pairs @ [_, _, ..]) => {
+                let before = self.core.globals.clone();
+                if let Err(error) = self.config_set_all(pairs) {
+                    self.core.globals = before;
+                    return reply.error(error);
                 }
                 self.core.persist();
                 reply.ok();
@@ -247,6 +243,23 @@ impl Sentinel {
             reply.bulk(name);
             reply.bulk(value);
         }
+    }
+
+    fn config_set_all(&mut self, pairs: &[&[u8]]) -> Result<(), String> {
+        check_printable("CONFIG SET", 3, pairs)?;
+        let mut seen: Vec<&str> = Vec::new();
+        for pair in pairs.chunks(2) {
+            let option = text(pair[0]);
+            let [_, value] = pair else {
+                return Err(format!("ERR Missing argument '{option}' value"));
+            };
+            if seen.iter().any(|other| other.eq_ignore_ascii_case(option)) {
+                return Err(format!("ERR Duplicate argument '{option}' to SENTINEL CONFIG SET"));
+            }
+            seen.push(option);
+            self.config_set(option, text(value))?;
+        }
+        Ok(())
     }
 
     fn config_set(&mut self, option: &str, value: &str) -> Result<(), String> {
@@ -341,6 +354,16 @@ const TIMES: &[(&str, Field)] = &[
 /// characters could inject directives.
 fn may_be_kept(value: &str) -> bool {
     value.len() <= TEXT_MAX && !value.contains('\u{fffd}') && !has_control(value)
+}
+
+/// Fails if a word has a control character. `first` is the index of `words[0]` in the request.
+fn check_printable(subcommand: &str, first: usize, words: &[&[u8]]) -> Result<(), String> {
+    let Some(at) = words.iter().position(|word| has_control(text(word))) else { return Ok(()) };
+    let index = first + at;
+    Err(format!(
+        "ERR Invalid argument at index {index} for SENTINEL {subcommand}: control characters are not \
+         allowed"
+    ))
 }
 
 fn has_control(value: &str) -> bool {
