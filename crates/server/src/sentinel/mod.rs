@@ -20,4 +20,4 @@ mod scripts;
 mod start;
 
 pub(crate) use driver::Watcher;
-pub(crate) use start::{is_asked_for, machine, run};
+pub(crate) use start::{configuration, is_asked_for, machine};

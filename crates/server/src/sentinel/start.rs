@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::Path;
-use std::process::ExitCode;
 
 use ochre_base::clock::Now;
 use ochre_config::parse::{self, Loaded};
@@ -15,8 +14,6 @@ use ochre_sentinel::{Mutation, Sentinel};
 
 use crate::process::configuration::{Disk, REPORTED_AS, check_users, fatal, prepare};
 use crate::process::reason;
-use crate::start::running::Purpose;
-use crate::start::serve;
 
 /// The default port of a sentinel.
 const PORT: i64 = 26379;
@@ -28,27 +25,15 @@ pub(crate) fn is_asked_for(args: &[OsString]) -> bool {
     by_name || args.iter().skip(1).any(|arg| arg == "--sentinel")
 }
 
-/// Runs a sentinel until shutdown. `args` excludes the program name.
-pub(crate) fn run(args: &[OsString]) -> ExitCode {
+/// Reads a sentinel's configuration. `args` excludes the program name.
+pub(crate) fn configuration(args: &[OsString]) -> Result<(Config, Loaded), String> {
     // After the file, `--sentinel` with values is a directive, as in `--sentinel announce-ip HOST`.
     let has_values = |at: usize| {
         at > 0 && args.get(at + 1).is_some_and(|it| !it.as_encoded_bytes().starts_with(b"--"))
     };
     let kept = args.iter().enumerate().filter(|(at, arg)| *arg != "--sentinel" || has_values(*at));
     let args = Vec::from_iter(kept.map(|(_, arg)| arg.clone()));
-    // Loading the configuration changes the working directory.
-    let folder = ochre_os::process::directory().unwrap_or_default();
-    match load(&args) {
-        Ok((config, loaded)) => {
-            crate::process::title::take(&config, "[sentinel]", &folder);
-            crate::process::crash::install();
-            serve::serve(config, &loaded.notices, false, Purpose::Sentinel(&loaded), &folder)
-        }
-        Err(text) => {
-            eprintln!("{}", text.trim_end());
-            ExitCode::FAILURE
-        }
-    }
+    load(&args)
 }
 
 fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {

@@ -63,7 +63,7 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
         return ExitCode::FAILURE;
     }
     if as_sentinel {
-        return crate::sentinel::run(&args);
+        return run_sentinel(&args);
     }
     let bare = args.is_empty();
     // Loading the configuration changes the working directory.
@@ -85,6 +85,24 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
             title::take(&config, mode, &folder);
             crate::process::crash::install();
             serve::serve(config, &notices, bare, running::Purpose::Data(&recovery), &folder)
+        }
+        Err(text) => {
+            eprintln!("{}", text.trim_end());
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Runs as a sentinel until shutdown.
+fn run_sentinel(args: &[OsString]) -> ExitCode {
+    // Loading the configuration changes the working directory.
+    let folder = ochre_os::process::directory().unwrap_or_default();
+    match crate::sentinel::configuration(args) {
+        Ok((config, loaded)) => {
+            title::take(&config, "[sentinel]", &folder);
+            crate::process::crash::install();
+            let purpose = running::Purpose::Sentinel(&loaded);
+            serve::serve(config, &loaded.notices, false, purpose, &folder)
         }
         Err(text) => {
             eprintln!("{}", text.trim_end());
