@@ -212,14 +212,15 @@ impl fmt::Display for Manifest {
         if let Some(bytes) = self.outdated_at {
             writeln!(f, "{OUTDATED}{bytes}")?;
         }
-        if let Some(bytes) = self.base_bytes {
-            writeln!(f, "{BASE_SIZE}{bytes}")?;
-        }
         for entry in self.base.iter().chain(&self.history).chain(&self.increments) {
             let plain = |c: char| !c.is_whitespace() && !c.is_control() && !"\"'\\".contains(c);
             let name =
                 if entry.name.chars().all(plain) { &entry.name } else { &quoted(&entry.name) };
             writeln!(f, "file {name} seq {} type {}", entry.seq, entry.part.letter())?;
+            // Tools expect a file in the first and in the last line.
+            if let Some(bytes) = self.base_bytes.filter(|_| entry.part == Part::Base) {
+                writeln!(f, "{BASE_SIZE}{bytes}")?;
+            }
         }
         Ok(())
     }
