@@ -366,10 +366,10 @@ impl Pair {
 
     /// Fails if there were differences.
     pub fn finish(self) {
+        assert!(self.differences.is_empty(), "{}", self.report());
         if let Some(transcript) = &self.transcript {
             transcript.lock().expect("a transcript").finish();
         }
-        assert!(self.differences.is_empty(), "{}", self.report());
     }
 }
 

@@ -152,27 +152,28 @@ fn read_back(pair: &mut Pair, command: &[Vec<u8>]) {
 fn compare(mut pair: Pair, is_default: bool) {
     let _seed = PrintSeed(seed());
     let asked = std::env::var("OCHRE_COMMANDS").ok();
-    let tries =
-        asked.map_or(if is_default { 40 } else { 15 }, |text| text.parse::<usize>().unwrap() / 100);
+    let tries = asked.map_or(40, |text| text.parse::<usize>().unwrap() / 100);
     let mut rng = Rng::new(seed());
     let mut errors = Errors::default();
     let rows = sample::rows(pair.client("a").1);
-    let is_known = |name: &str| {
-        let is_it = |row: &Row| row.name.split('|').next().unwrap().eq_ignore_ascii_case(name);
-        rows.iter().any(|row| is_it(row) && row.group != "module")
-    };
+    let own_rows = rows.iter().filter(|row| row.group != "module");
+    let known = BTreeSet::from_iter(own_rows.map(|row| row.name.split('|').next().unwrap()));
+    let is_known = |name: &str| known.contains(name.to_ascii_lowercase().as_str());
     for row in rows.iter().filter(|row| is_known(row.name.split('|').next().unwrap())) {
         if INTERNAL.contains(&row.name.as_str()) || row.name.ends_with("|help") {
             continue;
         }
-        let before = pair.difference_count();
         for resp in [Resp::Two, Resp::Three] {
             pair.restart(resp, &row.name);
             let mut is_fresh = false;
             for attempt in 0..tries {
                 let bytes: [u8; 64] = std::array::from_fn(|_| rng.next_u64() as u8);
                 let command = row.command(&mut Choices(&bytes));
-                if is_dangerous(row, &command) || pair.difference_count() > before {
+                // After a difference the requests would leave those of the transcript.
+                if pair.difference_count() > 0 {
+                    return pair.finish();
+                }
+                if is_dangerous(row, &command) {
                     continue;
                 }
                 if !std::mem::replace(&mut is_fresh, !row.flags.contains("write")) {
