@@ -55,10 +55,8 @@ impl SetAside {
         let is_proved = relation == Relation::Behind && lineage.last_write != Point::EMPTY;
         // A replica that leaves its shard leaves the data with that shard.
         let is_left = view.freshness == Freshness::Unrelated && view.has_left_data;
-        let is_needed = !is_proved
-            && settings.restart_protection
-            && !is_left
-            && !(is_empty(engine) && engine.scripts.sources().is_empty());
+        let has_data = !is_empty(engine) || !engine.scripts.sources().is_empty();
+        let is_needed = settings.restart_protection && has_data && !is_proved && !is_left;
         // This forgets a copy that has failed.
         self.await_end(Duration::ZERO);
         if !is_needed || self.copied.as_ref() == Some(lineage) {
