@@ -276,7 +276,7 @@ impl Defragmenter {
 /// The resident bytes, if they are above their bound even after free pages have been returned.
 fn resident_above_bound(maxmemory: usize) -> Option<usize> {
     let unused = maxmemory.saturating_sub(memory::counted());
-    let bound = memory::used() + unused + maxmemory / 8 + OVERHEAD;
+    let bound = unused.saturating_add(memory::used() + maxmemory / 8 + OVERHEAD);
     if resident_anonymous() <= bound {
         return None;
     }
