@@ -93,7 +93,7 @@ impl Form {
             Compat::Redis8 => "redis-8",
             Compat::Valkey9 => "valkey-9",
         });
-        let is_native = readers.backlen.is_none();
+        let is_native = readers.backlen.is_none() && server == Compat::Redis8;
         Self { server, version: readers.version_of(server), is_native, dialect, strict }
     }
 }
