@@ -349,6 +349,7 @@ fn times_in_the_past_remove() {
 #[test]
 fn bad_times_and_numbers_of_fields() {
     let mut bench = Bench::new();
+    bench.compat = ochre_base::compat::Compat::Valkey9;
     bench.run("HSET h a 1");
     let bad = |name: &str| format!("-ERR invalid expire time in '{name}' command|");
     for (line, name) in [

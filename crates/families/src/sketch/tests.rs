@@ -58,7 +58,7 @@ fn bloom_filters() {
         BF.ADD n a => :0|
         BF.INFO n EXPANSION => *1|$-1|
         BF.INSERT i NOCREATE ITEMS x => -ERR not found|
-        BF.INSERT i NOCREATE CAPACITY 5 ITEMS x => -ERR syntax error|
+        BF.INSERT i NOCREATE CAPACITY 5 ITEMS x => -ERR not found|
         BF.INSERT i CAPACITY 5 ERROR 0.5 EXPANSION 3 TIGHTENING 0.3 ITEMS x x y => *3|:1|:0|:1|
         BF.INFO i CAPACITY => *1|:5|
         BF.INSERT i NOCREATE ITEMS x => *1|:0|
@@ -116,7 +116,7 @@ fn cuckoo_filters() {
         CF.INSERT c ITEMS a b => *2|:1|:1|
         CF.INSERTNX c ITEMS a d d => *3|:0|:1|:0|
         CF.INSERT none NOCREATE ITEMS a => -ERR not found|
-        CF.INSERT none CAPACITY 5 NOCREATE ITEMS a => -ERR syntax error|
+        CF.INSERT none CAPACITY 5 NOCREATE ITEMS a => -ERR not found|
         CF.INSERT none CAPACITY x ITEMS a => -Bad capacity|
         CF.INSERT new CAPACITY 64 ITEMS a => *1|:1|
         CF.INSERT c ITEMS => -ERR wrong number of arguments for 'cf.insert' command|
@@ -375,9 +375,10 @@ fn logs_changes_alone() {
     for line in ["TDIGEST.QUANTILE t 1", "TDIGEST.ADD t x", "TDIGEST.ADD t 1"] {
         bench.run(line);
     }
-    assert!(
-        bench.log_text().ends_with("BF.ADD b x; CF.ADD c x; TDIGEST.CREATE t; TDIGEST.ADD t 1"),
-        "{}",
-        bench.log_text()
+    assert_eq!(
+        bench.log_text(),
+        "SELECT 0; BF.INSERT b CAPACITY 100 ERROR 1e-2 EXPANSION 2 ITEMS x; \
+         MULTI; CF.RESERVE c 1024 BUCKETSIZE 2 MAXITERATIONS 20 EXPANSION 1; \
+         CF.INSERT c NOCREATE ITEMS x; EXEC; TDIGEST.CREATE t; TDIGEST.ADD t 1"
     );
 }

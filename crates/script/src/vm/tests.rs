@@ -155,9 +155,9 @@ fn replies_become_values() {
         ("return redis.call('raw', '=7\\r\\ntxt:abc\\r\\n').verbatim_string.string", "$3 abc"),
         ("redis.setresp(3) return redis.call('raw', '#t\\r\\n')", ":1"),
         ("return redis.call('echo', 1.5)", "$3 1.5"),
-        ("return redis.call('echo', 0.1)", "$19 0.10000000000000001"),
+        ("return redis.call('echo', 0.1)", "$3 0.1"),
         ("return redis.call('echo', 1e20)", "$5 1e+20"),
-        ("return redis.call('echo', 1e17)", "$5 1e+17"),
+        ("return redis.call('echo', 1e17)", "$18 100000000000000000"),
         ("return redis.call('echo', 2^53)", "$16 9007199254740992"),
     ]);
     // More elements than the interpreter has slots for values that Rust holds.

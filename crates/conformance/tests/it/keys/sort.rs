@@ -243,6 +243,7 @@ fn key_specifications_of_sort() {
         let notes = |text: &String| text.matches("\"notes\"").count();
         assert_eq!(notes(&shown[0]), notes(&shown[1]), "{shown:?}");
     }
+    pair.finish();
 }
 
 /// Both SORT and its ACL check use the last STORE option. No other argument can hide it.
