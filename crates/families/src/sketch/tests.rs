@@ -82,7 +82,7 @@ fn bloom_filters() {
         "
         BF.MADD b x x => *2|#t|#f|
         BF.EXISTS b x => #t|
-        BF.INFO b EXPANSION => *1|:2|
+        BF.INFO b EXPANSION => %1|+Expansion rate|:2|
         ",
     );
     let info = bench.run("BF.INFO b");
