@@ -41,6 +41,9 @@ struct Subject {
     _server: Ochre,
     client: Client,
     rows: Vec<Row>,
+    /// Whether no write has succeeded since the data was created. Creating it costs far more than
+    /// a typical input.
+    is_fresh: bool,
 }
 
 /// The server, with fresh data.
@@ -50,28 +53,34 @@ fn subject() -> MutexGuard<'static, Subject> {
         let server = Ochre::with(&Vec::from_iter(options.split(' '))).expect("a server");
         let mut client = Client::connect(server.port().expect("a port"));
         let rows = sample::rows(&mut client);
-        Mutex::new(Subject { _server: server, client, rows })
+        Mutex::new(Subject { _server: server, client, rows, is_fresh: false })
     });
     let mut subject = SUBJECT.lock().unwrap_or_else(PoisonError::into_inner);
-    assert_eq!(subject.client.shown("FLUSHALL"), "OK");
-    sample::fill(&mut subject.client, SIZE);
+    if !subject.is_fresh {
+        assert_eq!(subject.client.shown("FLUSHALL"), "OK");
+        sample::fill(&mut subject.client, SIZE);
+        subject.is_fresh = true;
+    }
     subject
 }
 
 /// Runs commands of the rows that are `chosen`, until the choices are used up.
 fn run(subject: &mut Subject, chosen: impl Fn(&Row) -> bool, mut choices: Choices<'_>) {
-    let Subject { client, rows, .. } = subject;
+    let Subject { client, rows, is_fresh, .. } = subject;
     let rows = Vec::from_iter(rows.iter().filter(|row| chosen(row)));
     for _ in 0..COMMANDS_MAX {
         let row = rows[choices.below(rows.len())];
         let command = row.command(&mut choices);
         // Nothing blocks in a transaction.
-        if row.flags.contains("blocking") {
+        let reply = if row.flags.contains("blocking") {
             client.line("MULTI");
             client.cmd(&command);
-            client.line("EXEC");
+            client.line("EXEC")
         } else {
-            client.cmd(&command);
+            client.cmd(&command)
+        };
+        if row.flags.contains("write") && !matches!(reply, Value::Error(_)) {
+            *is_fresh = false;
         }
         if choices.0.is_empty() {
             break;
@@ -86,8 +95,12 @@ pub fn commands(data: &[u8]) {
 
 /// Runs the input as a script.
 pub fn scripts(data: &[u8]) {
-    let client = &mut subject().client;
-    client.cmd(&[b"EVAL", data, b"1", b"list", b"1", b"two"]);
+    let Subject { client, is_fresh, .. } = &mut *subject();
+    let reply = client.cmd(&[b"EVAL_RO", data, b"1", b"list", b"1", b"two"]);
+    if line::show(&reply).contains("Write commands are not allowed") {
+        client.cmd(&[b"EVAL", data, b"1", b"list", b"1", b"two"]);
+        *is_fresh = false;
+    }
     assert_eq!(client.shown("EVAL 'return #KEYS' 0"), "(int) 0");
 }
 
@@ -98,7 +111,12 @@ pub fn queries(data: &[u8]) {
     for hole in command.iter_mut().filter(|word| *word == b"_") {
         *hole = choices.0.to_vec();
     }
-    subject().client.cmd(&command);
+    let mut subject = subject();
+    // Only the writes among the queries answer with a status or a number.
+    let reply = line::show(&subject.client.cmd(&command));
+    if reply == "OK" || (reply.starts_with("(int)") && reply != "(int) 0") {
+        subject.is_fresh = false;
+    }
 }
 
 /// Restores a payload, and runs commands on the value. The input has a choice of the key, 32 bytes
@@ -111,6 +129,7 @@ pub fn payloads(data: &[u8]) {
     let subject = &mut subject();
     let reply = subject.client.cmd(&[b"RESTORE", key.as_bytes(), b"0", &payload, b"REPLACE"]);
     if !matches!(reply, Value::Error(_)) {
+        subject.is_fresh = false;
         run(subject, |row| row.key.is_none_or(|own| own == key), choices);
         subject.client.cmd(&["DUMP", key]);
     }
