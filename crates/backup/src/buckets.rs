@@ -138,7 +138,7 @@ impl Store for Bucket<'_> {
 
     fn send(&self, mut file: File, name: &str) -> Result<Sent, Error> {
         let location = self.path.clone().join(name);
-        let bytes = file.metadata()?.len();
+        let bytes = file.metadata()?.bytes;
         let part_bytes = PART_BYTES.max(bytes.div_ceil(PARTS_MAX));
         let mut sum = Crc64::default();
         let mut part = next_part(&mut file, part_bytes, &mut sum)?;
