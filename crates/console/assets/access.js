@@ -4,7 +4,10 @@ import { ask, infoOf, partsOf, plain, shown, split } from './api.js';
 import { button, date, dialog, dim, duration, field, h, heading, mono, notice, number, region, wide } from './dom.js';
 import { S, t } from './state.js';
 
-// A line of ACL LIST, in words. Password hashes are left out.
+/**
+ * A line of ACL LIST, in words. Password hashes are left out.
+ * @param {string} line
+ */
 function describe(line) {
   const [, name, ...rules] = line.split(' ');
   const own = rules.slice(0, rules.findIndex(it => it.startsWith('(')) >>> 0);
@@ -30,10 +33,8 @@ function describe(line) {
 }
 
 function setUser(name = '') {
-  const [user, rules] = [
-    field(t('User'), { value: name, required: true }),
-    field(t('Rules to add, such as: on >password ~cache:* +@read'), { class: 'm', required: true }),
-  ];
+  const user = field(t('User'), { value: name, required: true });
+  const rules = field(t('Rules to add, such as: on >password ~cache:* +@read'), { class: 'm', required: true });
   const note = h('p', {}, t('A change ends the console sessions of that user.'));
   return dialog('ACL SETUSER', [note, user, rules], t('Save'), () =>
     ask(['ACL', 'SETUSER', user.input.value, ...split(rules.input.value)]),

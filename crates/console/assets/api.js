@@ -6,7 +6,16 @@
 const encoder = new TextEncoder();
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
 
+/**
+ * @param {Word} word
+ * @returns {Uint8Array}
+ */
 export const bytesOf = word => (word instanceof Uint8Array ? word : encoder.encode(String(word)));
+
+/**
+ * @param {Reply} value
+ * @returns {Reply}
+ */
 export const text = value => (value instanceof Uint8Array ? lenient.decode(value) : value);
 
 // An error reply, or a refusal by the HTTP server. `command` is the command that failed.
@@ -21,12 +30,17 @@ export class Failure extends Error {
 // A map, as a list of [key, value].
 export class Pairs extends Array {}
 
-// A reply with texts for bytes and objects for maps.
+/**
+ * A reply with texts for bytes and objects for maps.
+ * @param {Reply} value
+ * @returns {Reply}
+ */
 export function plain(value) {
   if (value instanceof Pairs) return Object.fromEntries(Array.from(value, ([key, it]) => [text(key), plain(it)]));
   return Array.isArray(value) ? value.map(plain) : text(value);
 }
 
+/** @param {Command[]} commands */
 function encode(commands) {
   const word = bytes => [`$${bytes.length}\r\n`, bytes, '\r\n'];
   return new Blob(commands.flatMap(words => [`*${words.length}\r\n`, ...words.map(bytesOf).flatMap(word)]));
@@ -34,13 +48,18 @@ function encode(commands) {
 
 const INCOMPLETE = Symbol('incomplete');
 
-// Parses the complete replies at the start of `bytes`. Returns them, and the bytes after them.
+/**
+ * Parses the complete replies at the start of `bytes`. Returns them, and the bytes after them.
+ * @param {Uint8Array} bytes
+ * @returns {[Reply[], Uint8Array]}
+ */
 function parse(bytes) {
   let at = 0;
   function next() {
     const end = bytes.indexOf(10, at);
     if (end < 0) throw INCOMPLETE;
-    const [kind, line] = [String.fromCharCode(bytes[at]), text(bytes.subarray(at + 1, end - 1))];
+    const kind = String.fromCharCode(bytes[at]);
+    const line = text(bytes.subarray(at + 1, end - 1));
     const count = Number(line);
     at = end + 1;
     if (kind === '_' || (count < 0 && '$*'.includes(kind))) return null;
@@ -48,7 +67,9 @@ function parse(bytes) {
       if (at + count + 2 > bytes.length) throw INCOMPLETE;
       const body = bytes.subarray(at, at + count);
       at += count + 2;
-      return { $: () => body, '=': () => text(body.subarray(4)), '!': () => new Failure(text(body)) }[kind]();
+      // A verbatim string begins with its format, such as `txt:`.
+      if (kind === '=') return text(body.subarray(4));
+      return kind === '!' ? new Failure(text(body)) : body;
     }
     if ('*~>%|'.includes(kind)) {
       const items = '%|'.includes(kind) ? new Pairs() : [];
@@ -86,6 +107,10 @@ function token() {
   }
 }
 
+/**
+ * @param {string} user
+ * @param {string} password
+ */
 export async function logIn(user, password) {
   const half = (await (await post('login', [[user, password]])).text()).trim();
   try {
@@ -95,23 +120,34 @@ export async function logIn(user, password) {
   }
 }
 
-// Sends one request. A lost connection throws a TypeError, any other refusal a Failure.
+/**
+ * Sends one request. A lost connection throws a TypeError, any other refusal a Failure.
+ * @param {string} action
+ * @param {Command[]} commands
+ * @param {AbortSignal} signal
+ * @returns {Promise<Response>}
+ */
 export async function post(action, commands = [], signal = undefined) {
   const options = { method: 'POST', headers: { 'Ochre-Console': token() }, body: encode(commands), signal };
   const response = await fetch(`api/${action}`, options);
   if (response.ok) return response;
   const why = (await response.text()).trim();
-  if (response.status === 423 && (await hooks.locked(why))) return post(action, commands, signal);
+  if (response.status === 423 && (await hooks.locked())) return post(action, commands, signal);
   if (response.status === 401) hooks.loggedOut();
   throw new Failure(why, response.status);
 }
 
+/** @param {Response} response */
 export const repliesOf = async response => parse(new Uint8Array(await response.arrayBuffer()))[0];
 
 // Commands that the user may not run. Asking again every second would flood the ACL log.
 export const denied = new Map();
 
-// Runs commands on one connection. Each reply may be a Failure.
+/**
+ * Runs commands on one connection. Each reply may be a Failure.
+ * @param {Command[]} commands
+ * @returns {Promise<Reply[]>}
+ */
 export async function run(commands) {
   const replies = await repliesOf(await post('commands', commands));
   return commands.map((command, at) => {
@@ -120,7 +156,10 @@ export async function run(commands) {
   });
 }
 
-// Like `run`, but throws the first Failure.
+/**
+ * Like `run`, but throws the first Failure.
+ * @param {...Command} commands
+ */
 export async function ask(...commands) {
   const nameOf = command => command.slice(0, 2).map(text).join(' ');
   const known = commands.map(command => denied.get(nameOf(command))).find(Boolean);
@@ -132,9 +171,15 @@ export async function ask(...commands) {
   throw failure;
 }
 
-// Runs a command that keeps replying, such as PSUBSCRIBE, until the server or `signal` ends it.
+/**
+ * Runs a command that keeps replying, such as PSUBSCRIBE, until the server or `signal` ends it.
+ * @param {Command} command
+ * @param {AbortSignal} signal
+ * @param {(reply: Reply) => void} onReply
+ */
 export async function listen(command, signal, onReply) {
   const reader = (await post('listen', [command], signal)).body.getReader();
+  /** @type {Uint8Array} */
   let rest = new Uint8Array();
   for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     const all = new Uint8Array(rest.length + chunk.value.length);
@@ -149,11 +194,20 @@ export async function listen(command, signal, onReply) {
   }
 }
 
-// Parses `a=1,b=2`, as in INFO, or with blanks, as in CLIENT LIST.
+/**
+ * Parses `a=1,b=2`, as in INFO, or with blanks, as in CLIENT LIST.
+ * @param {string} line
+ * @param {string} separator
+ * @returns {Fields}
+ */
 export const partsOf = (line, separator = ',') =>
   Object.fromEntries(line.split(separator).map(part => part.split(/=(.*)/s, 2)));
 
-// Parses the text of INFO into an object.
+/**
+ * Parses the text of INFO into an object.
+ * @param {Reply} reply
+ * @returns {Fields}
+ */
 export const infoOf = reply =>
   Object.fromEntries(
     text(reply)
@@ -162,7 +216,10 @@ export const infoOf = reply =>
       .map(line => line.split(/:(.*)/s, 2)),
   );
 
-// Splits a command line as ochre-cli does: quotes, and \n or \xff within double quotes.
+/**
+ * Splits a command line as ochre-cli does: quotes, and \n or \xff within double quotes.
+ * @param {string} line
+ */
 export function split(line) {
   const words = line.match(/"(?:\\.|[^"\\])*"|'[^']*'|\S+/gs) ?? [];
   const isQuoted = (word, quote) => word.length > 1 && word[0] === quote && word.at(-1) === quote;
@@ -172,7 +229,10 @@ export function split(line) {
   });
 }
 
-// The bytes of a text with \xff, \n, \r, \t and \\.
+/**
+ * The bytes of a text with \xff, \n, \r, \t and \\.
+ * @param {string} escaped
+ */
 export function unescaped(escaped) {
   const parts = escaped.split(/(\\x[0-9a-f]{2}|\\.)/isu).flatMap((part, at) => {
     if (at % 2 === 0) return [...bytesOf(part)];
@@ -183,20 +243,34 @@ export function unescaped(escaped) {
   return Uint8Array.from(parts);
 }
 
-// Bytes as text, if they are UTF-8 without control characters. Line feeds and tabs may be allowed.
+/**
+ * Bytes as text, if they are UTF-8 without control characters. Line feeds and tabs may be allowed.
+ * @param {Uint8Array} bytes
+ * @param {boolean} hasLines
+ * @returns {?string}
+ */
 export function readable(bytes, hasLines = false) {
   const decoded = text(bytes);
   return /[\p{Cc}\p{Cf}\ufffd]/u.test(hasLines ? decoded.replace(/[\n\t]/g, '') : decoded) ? null : decoded;
 }
 
-// Bytes as ASCII that `unescaped` turns back.
+/**
+ * Bytes as ASCII that `unescaped` turns back.
+ * @param {Uint8Array} bytes
+ */
 export const escaped = bytes =>
   Array.from(bytes, byte => {
     if (byte === 92 || byte === 34) return `\\${String.fromCharCode(byte)}`;
     return byte >= 32 && byte < 127 ? String.fromCharCode(byte) : `\\x${byte.toString(16).padStart(2, '0')}`;
   }).join('');
 
-// At most `most` bytes for display. A cut never splits a character.
+/**
+ * At most `most` bytes for display. A cut never splits a character.
+ * @param {Word} value
+ * @param {number} most
+ * @param {boolean} hasLines
+ * @returns {string}
+ */
 export function shown(value, most = 300, hasLines = false) {
   const bytes = bytesOf(value);
   let end = Math.min(bytes.length, most);

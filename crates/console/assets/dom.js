@@ -3,11 +3,32 @@
 import { Failure, escaped, shown } from './api.js';
 import { S, t } from './state.js';
 
+/**
+ * @param {string} selector
+ * @returns {HTMLElement}
+ */
 export const $ = selector => document.querySelector(selector);
+
+/**
+ * @param {Content} child
+ * @returns {child is Node | string}
+ */
 const isThere = child => child != null && child !== false && child !== '';
+
+/**
+ * @param {Element} element
+ * @param {...Content} children
+ */
 export const fill = (element, ...children) => element.replaceChildren(...children.flat(9).filter(isThere));
 
-// Creates an element. `css` sets styles, and `on...` adds a listener.
+/**
+ * Creates an element. `css` sets styles, and `on...` adds a listener.
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {Props} [props]
+ * @param {...Content} children
+ * @returns {HTMLElementTagNameMap[Tag]}
+ */
 export function h(tag, props, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(props ?? {})) {
@@ -23,42 +44,79 @@ export function h(tag, props, ...children) {
 const formats = [0, 1, 2].map(
   digits => new Intl.NumberFormat('en-US', { minimumFractionDigits: digits, maximumFractionDigits: digits }),
 );
+
+/**
+ * @param {number} value
+ * @param {number} digits
+ */
 export const number = (value, digits = 0) => formats[digits].format(value);
 
+/** @param {number} value */
 export function big(value) {
   if (S.lang === 'zh' && value >= 1e4) return `${number(value / 1e4, value < 1e6 ? 1 : 0)} 万`;
   if (value >= 1e6) return `${number(value / 1e6, value < 1e7 ? 1 : 0)} M`;
   return value >= 1e4 ? `${number(value / 1e3)} k` : number(value);
 }
 
+/** @param {number} bytes */
 export function size(bytes) {
   const power = Math.min(3, Math.max(0, Math.floor(Math.log2(bytes) / 10)));
   const value = bytes / 1024 ** power;
   return `${number(value, power === 3 ? 2 : Number(power > 0 && value < 10))} ${['B', 'KB', 'MB', 'GB'][power]}`;
 }
 
+/** @param {number} us */
 export function micros(us) {
   if (us < 1000) return `${number(us)} µs`;
   return us < 1e6 ? `${number(us / 1000, us < 1e5 ? 1 : 0)} ms` : `${number(us / 1e6, 1)} s`;
 }
 
+/** @param {number} seconds */
 export function duration(seconds) {
   if (seconds < 120) return t('{0} s', number(seconds));
   if (seconds < 7200) return t('{0} min', number(seconds / 60));
   return seconds < 172800 ? t('{0} h', number(seconds / 3600)) : t('{0} d', number(seconds / 86400));
 }
 
+/** @param {number} unix */
 const iso = unix => new Date(unix * 1000).toISOString();
+
+/**
+ * @param {number} unix
+ * @param {boolean} hasSeconds
+ */
 export const clock = (unix, hasSeconds = true) => iso(unix).slice(11, hasSeconds ? 19 : 16);
+
+/** @param {number} unix */
 export const date = unix =>
   iso(unix).slice(0, 10) === iso(S.now).slice(0, 10) ? clock(unix) : iso(unix).slice(0, 19).replace('T', ' ');
 
+/** @param {Content} value */
 export const mono = value => h('span', { class: 'm' }, value);
+
+/** @param {Content} value */
 export const dim = value => h('span', { class: 'dim' }, value);
+
+/** @param {number} share */
 export const bar = share =>
   h('span', { class: 'bar', role: 'img', 'aria-label': `${number(100 * share)} %`, css: { width: `${100 * share}%` } });
+
+/** @param {string} colour */
 export const chip = colour => h('i', { class: 'chip', css: { '--c': `var(--${colour})` } });
+
+/**
+ * @param {string} label
+ * @param {() => unknown} onclick
+ * @param {string} kind
+ */
 export const button = (label, onclick, kind = 'alt') => h('button', { type: 'button', class: kind, onclick }, label);
+
+/**
+ * @param {'h1' | 'h2' | 'h3'} tag
+ * @param {Content} title
+ * @param {string} [note]
+ * @param {...Content} tools
+ */
 export const heading = (tag, title, note, ...tools) =>
   h(
     'div',
@@ -68,12 +126,24 @@ export const heading = (tag, title, note, ...tools) =>
     tools.length > 0 && h('span', { class: 'sp' }),
     tools,
   );
+
+/**
+ * @param {string} title
+ * @param {...Content} rest
+ */
 export const notice = (title, ...rest) => h('div', { class: 'state' }, h('p', {}, h('b', {}, title)), rest);
+
+/** @param {Origin} origin */
 export const by = ({ user, addr, name }) => (addr ? [name, user, addr].filter(Boolean).join(', ') : '');
 
-// A table. Each column is a title, or a title and a class.
+/**
+ * A table. Each column is a title, or a title and a class.
+ * @param {Column[]} columns
+ * @param {Content[][]} rows
+ */
 export function table(columns, rows) {
   const all = columns.map(column => [column].flat());
+  /** @param {string[]} column */
   const head = ([title, kind]) => (title ? h('th', { scope: 'col', class: kind }, title) : h('td', { class: kind }));
   const row = cells =>
     h(
@@ -89,11 +159,19 @@ export function table(columns, rows) {
   );
 }
 
-// A table that scrolls sideways on a phone.
+/**
+ * A table that scrolls sideways on a phone.
+ * @param {string} label
+ * @param {Column[]} columns
+ * @param {Content[][]} rows
+ */
 export const wide = (label, columns, rows) =>
   h('div', { class: 'scroll', role: 'group', tabindex: 0, 'aria-label': label }, table(columns, rows));
 
-// The state for a failed request. For a missing permission it names the ACL rule.
+/**
+ * The state for a failed request. For a missing permission it names the ACL rule.
+ * @param {Error} error
+ */
 export function failed(error) {
   if (!(error instanceof Failure)) {
     if (!isOffline(error)) throw error;
@@ -117,8 +195,10 @@ export function failed(error) {
   );
 }
 
+/** @param {Error} error */
 export const isOffline = error => error instanceof TypeError && /fetch|network|load failed/i.test(error.message);
 
+/** @param {Error} error */
 export function explain(error) {
   const [code, , address] = error.message.split(' ');
   if (code === 'CUT') return t('The reply was larger than 8 MB, or took longer than a minute.');
@@ -128,9 +208,14 @@ export function explain(error) {
 
 const regions = new Set();
 
-// An element whose content comes from the server. It is loaded again after `seconds`, if given.
+/**
+ * An element whose content comes from the server. It is loaded again after `seconds`, if given.
+ * @param {(element: Region) => Promise<Content>} load
+ * @param {number} seconds
+ */
 export function region(load, seconds = 0) {
-  const element = h('div', { class: 'region', 'aria-busy': true }, h('p', { class: 'wait' }, t('Loading…')));
+  const placeholder = h('p', { class: 'wait' }, t('Loading…'));
+  const element = /** @type {Region} */ (h('div', { class: 'region', 'aria-busy': true }, placeholder));
   let turn = 0;
   element.reload = async () => {
     const mine = ++turn;
@@ -165,15 +250,28 @@ export function refreshRegions() {
   }
 }
 
-// A labelled input. `props.tag` selects a textarea or a select.
+/**
+ * A labelled input. `props.tag` selects a textarea or a select.
+ * @param {string} label
+ * @param {Props} props
+ * @param {...Content} children
+ * @returns {HTMLLabelElement & { input: HTMLInputElement }}
+ */
 export const field = (label, { tag = 'input', value = '', ...props } = {}, ...children) => {
   const input = h(tag, { spellcheck: 'false', autocomplete: 'off', autocapitalize: 'off', ...props }, children);
   if (tag !== 'select') input.value = value;
   return Object.assign(h('label', { class: 'field' }, h('span', {}, label), input), { input });
 };
 
-// Opens a dialog. `act` runs on confirmation; if it fails, the dialog stays and shows why. Resolves
-// to whether it has succeeded.
+/**
+ * Opens a dialog. `act` runs on confirmation; if it fails, the dialog stays and shows why. Resolves
+ * to whether it has succeeded.
+ * @param {string} title
+ * @param {Content} content
+ * @param {string} action
+ * @param {() => Promise<unknown>} act
+ * @returns {Promise<boolean>}
+ */
 export function dialog(title, content, action, act = async () => {}) {
   const id = `dialog-${document.querySelectorAll('dialog').length}`;
   const error = h('p', { class: 'red', role: 'alert', hidden: true });
@@ -217,7 +315,10 @@ export function dialog(title, content, action, act = async () => {}) {
   );
 }
 
-// The command line for some words, as ochre-cli takes it.
+/**
+ * The command line for some words, as ochre-cli takes it.
+ * @param {Command} words
+ */
 export const commandLine = words =>
   words
     .map(word =>

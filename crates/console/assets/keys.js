@@ -1,22 +1,45 @@
 // Keys: memory by prefix, the largest keys, and the search.
 
 import { Failure, escaped, plain, shown, text, unescaped } from './api.js';
-import { big, button, chip, duration, failed, fill, h, heading, notice, number, region, size, table } from './dom.js';
+import {
+  big,
+  button,
+  chip,
+  duration,
+  failed,
+  fill,
+  h,
+  heading,
+  mono,
+  notice,
+  number,
+  region,
+  size,
+  table,
+} from './dom.js';
 import { databases } from './overview.js';
 import { S, askDb, chooseDb, runDb, t } from './state.js';
-import { createKey, kindOf, typeNames, viewer } from './value.js';
+import { createKey, kindOf, typeNames, typeOptions, viewer } from './value.js';
 
 const FOUND_MAX = 100;
 // A search runs for this long before it asks whether to go on.
 const SEARCH_MS = 3000;
 
-// Lays items with `bytes` out as a squarified treemap.
+/**
+ * Lays items with `bytes` out as a squarified treemap.
+ * @param {{ bytes: number }[]} items
+ * @param {number} x
+ * @param {number} y
+ * @param {number} width
+ * @param {number} height
+ */
 function squarify(items, x, y, width, height) {
   let rest = items.filter(it => it.bytes > 0).sort((a, b) => b.bytes - a.bytes);
   const sum = list => list.reduce((total, it) => total + it.bytes, 0);
   const boxes = [];
   while (rest.length && width > 1 && height > 1) {
-    const [scale, side] = [(width * height) / sum(rest), Math.min(width, height)];
+    const scale = (width * height) / sum(rest);
+    const side = Math.min(width, height);
     const worst = row =>
       Math.max(...row.map(it => (side * side * it.bytes) / (sum(row) ** 2 * scale)).map(it => Math.max(it, 1 / it)));
     let count = 1;
@@ -33,16 +56,27 @@ function squarify(items, x, y, width, height) {
       );
       offset += length;
     }
-    if (width >= height) [x, width] = [x + depth, width - depth];
-    else [y, height] = [y + depth, height - depth];
+    if (width >= height) {
+      x += depth;
+      width -= depth;
+    } else {
+      y += depth;
+      height -= depth;
+    }
     rest = rest.slice(count);
   }
   return boxes;
 }
 
+/** @param {{ x: number, y: number, width: number, height: number }} box */
 const place = box => ({ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` });
 
-// The first level has one box for each first part of a name. A box of the second level starts a search.
+/**
+ * The first level has one box for each first part of a name. A box of the second level starts a search.
+ * @param {KeyGroup[]} groups
+ * @param {?string} prefix
+ * @param {ChooseBox} choose
+ */
 function treemap(groups, prefix, choose) {
   const map = h('div', { class: 'map', role: 'group', 'aria-label': t('Memory by prefix') });
   function cell(box, isButton) {
@@ -82,20 +116,17 @@ function treemap(groups, prefix, choose) {
     bytes: members.reduce((sum, it) => sum + it.bytes, 0),
   }));
   new ResizeObserver(() => {
-    const whole = [0, 0, map.clientWidth, map.clientHeight];
-    fill(
-      map,
-      prefix == null
-        ? squarify(firsts, ...whole).map(outer)
-        : squarify(
-            groups.filter(it => it.prefix === prefix),
-            ...whole,
-          ).map(it => cell(it, true)),
-    );
+    const items = prefix == null ? firsts : groups.filter(it => it.prefix === prefix);
+    const boxes = squarify(items, 0, 0, map.clientWidth, map.clientHeight);
+    fill(map, prefix == null ? boxes.map(outer) : boxes.map(it => cell(it, true)));
   }).observe(map);
   return map;
 }
 
+/**
+ * @param {Reply[]} reply
+ * @returns {KeyGroup}
+ */
 function groupOf([pattern, type, keys, bytes]) {
   const colon = pattern.indexOf(58) + 1;
   const rest = colon ? pattern.subarray(colon) : pattern;
@@ -109,17 +140,30 @@ function groupOf([pattern, type, keys, bytes]) {
   };
 }
 
-// A pattern of the treemap as a glob, in the form that the search field takes.
+/**
+ * A pattern of the treemap as a glob, in the form that the search field takes.
+ * @param {Uint8Array} pattern
+ */
 const globOf = pattern =>
   escaped(pattern)
     .replace(/[?[\]]|\\\\/g, '?')
     .replaceAll('{id}', '*');
 
+/**
+ * @param {string} words
+ * @returns {Search}
+ */
 export const searchFor = words => ({ words, found: new Map(), visited: 0, wantsMore: true });
 
-// Scans until it has found enough keys, or for SEARCH_MS. `search` keeps the cursor.
+/**
+ * Scans until it has found enough keys, or for SEARCH_MS. `search` keeps the cursor.
+ * @param {Search} search
+ * @param {Word[]} options
+ * @param {() => boolean} isWanted
+ */
 export async function scan(search, options, isWanted = () => true) {
-  const [until, goal] = [performance.now() + SEARCH_MS, search.found.size + FOUND_MAX];
+  const until = performance.now() + SEARCH_MS;
+  const goal = search.found.size + FOUND_MAX;
   do {
     const count = search.found.size * 20 > search.visited || !search.visited ? 100 : 2000;
     const [[cursor, names]] = await askDb(['SCAN', search.cursor ?? 0, 'COUNT', count, ...options]);
@@ -129,6 +173,7 @@ export async function scan(search, options, isWanted = () => true) {
   } while (search.cursor !== '0' && search.found.size < goal && performance.now() < until && isWanted());
 }
 
+/** @param {() => void} changed */
 export function dbChooser(changed) {
   const known = new Map([[0, { keys: 0 }], [S.db, { keys: 0 }], ...databases(S.info)]);
   const option = ([db, it]) =>
@@ -145,10 +190,160 @@ export function dbChooser(changed) {
   );
 }
 
-export function keys(redraw) {
-  const view = { prefix: null, type: '', key: S.query.has('key') ? unescaped(S.query.get('key')) : null, search: null };
-  const side = h('section', { class: 'view', 'aria-label': t('Value') });
-  const input = h('input', {
+/**
+ * The table of some keys. A click on a name calls `onOpen`.
+ * @param {Uint8Array[]} names
+ * @param {OnKey} onOpen
+ */
+async function keyTable(names, onOpen) {
+  const commands = names.flatMap(name => [
+    ['TYPE', name],
+    ['MEMORY', 'USAGE', name],
+    ['TTL', name],
+  ]);
+  const replies = names.length ? await runDb(commands) : [];
+  // A key that the user may not read still gets its row.
+  const facts = replies.map(it => (it instanceof Failure ? null : it));
+  const rows = [];
+  for (const [at, name] of names.entries()) {
+    const [type, bytes, ttl] = facts.slice(3 * at, 3 * at + 3);
+    if (type === 'none') continue;
+    const opener = h(
+      'button',
+      { class: 'k m', name: escaped(name), onclick: () => onOpen(name) },
+      chip(type ? kindOf(type) : 'line'),
+      h('span', { class: 'sr' }, `${type ?? ''} `),
+      shown(name) || '""',
+    );
+    const expiry = ttl < 0 ? t('never') : duration(ttl);
+    rows.push([opener, bytes == null ? '-' : size(bytes), ttl == null ? '-' : expiry]);
+  }
+  return table([t('Key'), [t('Size'), 'num'], [t('Expires in'), 'num']], rows);
+}
+
+/**
+ * Searches on for keys of `type`, or of any type if that is empty.
+ * @param {Search} search
+ * @param {string} type
+ * @param {() => boolean} isWanted
+ */
+async function continueSearch(search, type, isWanted) {
+  const words = unescaped(search.words);
+  const isGlob = /[*?[]/.test(search.words);
+  // A scan may take long to reach the key with exactly this name, so it is looked up first.
+  if (!isGlob && !search.visited && words.length && !type) {
+    const [exists] = await runDb([['EXISTS', words]]);
+    if (exists === 1) search.found.set(escaped(words), words);
+  }
+  const glob = isGlob ? words : unescaped(`${escaped(words).replaceAll('\\\\', '?')}*`);
+  await scan(search, ['MATCH', glob, ...(type ? ['TYPE', type] : [])], isWanted);
+  search.wantsMore = false;
+}
+
+/**
+ * The button that continues an unfinished search, and then reloads `list`.
+ * @param {Search} search
+ * @param {Region} list
+ */
+export function keepSearching(search, list) {
+  function onclick() {
+    search.wantsMore = true;
+    list.reload();
+  }
+  return search.cursor !== '0' && h('div', { class: 'more' }, button(t('Keep searching'), onclick));
+}
+
+/**
+ * The content of `list` during a search.
+ * @param {KeyFilter} view
+ * @param {Region} list
+ * @param {OnKey} onOpen
+ */
+async function foundKeys(view, list, onOpen) {
+  const search = view.search;
+  if (search.wantsMore) await continueSearch(search, view.type, () => view.search === search && list.isConnected);
+  const isDone = search.cursor === '0';
+  const count = number(search.found.size);
+  const summary = isDone ? t('{0} keys', count) : t('{0} keys among the first {1}', count, big(search.visited));
+  const names = [...search.found.values()].slice(-10 * FOUND_MAX);
+  return [
+    heading('h2', t('Keys found'), summary),
+    names.length > 0
+      ? await keyTable(names, onOpen)
+      : isDone && notice(t('No key matches'), h('p', {}, t('Try another name or type. Patterns may contain * and ?.'))),
+    keepSearching(search, list),
+  ];
+}
+
+/**
+ * Runs MEMORY PREFIXES. Keeps the rows of `wantedType`, or all rows if that is empty.
+ * @param {string} wantedType
+ * @returns {Promise<Usage>}
+ */
+async function loadUsage(wantedType) {
+  const [pairs] = await askDb(['MEMORY', 'PREFIXES']);
+  const reply = Object.fromEntries(Array.from(pairs, ([name, value]) => [text(name), value]));
+  const ofType = rows => rows.filter(([, type]) => !wantedType || text(type) === wantedType).map(groupOf);
+  return { ...plain(reply), groups: ofType(reply.prefixes), largest: ofType(reply.largest) };
+}
+
+/**
+ * The content of `list` without a search.
+ * @param {KeyFilter} view
+ * @param {Region} list
+ * @param {OnKey} onOpen
+ */
+async function largestKeys(view, list, onOpen) {
+  const usage = await loadUsage(view.type).catch(error => (error instanceof Failure ? null : Promise.reject(error)));
+  // Without the right to run MEMORY PREFIXES, the first keys of a scan stand in.
+  if (!usage) {
+    view.search = searchFor('');
+    return foundKeys(view, list, onOpen);
+  }
+  const chosen = usage.largest.filter(it => view.prefix == null || it.prefix === view.prefix);
+  const names = chosen.slice(0, 30).map(it => it.pattern);
+  return names.length > 0 && [heading('h2', t('Largest keys')), await keyTable(names, onOpen)];
+}
+
+/**
+ * The treemap with its legend, and a line that says how exact it is.
+ * @param {Usage} usage
+ * @param {?string} prefix
+ * @param {ChooseBox} choose
+ */
+function usageMap(usage, prefix, choose) {
+  if (!usage.keys && !usage.visited) {
+    const example = h('code', { class: 'sh' }, 'SET greeting hello');
+    return notice(t('No keys yet'), h('p', {}, t('Try this in the command line:')), example);
+  }
+  const legend = Object.entries(typeNames()).map(([kind, name]) => h('span', {}, chip(kind), name));
+  const back = button(t('All keys'), () => choose({ prefix: null }), 'go');
+  const exactness = usage.complete
+    ? t('Measured over all {0} keys.', big(usage.visited))
+    : t('Estimated from {0} of {1} keys. The walk goes on.', big(usage.visited), big(usage.keys));
+  return [
+    prefix == null ? h('div', { class: 'types crumb' }, legend) : h('div', { class: 'crumb' }, back, mono(prefix)),
+    treemap(usage.groups, prefix, choose),
+    h('p', { class: 'dim' }, exactness),
+  ];
+}
+
+/**
+ * The menu of types. `onChoose` gets an empty text for all types.
+ * @param {(type: string) => void} onChoose
+ */
+function typeChooser(onChoose) {
+  const props = { 'aria-label': t('Type'), onchange: event => onChoose(event.target.value) };
+  return h('select', props, h('option', { value: '' }, t('All types')), typeOptions());
+}
+
+/**
+ * The search field. `onPause` runs when the user stops typing.
+ * @param {() => void} onPause
+ */
+function searchField(onPause) {
+  let timer;
+  return h('input', {
     id: 'pattern',
     type: 'search',
     value: S.query.get('find'),
@@ -156,214 +351,88 @@ export function keys(redraw) {
     'aria-label': t('Name or pattern'),
     spellcheck: 'false',
     autocomplete: 'off',
+    oninput() {
+      clearTimeout(timer);
+      timer = setTimeout(onPause, 250);
+    },
   });
+}
+
+/**
+ * Shows a key, or none, in `side` and in the address, and marks its row.
+ * @param {Element} side
+ * @param {?Uint8Array} key
+ * @param {OnKey} onChange
+ */
+function showKey(side, key, onChange) {
+  history.replaceState(
+    null,
+    '',
+    key ? `#keys?${new URLSearchParams({ db: String(S.db), key: escaped(key) })}` : '#keys',
+  );
+  fill(side, key ? viewer(key, onChange) : notice(t('Choose a key to see its value')));
+  for (const opener of document.querySelectorAll('button.k')) {
+    opener.closest('tr').classList.toggle('on', key != null && opener.getAttribute('name') === escaped(key));
+  }
+}
+
+/**
+ * The screen.
+ * @param {() => void} redraw
+ */
+export function keys(redraw) {
+  const input = searchField(startSearch);
+  /** @type {KeyFilter} */
+  const view = { prefix: null, type: '', search: input.value ? searchFor(input.value) : null };
+  const side = h('section', { class: 'view', 'aria-label': t('Value') }, notice(t('Choose a key to see its value')));
 
   function open(key) {
-    view.key = key;
-    history.replaceState(null, '', key ? `#keys?${new URLSearchParams({ db: S.db, key: escaped(key) })}` : '#keys');
-    fill(side, key ? viewer(key, changed) : notice(t('Choose a key to see its value')));
-    document
-      .querySelectorAll('button.k')
-      .forEach(it => it.closest('tr').classList.toggle('on', key != null && it.name === escaped(key)));
+    showKey(side, key, changed);
+    // On a narrow screen, the value is below the list.
+    if (innerWidth <= 1000) side.scrollIntoView();
   }
-
-  async function keyTable(names) {
-    // A key that the user may not read still gets its row.
-    const facts = names.length
-      ? await runDb(
-          names.flatMap(name => [
-            ['TYPE', name],
-            ['MEMORY', 'USAGE', name],
-            ['TTL', name],
-          ]),
-        )
-      : [];
-    const rows = names.map((name, at) => [
-      name,
-      ...facts.slice(3 * at, 3 * at + 3).map(it => (it instanceof Failure ? null : it)),
-    ]);
-    const opener = (name, type) =>
-      h(
-        'button',
-        {
-          class: 'k m',
-          name: escaped(name),
-          onclick() {
-            open(name);
-            if (innerWidth <= 1000) side.scrollIntoView();
-          },
-        },
-        chip(type ? kindOf(type) : 'line'),
-        h('span', { class: 'sr' }, `${type ?? ''} `),
-        shown(name) || '""',
-      );
-    return table(
-      [t('Key'), [t('Size'), 'num'], [t('Expires in'), 'num']],
-      rows
-        .filter(([, type]) => type !== 'none')
-        .map(([name, type, bytes, ttl]) => [
-          opener(name, type),
-          bytes == null ? '-' : size(bytes),
-          ttl == null ? '-' : ttl < 0 ? t('never') : duration(ttl),
-        ]),
-    );
+  function changed(key) {
+    showKey(side, key, changed);
+    map.reload();
+    list.reload();
   }
-
-  async function found(element) {
-    const search = view.search;
-    if (search.wantsMore) {
-      const words = unescaped(search.words);
-      const isGlob = /[*?[]/.test(search.words);
-      if (!isGlob && !search.visited && words.length && !view.type && (await runDb([['EXISTS', words]]))[0] === 1)
-        search.found.set(escaped(words), words);
-      const glob = isGlob ? words : unescaped(`${escaped(words).replaceAll('\\\\', '?')}*`);
-      await scan(
-        search,
-        ['MATCH', glob, ...(view.type ? ['TYPE', view.type] : [])],
-        () => view.search === search && element.isConnected,
-      );
-      search.wantsMore = false;
-    }
-    const isDone = search.cursor === '0';
-    return [
-      heading(
-        'h2',
-        t('Keys found'),
-        isDone
-          ? t('{0} keys', number(search.found.size))
-          : t('{0} keys among the first {1}', number(search.found.size), big(search.visited)),
-      ),
-      search.found.size > 0
-        ? await keyTable([...search.found.values()].slice(-10 * FOUND_MAX))
-        : isDone &&
-          notice(t('No key matches'), h('p', {}, t('Try another name or type. Patterns may contain * and ?.'))),
-      !isDone &&
-        h(
-          'div',
-          { class: 'more' },
-          button(t('Keep searching'), () => {
-            search.wantsMore = true;
-            list.reload();
-          }),
-        ),
-    ];
-  }
-
-  async function walk() {
-    const reply = Object.fromEntries(
-      Array.from((await askDb(['MEMORY', 'PREFIXES']))[0], ([name, value]) => [text(name), value]),
-    );
-    const ofType = rows => rows.filter(([, type]) => !view.type || text(type) === view.type).map(groupOf);
-    return { ...plain(reply), groups: ofType(reply.prefixes), largest: ofType(reply.largest) };
-  }
-
-  async function largest() {
-    // Without the right to walk, the first keys of a scan stand in.
-    const usage = await walk().catch(error => (error instanceof Failure ? null : Promise.reject(error)));
-    if (!usage) {
-      view.search = searchFor('');
-      return found(list);
-    }
-    const chosen = usage.largest.filter(it => view.prefix == null || it.prefix === view.prefix).slice(0, 30);
-    return chosen.length > 0 && [heading('h2', t('Largest keys')), await keyTable(chosen.map(it => it.pattern))];
-  }
-
   function startSearch() {
     view.search = input.value ? searchFor(input.value) : null;
     list.reload();
   }
-
+  /** @type {ChooseBox} */
   function choose({ prefix = view.prefix, pattern }) {
-    [view.prefix, input.value] = [prefix, pattern ? globOf(pattern) : ''];
-    usage.reload();
+    view.prefix = prefix;
+    input.value = pattern ? globOf(pattern) : '';
+    map.reload();
     startSearch();
   }
 
   let wasComplete = true;
-  const usage = region(async element => {
-    const it = await walk();
-    if (!it.complete) setTimeout(() => element.isConnected && element.reload(), 1000);
+  const map = region(async element => {
+    const usage = await loadUsage(view.type);
+    if (!usage.complete) setTimeout(() => element.isConnected && element.reload(), 1000);
     else if (!wasComplete && !view.search) list.reload();
-    wasComplete = it.complete;
-    if (!it.keys && !it.visited)
-      return notice(
-        t('No keys yet'),
-        h('p', {}, t('Try this in the command line:')),
-        h('code', { class: 'sh' }, 'SET greeting hello'),
-      );
-    return [
-      view.prefix == null
-        ? h(
-            'div',
-            { class: 'types crumb' },
-            Object.entries(typeNames()).map(([kind, name]) => h('span', {}, chip(kind), name)),
-          )
-        : h(
-            'div',
-            { class: 'crumb' },
-            button(t('All keys'), () => choose({ prefix: null }), 'go'),
-            h('span', { class: 'm' }, view.prefix),
-          ),
-      treemap(it.groups, view.prefix, choose),
-      h(
-        'p',
-        { class: 'dim' },
-        it.complete
-          ? t('Measured over all {0} keys.', big(it.visited))
-          : t('Estimated from {0} of {1} keys. The walk goes on.', big(it.visited), big(it.keys)),
-      ),
-    ];
+    wasComplete = usage.complete;
+    return usageMap(usage, view.prefix, choose);
   });
-  if (input.value) view.search = searchFor(input.value);
-  const list = region(element => (view.search ? found(element) : largest()));
-  let typing;
-  input.oninput = () => {
-    clearTimeout(typing);
-    typing = setTimeout(startSearch, 250);
-  };
-  const types = h(
-    'select',
-    {
-      'aria-label': t('Type'),
-      onchange({ target }) {
-        view.type = target.value;
-        usage.reload();
-        startSearch();
-      },
-    },
-    h('option', { value: '' }, t('All types')),
-    Object.entries(typeNames())
-      .slice(0, -1)
-      .map(([value, name]) => h('option', { value }, name)),
+  const list = region(element => (view.search ? foundKeys(view, element, open) : largestKeys(view, element, open)));
+  if (S.query.has('key')) showKey(side, unescaped(S.query.get('key')), changed);
+  const tools = h(
+    'form',
+    { class: 'find', role: 'search', onsubmit: event => event.preventDefault() },
+    input,
+    typeChooser(type => {
+      view.type = type;
+      map.reload();
+      startSearch();
+    }),
+    dbChooser(() => {
+      showKey(side, null, changed);
+      redraw();
+    }),
+    button(t('New key'), () => createKey().then(key => key && changed(key))),
   );
-  fill(side, notice(t('Choose a key to see its value')));
-  if (view.key) open(view.key);
-  function changed(key) {
-    open(key);
-    usage.reload();
-    list.reload();
-  }
-  return h(
-    'div',
-    { class: 'keys' },
-    h(
-      'div',
-      {},
-      heading('h1', t('Memory by prefix')),
-      h(
-        'form',
-        { class: 'find', role: 'search', onsubmit: event => event.preventDefault() },
-        input,
-        types,
-        dbChooser(() => {
-          open(null);
-          redraw();
-        }),
-        button(t('New key'), () => createKey().then(key => key && changed(key))),
-      ),
-      usage,
-      h('div', { class: 'page-gap' }, list),
-    ),
-    side,
-  );
+  const main = h('div', {}, heading('h1', t('Memory by prefix')), tools, map, h('div', { class: 'page-gap' }, list));
+  return h('div', { class: 'keys' }, main, side);
 }

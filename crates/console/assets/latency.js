@@ -8,6 +8,7 @@ import { colour, label, lane, latencyScale, paint, range, series } from './timel
 const BUCKETS = 22;
 const GROUPS_MAX = 20;
 
+/** @param {Pen} pen */
 function heat(pen) {
   const { g, width, height, x } = pen;
   const data = series(width, 5);
@@ -29,8 +30,12 @@ function heat(pen) {
   latencyScale(pen, [10, 100, 1000, 10000, 100000]);
 }
 
-// The reason why a command is slow, and the remedy. `hasKey` says that its first argument is a key.
+/**
+ * The reason why a command is slow, and the remedy. `hasKey` says that its first argument is a key.
+ * @param {string} name
+ */
 function advice(name) {
+  /** @type {[RegExp, boolean, string, string][]} */
   const advices = [
     [
       /^(SMEMBERS|HGETALL|HKEYS|HVALS)$/,
@@ -71,17 +76,22 @@ function advice(name) {
     ],
     [/^SAVE$/, false, t('It writes the snapshot before it replies.'), t('Use BGSAVE.')],
   ];
-  return (
-    advices.find(([names]) => names.test(name))?.slice(1) ?? [
-      false,
-      t('It ran for longer than slowlog-log-slower-than.'),
-      t('A busy machine can make any command slow.'),
-    ]
-  );
+  for (const [names, hasKey, why, remedy] of advices) {
+    if (names.test(name)) return { hasKey, why, remedy };
+  }
+  return {
+    hasKey: false,
+    why: t('It ran for longer than slowlog-log-slower-than.'),
+    remedy: t('A busy machine can make any command slow.'),
+  };
 }
 
+/**
+ * @param {string} name
+ * @param {Reply} worst
+ */
 function details(name, worst) {
-  const [hasKey, why, remedy] = advice(name);
+  const { hasKey, why, remedy } = advice(name);
   const parts = [
     [worst['waited-usec'], 'cool', t('waiting for another command')],
     [worst.usec, 'l3', t('execution')],
@@ -131,26 +141,31 @@ function details(name, worst) {
   );
 }
 
+// The slow commands of the chosen period, grouped by command and key, slowest first.
+async function slowGroups() {
+  const [from, to] = S.selection ?? range();
+  const entries = (await ask(['RECORDER', 'SLOW', 1000]))[0].map(it => ({
+    ...plain(it),
+    words: it.find(([name]) => text(name) === 'args')[1],
+  }));
+  // Numbers in a name are IDs, so such keys share a group.
+  const groupOf = it =>
+    `${shown(it.words[0], 30).toUpperCase()} ${it.words[1] ? shown(it.words[1], 60).replace(/\d+/g, '{id}') : ''}`;
+  return [
+    ...Map.groupBy(
+      entries.filter(it => it.time >= from - 1 && it.time <= to + 1),
+      groupOf,
+    ),
+  ]
+    .map(([key, calls]) => ({ key, calls, worst: calls.reduce((a, b) => (b.usec > a.usec ? b : a)) }))
+    .sort((a, b) => b.worst.usec - a.worst.usec)
+    .slice(0, GROUPS_MAX);
+}
+
 export function latency() {
   let open;
   const slow = region(async element => {
-    const [from, to] = S.selection ?? range();
-    const entries = (await ask(['RECORDER', 'SLOW', 1000]))[0].map(it => ({
-      ...plain(it),
-      words: it.find(([name]) => text(name) === 'args')[1],
-    }));
-    // Numbers in a name are IDs, so such keys share a group.
-    const groupOf = it =>
-      `${shown(it.words[0], 30).toUpperCase()} ${it.words[1] ? shown(it.words[1], 60).replace(/\d+/g, '{id}') : ''}`;
-    const groups = [
-      ...Map.groupBy(
-        entries.filter(it => it.time >= from - 1 && it.time <= to + 1),
-        groupOf,
-      ),
-    ]
-      .map(([key, calls]) => ({ key, calls, worst: calls.reduce((a, b) => (b.usec > a.usec ? b : a)) }))
-      .sort((a, b) => b.worst.usec - a.worst.usec)
-      .slice(0, GROUPS_MAX);
+    const groups = await slowGroups();
     if (open === undefined) open = groups[0]?.key;
     requestAnimationFrame(paint);
     if (!groups.length)

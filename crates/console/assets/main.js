@@ -22,7 +22,10 @@ import { paint, sampleOf, step, strip } from './timeline.js';
 const SLOW_EVERY = 5;
 const MAIN_SCREENS = 5;
 
-// Each screen's id, function, name, and short name for a phone.
+/**
+ * Each screen's id, function, name, and short name for a phone.
+ * @returns {[string, (redraw: () => void) => Content, string, string?][]}
+ */
 const screens = () => [
   ['overview', overview, t('Overview')],
   ['keys', keys, t('Keys')],
@@ -60,94 +63,97 @@ function more() {
   );
 }
 
-// Runs `change`, and gives the focus back to the element with the same id.
+/**
+ * Runs `change`, and gives the focus back to the element with the same id.
+ * @param {() => void} change
+ */
 function keepingFocus(change) {
   const id = document.activeElement?.id;
   change();
   if (id && document.activeElement === document.body) document.getElementById(id)?.focus({ preventScroll: true });
 }
 
-function header() {
-  Object.assign(document.documentElement, { lang: S.lang === 'zh' ? 'zh-CN' : 'en' }).dataset.theme = S.theme;
-  $('#skip').textContent = t('Skip to content');
+/**
+ * The links to the screens. A phone's footer has only the main ones, with short names.
+ * @param {boolean} isFooter
+ */
+function screenLinks(isFooter) {
   const canRestore = S.findings?.some(it => it.rule === 'mass-deletion' && it.severity === 'action');
-  const link =
-    isShort =>
-    ([id, , name, short], at) => {
-      const isExtra = at >= MAIN_SCREENS && id !== 'more';
-      return (
-        !(isShort && isExtra) &&
-        h(
-          'a',
-          {
-            href: `#${id}`,
-            id: `${isShort ? 'foot' : 'tab'}-${id}`,
-            class: isExtra && 'extra',
-            'aria-current': S.screen === id && 'page',
-          },
-          (isShort && short) || name,
-          id === 'recovery' && canRestore && h('i', { 'aria-hidden': true }),
-        )
-      );
+  return screens().map(([id, , name, short], at) => {
+    const isExtra = at >= MAIN_SCREENS && id !== 'more';
+    if (isFooter && isExtra) return null;
+    const props = {
+      href: `#${id}`,
+      id: `${isFooter ? 'foot' : 'tab'}-${id}`,
+      class: isExtra && 'extra',
+      'aria-current': S.screen === id && 'page',
     };
-  const choice = (name, value, words, props) =>
+    return h(
+      'a',
+      props,
+      (isFooter && short) || name,
+      id === 'recovery' && canRestore && h('i', { 'aria-hidden': true }),
+    );
+  });
+}
+
+/**
+ * A button that sets the language or the theme.
+ * @param {'lang' | 'theme'} name
+ * @param {string} value
+ * @param {string} words
+ * @param {Props} props
+ */
+function choice(name, value, words, props = {}) {
+  function onclick() {
+    store(name, value);
+    if (S.session) draw();
+    else login();
+  }
+  return h('button', { id: name, ...props, onclick }, words);
+}
+
+// The part of the header that needs a session.
+function serverAndTabs() {
+  const { role, uptime_in_seconds: uptime, tcp_port: port } = S.info;
+  const address = port ? `${location.hostname}:${port}` : location.hostname;
+  const state = role === 'master' ? t('primary, up {0}', duration(uptime)) : t('replica, up {0}', duration(uptime));
+  return [
+    S.session.label && h('span', { class: 'label' }, S.session.label),
+    h('div', { class: 'who' }, h('b', {}, address), role && h('span', {}, state)),
+    h('nav', { class: 'tabs', 'aria-label': t('Sections') }, screenLinks(false)),
+    h('span', { class: 'sp hide' }),
     h(
       'button',
-      {
-        id: name,
-        ...props,
-        onclick: () => {
-          store(name, value);
-          S.session ? draw() : login();
-        },
-      },
-      words,
-    );
-  const { role, uptime_in_seconds: uptime, tcp_port: port } = S.info;
+      { class: 'ask', id: 'ask', onclick: () => prompt() },
+      h('span', {}, t('Command or key')),
+      h('kbd', {}, '/'),
+    ),
+  ];
+}
+
+function header() {
+  document.documentElement.lang = S.lang === 'zh' ? 'zh-CN' : 'en';
+  document.documentElement.dataset.theme = S.theme;
+  $('#skip').textContent = t('Skip to content');
+  const switches = [
+    S.session &&
+      h(
+        'button',
+        { id: 'changes', class: changesLeft() ? 'wide armed' : 'wide', onclick: toggleChanges },
+        changesLabel(),
+      ),
+    S.lang === 'zh' ? choice('lang', 'en', 'English', { lang: 'en' }) : choice('lang', 'zh', '中文', { lang: 'zh-CN' }),
+    S.theme === 'dark' ? choice('theme', 'light', t('Light')) : choice('theme', 'dark', t('Dark')),
+  ];
   fill(
     $('#top'),
     h('span', { class: 'logo' }, h('img', { src: 'icon.svg', alt: '' }), 'Ochre'),
-    S.session
-      ? [
-          S.session.label && h('span', { class: 'label' }, S.session.label),
-          h(
-            'div',
-            { class: 'who' },
-            h('b', {}, port ? `${location.hostname}:${port}` : location.hostname),
-            role &&
-              h(
-                'span',
-                {},
-                role === 'master' ? t('primary, up {0}', duration(uptime)) : t('replica, up {0}', duration(uptime)),
-              ),
-          ),
-          h('nav', { class: 'tabs', 'aria-label': t('Sections') }, screens().map(link(false))),
-          h('span', { class: 'sp hide' }),
-          h(
-            'button',
-            { class: 'ask', id: 'ask', onclick: () => prompt() },
-            h('span', {}, t('Command or key')),
-            h('kbd', {}, '/'),
-          ),
-        ]
-      : h('span', { class: 'sp' }),
-    h(
-      'div',
-      { class: 'set' },
-      S.session &&
-        h(
-          'button',
-          { id: 'changes', class: changesLeft() ? 'wide armed' : 'wide', onclick: toggleChanges },
-          changesLabel(),
-        ),
-      S.lang === 'zh'
-        ? choice('lang', 'en', 'English', { lang: 'en' })
-        : choice('lang', 'zh', '中文', { lang: 'zh-CN' }),
-      S.theme === 'dark' ? choice('theme', 'light', t('Light')) : choice('theme', 'dark', t('Dark')),
-    ),
+    S.session ? serverAndTabs() : h('span', { class: 'sp' }),
+    h('div', { class: 'set' }, switches),
   );
   $('#foot').ariaLabel = t('Sections');
-  fill($('#foot'), screens().map(link(true)));
+  fill($('#foot'), screenLinks(true));
   $('#foot').hidden = $('#strip').hidden = !S.session;
 }
 
@@ -199,6 +205,7 @@ async function route() {
   scrollTo(0, 0);
 }
 
+/** @param {Error} [error] */
 function showLost(error) {
   if (error && !isOffline(error) && !(error instanceof Failure)) throw error;
   if (error) S.isLost = true;
@@ -210,9 +217,11 @@ function showLost(error) {
   if (banner && banner.textContent !== words) Object.assign(banner, { hidden: !words, textContent: words });
 }
 
+/** @param {boolean} isFull */
 async function pollRecorder(isFull) {
   // The newest sample may still be growing, so it is fetched again.
-  const [span, kept] = [S.span, S.samples.slice(0, -1)];
+  const span = S.span;
+  const kept = S.samples.slice(0, -1);
   const since = Math.floor(kept.at(-1)?.time ?? (S.samples.length ? 0 : Math.max(0, S.now - span - 3600)));
   const slow = isFull
     ? [
@@ -223,27 +232,31 @@ async function pollRecorder(isFull) {
   const [{ now, samples }, findings, events] = plain(await ask(['RECORDER', 'SAMPLES', step(), since], ...slow));
   S.now = now;
   if (span === S.span) S.samples = [...kept, ...samples.map(sampleOf)].filter(it => it.time >= now - span - 60);
-  if (isFull)
-    [S.findings, S.events] = [
-      findings,
-      [...events, ...S.events.filter(it => it.id < events.at(-1)?.id)].slice(0, 2000),
-    ];
+  if (isFull) {
+    S.findings = findings;
+    const older = S.events.filter(it => it.id < events.at(-1)?.id);
+    S.events = [...events, ...older].slice(0, 2000);
+  }
 }
 
-// Returns when the answers are in. A refusal, such as BUSY, is shown above the screen.
+/**
+ * Returns when the answers are in. A refusal, such as BUSY, is shown above the screen.
+ * @param {boolean} isFull
+ */
 async function poll(isFull) {
   const steps = [
     pollRecorder(isFull).then(
       () => (S.recorderFailure = null),
       error => {
         if (!error.message.startsWith('NOPERM')) throw error;
-        [S.recorderFailure, S.now] = [error, Date.now() / 1000];
+        S.recorderFailure = error;
+        S.now = Date.now() / 1000;
       },
     ),
     isFull && ask(['INFO']).then(([reply]) => (S.info = infoOf(reply))),
   ];
   const errors = (await Promise.allSettled(steps))
-    .map(it => it.reason)
+    .map(it => it.status === 'rejected' && it.reason)
     .filter(it => it && !it.message.startsWith('NOPERM'));
   S.isLost = errors.some(error => !(error instanceof Failure) || error.message === 'CUT');
   if (isFull) S.refusal = errors[0] && explain(errors[0]);
@@ -274,10 +287,8 @@ function login(message = '') {
   resetPrompt();
   document.querySelectorAll('dialog').forEach(it => it.close());
   header();
-  const [user, password] = [
-    field(t('User'), { value: 'default', autocomplete: 'username' }),
-    field(t('Password'), { type: 'password', autocomplete: 'current-password' }),
-  ];
+  const user = field(t('User'), { value: 'default', autocomplete: 'username' });
+  const password = field(t('Password'), { type: 'password', autocomplete: 'current-password' });
   const error = h('p', { class: 'red', role: 'alert' }, message);
   async function onsubmit(event) {
     event.preventDefault();
@@ -331,14 +342,14 @@ addEventListener('keydown', event => {
     event.ctrlKey ||
     event.metaKey ||
     event.altKey ||
-    event.target.matches('input, select, textarea') ||
+    /** @type {Element} */ (event.target).matches('input, select, textarea') ||
     $('dialog')
   )
     return;
   if (event.key === '/' || event.key === ':') {
     event.preventDefault();
     prompt();
-  } else if (screens()[event.key - 1]) go(screens()[event.key - 1][0]);
+  } else if (screens()[Number(event.key) - 1]) go(screens()[Number(event.key) - 1][0]);
 });
 document.fonts.ready.then(paint);
 

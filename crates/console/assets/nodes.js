@@ -8,7 +8,10 @@ import { canvas, chart, colour, label, lane, paint, readout } from './timeline.j
 const SLOTS = 16384;
 const SHADES = ['l3', 'hash', 'list', 'stream', 'set', 'string', 'sketch', 'zset'];
 
-// A line of CLUSTER NODES.
+/**
+ * A line of CLUSTER NODES.
+ * @param {string} line
+ */
 function nodeOf(line) {
   const [id, address, flags, primary, , , , , ...slots] = line.split(' ');
   const ranges = slots
@@ -27,13 +30,20 @@ function nodeOf(line) {
   };
 }
 
+/** @typedef {Awaited<ReturnType<typeof load>>} Topology */
+
 async function load() {
   const info = infoOf((await ask(['INFO', 'replication', 'cluster', 'health']))[0]);
   const replicas = Object.keys(info)
     .filter(name => /^slave\d+$/.test(name))
     .map(name => partsOf(info[name]))
-    .map(it => ({ ...it, address: `${it.ip}:${it.port}`, behind: Math.max(0, info.master_repl_offset - it.offset) }))
-    .sort((a, b) => (b.state === 'online') - (a.state === 'online') || a.behind - b.behind);
+    .map(it => ({
+      state: it.state,
+      lag: it.lag,
+      address: `${it.ip}:${it.port}`,
+      behind: Math.max(0, info.master_repl_offset - it.offset),
+    }))
+    .sort((a, b) => Number(b.state === 'online') - Number(a.state === 'online') || a.behind - b.behind);
   if (info.cluster_enabled !== '1') return { info, replicas };
   const nodes = text((await ask(['CLUSTER', 'NODES']))[0])
     .trim()
@@ -48,9 +58,13 @@ async function load() {
   return { info, replicas, nodes, stats, moves, timeout: config['cluster-node-timeout'] / 1000 };
 }
 
-// One sentence, and what stands behind it.
+/**
+ * One sentence, and what stands behind it.
+ * @param {Topology} topology
+ */
 function verdict({ info, replicas, nodes, timeout }) {
-  const [best, sentinels] = [replicas.find(it => it.state === 'online'), Number(info.sentinels_watching)];
+  const best = replicas.find(it => it.state === 'online');
+  const sentinels = Number(info.sentinels_watching);
   if (info.role === 'slave') {
     const primary = `${info.master_host}:${info.master_port}`;
     return [
@@ -81,6 +95,7 @@ function verdict({ info, replicas, nodes, timeout }) {
   ];
 }
 
+/** @param {Topology} topology */
 function slotMap({ nodes, stats, moves }) {
   const primaries = nodes
     .filter(it => it.primary === '-')
@@ -142,6 +157,7 @@ function slotMap({ nodes, stats, moves }) {
   ];
 }
 
+/** @param {Topology} topology */
 function readiness({ info, replicas, nodes, timeout }) {
   const change = S.events.find(it => it.text[1].startsWith('This server became'));
   return [

@@ -64,9 +64,13 @@ async function findings() {
   ];
 }
 
+/** @param {Sample} it */
 const hitRatio = it => (it.hits + it.misses > 0 ? (100 * it.hits) / (it.hits + it.misses) : null);
+
+/** @param {Sample} it */
 const busy = it => it.busy.map(ms => Math.min(1, ms / it.ms));
 
+/** @param {Pen} pen */
 function hitRatios(pen) {
   const data = series(pen.width).filter(it => hitRatio(it) != null);
   const low = Math.min(90, Math.floor(Math.min(...data.map(hitRatio)) / 10) * 10);
@@ -79,10 +83,12 @@ function hitRatios(pen) {
   note(pen, `${low} %`, pen.height - 4);
 }
 
+/** @param {Pen} pen */
 function loops({ g, width, height, x }) {
   const shades = ['l1', 'l2', 'l3', 'l4'].map(colour);
   for (const it of series(width)) {
-    const [row, start] = [(height - 10) / it.busy.length, x(it.time - it.ms / 1000)];
+    const row = (height - 10) / it.busy.length;
+    const start = x(it.time - it.ms / 1000);
     busy(it).forEach((share, at) => {
       g.fillStyle = shades[share < 0.3 ? 0 : share < 0.6 ? 1 : share < 0.9 ? 2 : 3];
       g.fillRect(start, 5 + at * row, x(it.time) - start + 1, row - 1);
@@ -181,7 +187,11 @@ function commands() {
   }, 5);
 }
 
-// The databases that have keys, as [number, parts].
+/**
+ * The databases that have keys, as [number, parts].
+ * @param {Fields} info
+ * @returns {[number, Fields][]}
+ */
 export const databases = info =>
   Object.keys(info)
     .filter(name => /^db\d+$/.test(name))
@@ -201,6 +211,7 @@ async function keyspace() {
   );
 }
 
+/** @param {ServerEvent[]} events */
 export const eventTable = events =>
   table(
     [t('Time'), [t('Event'), 'wrap'], [t('Client'), 'wrap']],

@@ -13,7 +13,13 @@ const syntaxes = new Map();
 let names = null;
 let transaction = null;
 
-// Prints a reply as ochre-cli does. `limit.left` counts down the elements.
+/**
+ * Prints a reply as ochre-cli does. `limit.left` counts down the elements.
+ * @param {Reply} value
+ * @param {{ left: number, isCut: boolean }} limit
+ * @param {string} indent
+ * @returns {string}
+ */
 function format(value, limit, indent = '') {
   limit.left--;
   if (value instanceof Failure) return `(error) ${explain(value)}`;
@@ -21,12 +27,10 @@ function format(value, limit, indent = '') {
     const part = value.subarray(0, BYTES_MAX);
     return `"${readable(part) ?? escaped(part)}"${value.length > BYTES_MAX ? `… (${number(value.length)} B)` : ''}`;
   }
-  if (!Array.isArray(value))
-    return value == null
-      ? '(nil)'
-      : typeof value === 'string'
-        ? value.trimEnd()
-        : `(${Number.isInteger(value) || typeof value === 'bigint' ? 'integer' : 'double'}) ${value}`;
+  if (value == null) return '(nil)';
+  if (typeof value === 'string') return value.trimEnd();
+  if (Number.isInteger(value) || typeof value === 'bigint') return `(integer) ${value}`;
+  if (!Array.isArray(value)) return `(double) ${value}`;
   const lines = [];
   for (const [at, item] of value.entries()) {
     if (limit.left < 0) {
@@ -40,21 +44,24 @@ function format(value, limit, indent = '') {
   return lines.join(`\n${indent}`) || '(empty)';
 }
 
+/**
+ * @param {Reply} reply
+ * @returns {string}
+ */
 function syntaxOf({ type, name, display_text: display = name, token, flags = [], arguments: inner = [] }) {
-  const body =
-    type === 'pure-token'
-      ? ''
-      : type === 'oneof'
-        ? inner.map(syntaxOf).join('|')
-        : type === 'block'
-          ? inner.map(syntaxOf).join(' ')
-          : display;
+  let body = display;
+  if (type === 'pure-token') body = '';
+  else if (type === 'oneof') body = inner.map(syntaxOf).join('|');
+  else if (type === 'block') body = inner.map(syntaxOf).join(' ');
   const once = [token, body].filter(Boolean).join(' ');
   const all = flags.includes('multiple') ? `${once} [${flags.includes('multiple_token') ? once : body} ...]` : once;
   return flags.includes('optional') ? `[${all}]` : all;
 }
 
-// The rest of the command's name, if it is still being typed, and the arguments that are missing.
+/**
+ * The rest of the command's name, if it is still being typed, and the arguments that are missing.
+ * @param {string} line
+ */
 async function hint(line) {
   names ??= await ask(['COMMAND', 'LIST']).then(
     ([all]) =>
@@ -86,7 +93,10 @@ async function hint(line) {
   return [name.slice(line.length), (line.endsWith(' ') && line.length > name.length ? '' : ' ') + missing];
 }
 
-// A flush says how many keys it removes before it runs.
+/**
+ * A flush says how many keys it removes before it runs.
+ * @param {string} name
+ */
 async function confirmFlush(name) {
   const [info] = await run([['INFO', 'keyspace']]);
   const keys =
@@ -104,7 +114,10 @@ async function confirmFlush(name) {
   );
 }
 
-// Each request has a connection of its own, so the page keeps the database and the transaction.
+/**
+ * Each request has a connection of its own, so the page keeps the database and the transaction.
+ * @param {Uint8Array[]} words
+ */
 async function execute(words) {
   const name = text(words[0]).toUpperCase();
   if (/^FLUSH(ALL|DB)$/.test(name) && !(await confirmFlush(name))) return t('Cancelled');
@@ -134,37 +147,72 @@ async function execute(words) {
   return reply;
 }
 
-export function prompt(isOpen = true) {
-  const box = Object.assign($('#cmd'), { hidden: !isOpen, ariaLabel: t('Command line') });
-  if (!isOpen) return $('#main').focus({ preventScroll: true });
-  const ghost = h('div', { class: 'ghost', 'aria-hidden': true });
+/**
+ * One command of the log, with its reply.
+ * @param {{ line: string, reply: Reply, most: number }} it
+ */
+function entry(it) {
+  const limit = { left: it.most, isCut: false };
+  const output = h(
+    'span',
+    { class: it.reply instanceof Failure ? 'e' : typeof it.reply === 'number' && 'o' },
+    `${format(it.reply, limit)}\n`,
+  );
+  const more = () => {
+    it.most += 5 * ELEMENTS_MAX;
+    prompt();
+  };
+  return [
+    h('span', { class: 'p' }, `${it.line}\n`),
+    output,
+    limit.isCut && [h('button', { type: 'button', onclick: more }, t('Show more')), '\n'],
+  ];
+}
+
+/**
+ * The input, with history and completion. Its hints appear in `ghost`.
+ * @param {Element} ghost
+ */
+function commandInput(ghost) {
   const input = h('input', {
     'aria-label': t('Command to run'),
     spellcheck: 'false',
     autocomplete: 'off',
     autocapitalize: 'off',
   });
-  const sign = `${location.hostname}${S.db ? `[${S.db}]` : ''}${transaction ? '(TX)' : ''}>`;
-  let [completion, back] = ['', typed.length];
-  input.oninput = async () => {
+  let completion = '';
+  let back = typed.length;
+  async function showHint() {
     const line = input.value;
     const [rest, missing] = await hint(line);
     if (input.value === line) {
       completion = rest;
       fill(ghost, h('i', {}, line), rest + missing);
     }
-  };
+  }
+  input.oninput = showHint;
   input.onkeydown = event => {
     const steps = { ArrowUp: -1, ArrowDown: 1 }[event.key];
     if (event.key === 'Escape') return prompt(false);
-    if (steps) input.value = typed[(back = Math.max(0, Math.min(typed.length, back + steps)))] ?? '';
-    else if (event.key === 'Tab' && !event.shiftKey && completion)
+    if (steps) {
+      back = Math.max(0, Math.min(typed.length, back + steps));
+      input.value = typed[back] ?? '';
+    } else if (event.key === 'Tab' && !event.shiftKey && completion)
       input.value = `${input.value.toUpperCase()}${completion} `;
     else return;
     event.preventDefault();
     completion = '';
-    input.oninput();
+    showHint();
   };
+  return input;
+}
+
+export function prompt(isOpen = true) {
+  const box = Object.assign($('#cmd'), { hidden: !isOpen, ariaLabel: t('Command line') });
+  if (!isOpen) return $('#main').focus({ preventScroll: true });
+  const ghost = h('div', { class: 'ghost', 'aria-hidden': true });
+  const input = commandInput(ghost);
+  const sign = `${location.hostname}${S.db ? `[${S.db}]` : ''}${transaction ? '(TX)' : ''}>`;
   async function onsubmit(event) {
     event.preventDefault();
     const line = input.value.trim();
@@ -177,23 +225,6 @@ export function prompt(isOpen = true) {
     log.push({ line: `${sign} ${line}`, reply, most: ELEMENTS_MAX });
     log.splice(0, log.length - 20);
     if (!box.hidden) prompt();
-  }
-  function entry(it) {
-    const limit = { left: it.most };
-    const output = h(
-      'span',
-      { class: it.reply instanceof Failure ? 'e' : typeof it.reply === 'number' && 'o' },
-      `${format(it.reply, limit)}\n`,
-    );
-    const more = () => {
-      it.most += 5 * ELEMENTS_MAX;
-      prompt();
-    };
-    return [
-      h('span', { class: 'p' }, `${it.line}\n`),
-      output,
-      limit.isCut && [h('button', { type: 'button', onclick: more }, t('Show more')), '\n'],
-    ];
   }
   fill(
     box,
@@ -214,6 +245,10 @@ export function prompt(isOpen = true) {
 
 // Forgets what the last user has typed and seen.
 export function resetPrompt() {
-  [log.length, typed.length, names, transaction, $('#cmd').hidden] = [0, 0, null, null, true];
+  log.length = 0;
+  typed.length = 0;
+  names = null;
+  transaction = null;
+  $('#cmd').hidden = true;
   fill($('#cmd'));
 }

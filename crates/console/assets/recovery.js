@@ -50,6 +50,7 @@ function lanes() {
   );
 }
 
+/** @param {Deletion} it */
 function source(it) {
   return {
     aof: t('The AOF has each key as it was at the deletion.'),
@@ -61,6 +62,7 @@ function source(it) {
   }[it.source];
 }
 
+/** @param {Deletion} deletion */
 function progress({ job, keys }) {
   const counts = [number(job.restored), number(job.kept)];
   const outcome = {
@@ -82,6 +84,15 @@ function progress({ job, keys }) {
   ];
 }
 
+/**
+ * @param {string} name
+ * @param {string} id
+ * @param {boolean} isOn
+ * @param {() => void} onchange
+ * @param {string} title
+ * @param {string} small
+ * @param {...Content} rest
+ */
 const radio = (name, id, isOn, onchange, title, small, ...rest) =>
   h(
     'label',
@@ -91,18 +102,12 @@ const radio = (name, id, isOn, onchange, title, small, ...rest) =>
     rest,
   );
 
-function plan(it, view, reload) {
-  if (it.source === 'none') {
-    return notice(
-      t('No files are held for this deletion'),
-      h(
-        'p',
-        {},
-        t('The AOF was off, or recovery-hold has passed, or the disk was short of space. A backup may have the keys.'),
-      ),
-    );
-  }
-  const ways = [
+/**
+ * The ways to undo a deletion: title, consequence and command line.
+ * @param {Deletion} it
+ */
+function waysBack(it) {
+  return [
     [
       t('Only the deleted keys'),
       t('The server keeps running. Keys written since then are kept.'),
@@ -119,6 +124,25 @@ function plan(it, view, reload) {
       'ochre-server CONFIG-FILE --recover-list',
     ],
   ].filter(Boolean);
+}
+
+/**
+ * @param {Deletion} it
+ * @param {{ way: number }} view
+ * @param {() => void} reload
+ */
+function plan(it, view, reload) {
+  if (it.source === 'none') {
+    return notice(
+      t('No files are held for this deletion'),
+      h(
+        'p',
+        {},
+        t('The AOF was off, or recovery-hold has passed, or the disk was short of space. A backup may have the keys.'),
+      ),
+    );
+  }
+  const ways = waysBack(it);
   const way = Math.min(view.way, ways.length - 1);
   const error = h('p', { class: 'red', role: 'alert' });
   const start = verb => ask(['RECOVER', verb, it.id]).then(reload);

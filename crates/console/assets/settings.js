@@ -25,6 +25,7 @@ async function load() {
     .sort((a, b) => b.isChanged - a.isChanged || a.name.localeCompare(b.name));
 }
 
+/** @param {{ name: string, value: string, doc: string, isSecret: boolean }} it */
 function change(it) {
   const value = field(t('Value'), {
     class: 'm',
@@ -59,7 +60,7 @@ export function settings() {
       ],
       !it.isFixed && button(t('Edit'), () => change(it).then(isDone => isDone && element.reload()), ''),
     ];
-    filter.oninput = () => {
+    function applyFilter() {
       const words = filter.value.toLowerCase();
       const found = all.filter(it => `${it.name} ${it.doc}`.toLowerCase().includes(words));
       const most = words ? Infinity : Math.max(ROWS_MAX, found.filter(it => it.isChanged).length);
@@ -70,8 +71,9 @@ export function settings() {
           : notice(t('No directive matches')),
         found.length > most && h('p', { class: 'dim more' }, t('{0} of {1} are shown.', most, found.length)),
       );
-    };
-    filter.oninput();
+    }
+    filter.oninput = applyFilter;
+    applyFilter();
     return rows;
   });
   const rewrite = () =>

@@ -3,6 +3,7 @@
 import { ask, run } from './api.js';
 import { zh } from './words.js';
 
+/** @param {'lang' | 'theme'} name */
 function stored(name) {
   try {
     return localStorage.getItem(`ochre-${name}`);
@@ -11,6 +12,10 @@ function stored(name) {
   }
 }
 
+/**
+ * @param {'lang' | 'theme'} name
+ * @param {string} value
+ */
 export function store(name, value) {
   S[name] = value;
   try {
@@ -20,30 +25,40 @@ export function store(name, value) {
   }
 }
 
+/** @type {State} */
 export const S = {
   lang: stored('lang') ?? (navigator.language.startsWith('zh') ? 'zh' : 'en'),
   theme: stored('theme') ?? (matchMedia('(prefers-color-scheme: dark)').matches ? 'dark' : 'light'),
-  session: null, // { user, label, changesUntil }
+  session: null,
   screen: 'overview',
   query: new URLSearchParams(),
   db: 0,
-  span: 900, // The seconds that the timeline shows.
-  cursor: null, // The Unix second under the cursor; null while live.
-  selection: null, // [from, to]
-  now: Date.now() / 1000, // The server's time at the last answer.
+  span: 900,
+  cursor: null,
+  selection: null,
+  now: Date.now() / 1000,
   isLost: false,
   samples: [],
   events: [],
   findings: null,
   recorderFailure: null,
+  refusal: null,
   info: {},
 };
 
-// Translates a text, and fills {0}, {1} and so on.
+/**
+ * Translates a text, and fills {0}, {1} and so on.
+ * @param {string} english
+ * @param {...(string | number)} values
+ * @returns {string}
+ */
 export const t = (english, ...values) =>
   ((S.lang === 'zh' && zh[english]) || english).replace(/\{(\d)\}/g, (_, at) => values[at]);
 
-// Translates a sentence of the server: its English text, its template, and the values.
+/**
+ * Translates a sentence of the server: its English text, its template, and the values.
+ * @param {Phrase} phrase
+ */
 export const say = ([, template, ...values]) => t(template, ...values);
 
 // The commands that prepare a connection for the keys of the chosen database. `chooseDb` has made
@@ -53,14 +68,22 @@ const prelude = () => [
   ...(S.info.cluster_enabled === '1' && S.info.role === 'slave' ? [['READONLY']] : []),
 ];
 
+/** @param {number} db */
 export async function chooseDb(db) {
   if (db) await ask(['SELECT', db]);
   S.db = db;
 }
 
+/** @param {...Command} commands */
 export const askDb = async (...commands) => (await ask(...prelude(), ...commands)).slice(-commands.length);
+
+/** @param {Command[]} commands */
 export const runDb = async commands => (await run([...prelude(), ...commands])).slice(-commands.length);
 
+/**
+ * @param {string} screen
+ * @param {Record<string, string>} query
+ */
 export function go(screen, query = {}) {
   const rest = new URLSearchParams(query).toString();
   location.hash = rest ? `${screen}?${rest}` : screen;

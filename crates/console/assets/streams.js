@@ -2,7 +2,7 @@
 
 import { Failure, ask, escaped, listen, plain, shown, unescaped } from './api.js';
 import { button, clock, dim, duration, explain, h, heading, mono, notice, number, region, table } from './dom.js';
-import { dbChooser, scan, searchFor } from './keys.js';
+import { dbChooser, keepSearching, scan, searchFor } from './keys.js';
 import { S, runDb, t } from './state.js';
 import { groupTable } from './value.js';
 
@@ -12,6 +12,7 @@ const LINES_KEPT = 500;
 // A consumer that has pending entries and has been silent for this long counts as dead.
 const DEAD_MS = 300000;
 
+/** @param {Uint8Array} key */
 async function stream(key) {
   const [length, reply] = await runDb([
     ['XLEN', key],
@@ -19,7 +20,7 @@ async function stream(key) {
   ]);
   const title = h(
     'a',
-    { class: 'm', href: `#keys?${new URLSearchParams({ db: S.db, key: escaped(key) })}` },
+    { class: 'm', href: `#keys?${new URLSearchParams({ db: String(S.db), key: escaped(key) })}` },
     shown(key) || '""',
   );
   if (reply instanceof Failure) return heading('h3', title, explain(reply));
@@ -55,18 +56,7 @@ function streamList() {
     search.wantsMore = false;
     const parts = [];
     for (const key of [...search.found.values()].slice(-STREAMS_MAX)) parts.push(await stream(key));
-    return [
-      parts.length ? parts : notice(t('No streams found')),
-      search.cursor !== '0' &&
-        h(
-          'div',
-          { class: 'more' },
-          button(t('Keep searching'), () => {
-            search.wantsMore = true;
-            element.reload();
-          }),
-        ),
-    ];
+    return [parts.length ? parts : notice(t('No streams found')), keepSearching(search, element)];
   }, 10);
 }
 
@@ -92,8 +82,11 @@ function tail() {
   let stop = new AbortController();
   async function follow(command, format) {
     stop.abort();
-    const { signal } = (stop = new AbortController());
-    let [second, count, waiting] = [0, 0, []];
+    stop = new AbortController();
+    const { signal } = stop;
+    let second = 0;
+    let count = 0;
+    let waiting = [];
     const timer = setInterval(() => {
       if (!lines.isConnected || document.hidden) stop.abort();
       if (!waiting.length) return;
@@ -103,7 +96,8 @@ function tail() {
     }, 200);
     function print(reply) {
       const now = Math.floor(performance.now() / 1000);
-      [second, count] = [now, now === second ? count + 1 : 1];
+      count = now === second ? count + 1 : 1;
+      second = now;
       if (count <= LINES_PER_SECOND) waiting.push(`${clock(S.now)} ${format(reply)}\n`);
       else if (count === LINES_PER_SECOND + 1) waiting.push(`${t('Further lines of this second are left out.')}\n`);
     }
@@ -143,6 +137,7 @@ function tail() {
   ];
 }
 
+/** @param {() => void} redraw */
 export const streams = redraw => [
   h('h1', { class: 'sr' }, t('Streams and channels')),
   h(

@@ -9,29 +9,48 @@ const IDLE = { time: 0, ms: 1000, slowest: 0, memory: 0, clients: 0, blocked: 0,
 const RATES = ['commands', 'writes', 'hits', 'misses', 'netIn', 'netOut', 'evicted', 'errors'];
 
 export const range = () => [S.now - S.span, S.now];
+
+/** @param {string} name */
 export const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
 // The seconds of one sample that suit the span.
 export const step = () => (S.span <= 900 ? 1 : S.span <= 10800 ? 10 : 60);
 
-// A row of RECORDER SAMPLES as an object. Its counts stay counts; `rate` divides them.
+/**
+ * A row of RECORDER SAMPLES as an object. Its counts stay counts; `rate` divides them.
+ * @param {Reply[]} reply
+ * @returns {Sample}
+ */
 export function sampleOf([time, ms, slowest, memory, clients, blocked, lag, ...rest]) {
   const counts = Object.fromEntries(RATES.map((name, at) => [name, rest[at]]));
   return { time, ms, slowest, memory, clients, blocked, lag, ...counts, buckets: rest[8], busy: rest[9] };
 }
 
+/**
+ * @param {Sample} sample
+ * @param {Counter} name
+ */
 export const rate = (sample, name) => ((sample[name] ?? 0) * 1000) / sample.ms;
 
-// Adds counts, and keeps the highest of each level.
+/**
+ * Adds counts, and keeps the highest of each level.
+ * @param {Sample} a
+ * @param {Sample} b
+ * @returns {Sample}
+ */
 function sum(a, b) {
   const add = (x, y) => Array.from({ length: Math.max(x.length, y.length) }, (_, at) => (x[at] ?? 0) + (y[at] ?? 0));
-  const out = { time: b.time, buckets: add(a.buckets, b.buckets), busy: add(a.busy, b.busy) };
+  const out = { ...b, buckets: add(a.buckets, b.buckets), busy: add(a.busy, b.busy) };
   for (const name of ['ms', ...RATES]) out[name] = a[name] + b[name];
   for (const name of ['slowest', 'memory', 'clients', 'blocked', 'lag']) out[name] = Math.max(a[name], b[name]);
   return out;
 }
 
-// The latency that this share of the commands stays below, in microseconds. Bucket i ends at 2^i.
+/**
+ * The latency that this share of the commands stays below, in microseconds. Bucket i ends at 2^i.
+ * @param {Sample} sample
+ * @param {number} share
+ */
 export function quantile({ buckets, slowest }, share) {
   let rank = share * buckets.reduce((a, b) => a + b, 0);
   for (const [at, count] of buckets.entries()) {
@@ -51,7 +70,12 @@ function current() {
 
 let merged = {};
 
-// The samples in view, summed so that each takes at least `pixels`. No peak is skipped.
+/**
+ * The samples in view, summed so that each takes at least `pixels`. No peak is skipped.
+ * @param {number} width
+ * @param {number} pixels
+ * @returns {Sample[]}
+ */
 export function series(width, pixels = 2) {
   const key = `${width} ${pixels} ${S.span}`;
   if (merged.of !== S.samples) merged = { of: S.samples };
@@ -65,13 +89,22 @@ export function series(width, pixels = 2) {
   return (merged[key] = [...columns.values()]);
 }
 
-// A canvas that `draw(pen)` paints. The pen has the context, the size, and `x` for a time.
+/**
+ * A canvas that `draw(pen)` paints. The pen has the context, the size, and `x` for a time.
+ * @param {(pen: Pen) => void} draw
+ * @param {Props} props
+ */
 export function canvas(draw, props = { 'aria-hidden': true }) {
   const element = h('canvas', props);
   plots.add({ element, draw });
   return element;
 }
 
+/**
+ * @param {(pen: Pen) => void} draw
+ * @param {number} [height]
+ * @param {Props} props
+ */
 export const lane = (draw, height, props = {}) =>
   h(
     'div',
@@ -79,13 +112,21 @@ export const lane = (draw, height, props = {}) =>
     canvas(draw),
   );
 
-// A text that follows the cursor.
+/**
+ * A text that follows the cursor.
+ * @param {(sample: Sample) => Content} read
+ */
 export function readout(read) {
   const element = h('span');
   readouts.add({ element, read });
   return element;
 }
 
+/**
+ * @param {string} name
+ * @param {Content} [value]
+ * @param {Content} [small]
+ */
 export const label = (name, value, small) =>
   h(
     'div',
@@ -100,7 +141,9 @@ export function paint() {
   for (const plot of plots) {
     const { element, draw } = plot;
     if (!element.isConnected && plot.wasShown) plots.delete(plot);
-    const [width, height, ratio] = [element.clientWidth, element.clientHeight, devicePixelRatio || 1];
+    const width = element.clientWidth;
+    const height = element.clientHeight;
+    const ratio = devicePixelRatio || 1;
     plot.wasShown = true;
     if (!width) continue;
     Object.assign(element, { width: Math.round(width * ratio), height: Math.round(height * ratio) });
@@ -111,11 +154,20 @@ export function paint() {
   moveCursor(S.cursor);
 }
 
+/**
+ * @param {CanvasRenderingContext2D} g
+ * @param {number[][]} points
+ */
 function path(g, points) {
   g.beginPath();
   points.forEach(([x, y]) => g.lineTo(x, y));
 }
 
+/**
+ * @param {Pen} pen
+ * @param {number[][]} points
+ * @param {string} name
+ */
 function area({ g, height }, points, name) {
   if (!points.length) return;
   path(g, [[points[0][0], height], ...points, [points.at(-1)[0], height]]);
@@ -123,13 +175,25 @@ function area({ g, height }, points, name) {
   g.fill();
 }
 
+/**
+ * @param {Pen} pen
+ * @param {number[][]} points
+ * @param {string} name
+ */
 export function line({ g }, points, name) {
   path(g, points);
   Object.assign(g, { strokeStyle: colour(name), lineWidth: 1.3, lineJoin: 'round' });
   g.stroke();
 }
 
-// A label within a lane. It stands at the left by default, so that it hides no new data.
+/**
+ * A label within a lane. It stands at the left by default, so that it hides no new data.
+ * @param {Pen} pen
+ * @param {string} words
+ * @param {number} y
+ * @param {number} x
+ * @param {'left' | 'right'} align
+ */
 export function note({ g }, words, y, x = 6, align = 'left') {
   Object.assign(g, {
     font: '11px "Ochre Sans",sans-serif',
@@ -143,7 +207,13 @@ export function note({ g }, words, y, x = 6, align = 'left') {
   g.fillText(words, x, y);
 }
 
-// A mark for an event. One that needs action is a red diamond.
+/**
+ * A mark for an event. One that needs action is a red diamond.
+ * @param {Pen} pen
+ * @param {number} x
+ * @param {number} y
+ * @param {boolean} isUrgent
+ */
 export function mark({ g }, x, y, isUrgent) {
   g.save();
   g.translate(x, y);
@@ -153,7 +223,13 @@ export function mark({ g }, x, y, isUrgent) {
   g.restore();
 }
 
-// Draws values as areas, the largest first. `limit` is a dashed line with its label.
+/**
+ * Draws values as areas, the largest first. `limit` is a dashed line with its label.
+ * @param {((sample: Sample) => number)[]} values
+ * @param {(top: number) => string} words
+ * @param {[number, string]} limit
+ * @returns {(pen: Pen) => void}
+ */
 export const chart =
   (values, words, limit = null) =>
   pen => {
@@ -180,22 +256,26 @@ export const chart =
     note(pen, limit[1], y(limit[0]) + 13);
   };
 
-// The height of a latency, on a scale from half a microsecond to two seconds.
+/**
+ * The height of a latency, on a scale from half a microsecond to two seconds.
+ * @param {number} us
+ * @param {number} height
+ */
 export const latencyY = (us, height) => height - (Math.min(22, Math.log2(Math.max(us, 0.5)) + 1) / 22) * height;
 
+/**
+ * @param {Pen} pen
+ * @param {number[]} marks
+ */
 export function latencyScale(pen, marks) {
   for (const us of marks) note(pen, micros(us).replace('.0', ''), Math.max(10, latencyY(us, pen.height) + 3));
 }
 
+/** @param {Pen} pen */
 function layers(pen) {
   const { g, width, height, x } = pen;
   const data = series(width);
-  for (const [share, name] of [
-    [1, 'l4'],
-    [0.99, 'l3'],
-    [0.9, 'l2'],
-    [0.5, 'l1'],
-  ]) {
+  for (const [name, share] of Object.entries({ l4: 1, l3: 0.99, l2: 0.9, l1: 0.5 })) {
     area(
       pen,
       data.map(it => [x(it.time), latencyY(share === 1 ? it.slowest : quantile(it, share), height)]),
@@ -217,8 +297,21 @@ function layers(pen) {
   }
 }
 
-// Draws the strip. `changed` runs when the span or the selection has changed.
-export function strip(isThin, changed) {
+/**
+ * Drops the cursor and the selection.
+ * @param {() => void} changed
+ */
+function goLive(changed) {
+  S.selection = null;
+  S.cursor = null;
+  changed();
+}
+
+/**
+ * The plot of the strip, on which the pointer and the keys move the cursor and select a period.
+ * @param {() => void} changed
+ */
+function slider(changed) {
   const plot = lane(layers, 0, {
     id: 'line',
     role: 'slider',
@@ -232,13 +325,11 @@ export function strip(isThin, changed) {
   const within = time => Math.min(S.now, Math.max(range()[0], time));
   const timeOf = event =>
     within(range()[0] + ((event.clientX - plot.getBoundingClientRect().left) / plot.clientWidth) * S.span);
-  function live() {
-    S.selection = S.cursor = null;
-    changed();
-  }
+
   let anchor = null;
   plot.onpointerdown = event => {
-    [anchor, S.selection] = [timeOf(event), null];
+    anchor = timeOf(event);
+    S.selection = null;
     plot.setPointerCapture(event.pointerId);
   };
   plot.onpointermove = event => {
@@ -251,17 +342,30 @@ export function strip(isThin, changed) {
   };
   plot.onpointerleave = () => anchor == null && moveCursor(null);
   plot.onkeydown = event => {
-    if (event.key === 'Escape') return live();
+    if (event.key === 'Escape') return goLive(changed);
     const steps = { ArrowLeft: -1, ArrowRight: 1, PageUp: -10, PageDown: 10 }[event.key];
     if (!steps) return;
     event.preventDefault();
     const before = S.cursor ?? S.now;
     const start = S.selection?.find(end => end !== before) ?? before;
     S.cursor = within(before + (steps * S.span) / 180);
-    if (event.shiftKey) select(start, S.cursor);
-    if (event.shiftKey) changed();
-    else moveCursor(S.cursor);
+    if (event.shiftKey) {
+      select(start, S.cursor);
+      changed();
+    } else {
+      moveCursor(S.cursor);
+    }
   };
+  return plot;
+}
+
+/**
+ * Draws the strip. `changed` runs when the span or the selection has changed.
+ * @param {boolean} isThin
+ * @param {() => void} changed
+ */
+export function strip(isThin, changed) {
+  /** @type {[number, string][]} */
   const spans = [
     [900, t('15 m')],
     [3600, t('1 h')],
@@ -276,7 +380,7 @@ export function strip(isThin, changed) {
         'aria-pressed': String(S.span === span),
         onclick() {
           Object.assign(S, { span, samples: [] });
-          live();
+          goLive(changed);
         },
       },
       name,
@@ -298,12 +402,12 @@ export function strip(isThin, changed) {
         readout(it => micros(quantile(it, 0.99))),
         !isThin && readout(it => t('max {0}', micros(it.slowest))),
       ),
-      plot,
+      slider(changed),
       h(
         'div',
         { class: 'when' },
         h('div', { class: 'seg', role: 'group', 'aria-label': t('Range') }, spans.map(spanButton)),
-        h('button', { class: 'live', id: 'live', onclick: live }),
+        h('button', { class: 'live', id: 'live', onclick: () => goLive(changed) }),
         h(
           'div',
           { class: 'key' },
@@ -316,12 +420,17 @@ export function strip(isThin, changed) {
   );
 }
 
-// Puts the cursor at a time, or with null at the present, and updates every number.
+/**
+ * Puts the cursor at a time, or with null at the present, and updates every number.
+ * @param {?number} time
+ */
 function moveCursor(time) {
   S.cursor = time;
   const plot = $('#line');
   if (!plot) return;
-  const [[from, to], width, style] = [range(), plot.clientWidth, document.body.style];
+  const [from, to] = range();
+  const width = plot.clientWidth;
+  const style = document.body.style;
   const x = it => ((it - from) / (to - from)) * width;
   style.setProperty('--cx', time == null ? '-9px' : `${x(time)}px`);
   style.setProperty('--s0', `${S.selection ? x(S.selection[0]) : 0}px`);
@@ -343,7 +452,7 @@ function moveCursor(time) {
     S.selection ? [flag(S.selection[0], -31), flag(S.selection[1], 31)] : time != null && flag(time, 0),
   );
   const sample = current();
-  plot.setAttribute('aria-valuenow', Math.round((100 * x(time ?? to)) / width) || 0);
+  plot.setAttribute('aria-valuenow', String(Math.round((100 * x(time ?? to)) / width) || 0));
   plot.setAttribute(
     'aria-valuetext',
     `${clock(time ?? to)}, p99 ${micros(quantile(sample, 0.99))}, ${big(rate(sample, 'commands'))}/s`,

@@ -32,9 +32,22 @@ export const typeNames = () => ({
   stream: t('stream'),
   sketch: t('other types'),
 });
+
+/** @param {string} type */
 export const kindOf = type => (Object.hasOwn(typeNames(), type) ? type : 'sketch');
 
-// An input for bytes. Bytes that are no plain text are edited as \xff.
+// The options of a menu of the six core types.
+export const typeOptions = () =>
+  Object.entries(typeNames())
+    .slice(0, -1)
+    .map(([value, name]) => h('option', { value }, name));
+
+/**
+ * An input for bytes. Bytes that are no plain text are edited as \xff.
+ * @param {string} name
+ * @param {Uint8Array} bytes
+ * @param {boolean} hasLines
+ */
 function bytesField(name, bytes = new Uint8Array(), hasLines = false) {
   const asText = readable(bytes, hasLines);
   const element = field(asText == null ? t('{0}, with escapes', name) : name, {
@@ -45,24 +58,45 @@ function bytesField(name, bytes = new Uint8Array(), hasLines = false) {
   return Object.assign(element, { read: () => (asText == null ? unescaped : bytesOf)(element.input.value) });
 }
 
+/** @param {number} ttl */
 const secondsField = ttl =>
   field(t('Expires in seconds; empty for never'), { type: 'number', min: 1, value: ttl > 0 ? ttl : '' });
+
+/** @param {...Command} commands */
 const atomic = (...commands) => [['MULTI'], ...commands, ['EXEC']];
+
+/**
+ * @param {?Uint8Array} a
+ * @param {Uint8Array} b
+ */
 const same = (a, b) => a != null && escaped(a) === escaped(b);
+
+/** @param {Reply[]} flat */
 const pairs = flat => Array.from({ length: flat.length / 2 }, (_, at) => flat.slice(2 * at, 2 * at + 2));
-// Splits off the row after a page. Its first cell is the next cursor.
+
+/**
+ * Splits off the row after a page. Its first cell is the next cursor.
+ * @param {Row[]} rows
+ * @returns {Page}
+ */
 const firstPage = rows => [rows.slice(0, PAGE), rows[PAGE]?.[0] ?? null];
+
+/** @param {Uint8Array} bytes */
 const cell = bytes => mono(shown(bytes, 500));
 
-// Positions in a list move, so an edit first makes sure that its element is still there.
+/**
+ * Positions in a list move, so an edit first makes sure that its element is still there.
+ * @param {Uint8Array} key
+ * @param {Row} row
+ * @param {Command[]} commands
+ */
 async function atIndex(key, [index, value], commands) {
   if (!same((await askDb(['LINDEX', key, index]))[0], value))
     throw new Failure(t('The list has changed. Open the key again.'));
   return commands;
 }
 
-// The collections. `read` gives the command of a page, `rows` its rows and the next cursor, `form` the
-// fields for a row and the commands that store them, and `remove` the commands that remove a row.
+/** @type {Record<string, Collection>} The collections, by the name that TYPE gives. */
 const TYPES = {
   hash: {
     count: 'HLEN',
@@ -77,11 +111,9 @@ const TYPES = {
     columns: () => [t('Field'), t('Value'), [t('Expires in'), 'num']],
     cells: ([name, value, ttl]) => [cell(name), cell(value), ttl >= 0 && duration(ttl)],
     form(key, row) {
-      const [name, value, ttl] = [
-        bytesField(t('Field'), row?.[0]),
-        bytesField(t('Value'), row?.[1], true),
-        secondsField(row?.[2]),
-      ];
+      const name = bytesField(t('Field'), row?.[0]);
+      const value = bytesField(t('Value'), row?.[1], true);
+      const ttl = secondsField(row?.[2]);
       const expiry = () => (ttl.input.value ? [['HEXPIRE', key, ttl.input.value, 'FIELDS', 1, name.read()]] : []);
       const renamed = () => (row && !same(row[0], name.read()) ? [['HDEL', key, row[0]]] : []);
       return [[name, value, ttl], () => atomic(['HSET', key, name.read(), value.read()], ...expiry(), ...renamed())];
@@ -133,10 +165,8 @@ const TYPES = {
       top > 0 && top < Infinity && score > 0 && bar(score / top),
     ],
     form(key, row) {
-      const [member, score] = [
-        bytesField(t('Member'), row?.[0]),
-        field(t('Score'), { required: true, value: String(row?.[1] ?? 0).replace('Infinity', 'inf') }),
-      ];
+      const member = bytesField(t('Member'), row?.[0]);
+      const score = field(t('Score'), { required: true, value: String(row?.[1] ?? 0).replace('Infinity', 'inf') });
       // A transaction rolls nothing back, so an invalid score must fail before the old member goes.
       return [
         [member, score],
@@ -218,16 +248,29 @@ const SKETCHES = {
   'TDIS-TYPE': ['TDIGEST', item => ['ADD', item]],
 };
 
-// Opens an editor. `commands` runs when the user confirms.
+/**
+ * Opens an editor. `commands` runs when the user confirms.
+ * @param {string} title
+ * @param {Form} form
+ * @param {string} action
+ */
 const edit = (title, [fields, commands], action = t('Save')) =>
   dialog(title, fields, action, async () => askDb(...(await commands())));
 
+/**
+ * @param {Uint8Array} key
+ * @param {Uint8Array} [bytes]
+ * @returns {Form}
+ */
 function stringForm(key, bytes) {
   const value = bytesField(t('Value'), bytes, true);
   return [[value], () => [['SET', key, value.read(), ...(bytes ? ['XX', 'KEEPTTL'] : ['NX'])]]];
 }
 
-// Indents JSON without parsing its numbers, which could lose digits.
+/**
+ * Indents JSON without parsing its numbers, which could lose digits.
+ * @param {string} source
+ */
 function prettyJson(source) {
   try {
     if (typeof JSON.parse(source) !== 'object') return null;
@@ -245,8 +288,14 @@ function prettyJson(source) {
   });
 }
 
+/**
+ * @param {Uint8Array} key
+ * @param {number} length
+ * @param {AfterEdit} changed
+ */
 function stringValue(key, length, changed) {
-  let [start, asJson] = [0, true];
+  let start = 0;
+  let asJson = true;
   const element = region(async () => {
     const command = ['GETRANGE', key, start, start + PAGE_BYTES - 1];
     const [bytes] = await askDb(command);
@@ -288,7 +337,12 @@ function stringValue(key, length, changed) {
   return element;
 }
 
-// A JSON document. A path selects a part, which is how a large document is read.
+/**
+ * A JSON document. A path selects a part, which is how a large document is read.
+ * @param {Uint8Array} key
+ * @param {number} bytes
+ * @param {AfterEdit} changed
+ */
 function jsonValue(key, bytes, changed) {
   const path = field(t('Path'), { class: 'm', value: bytes < PAGE_BYTES ? '$' : '', onchange: () => element.reload() });
   const element = region(async () => {
@@ -311,40 +365,46 @@ function jsonValue(key, bytes, changed) {
   return [path, element];
 }
 
+/**
+ * The buttons that edit and remove `row`, which is one of the page's `rows`.
+ * @param {Uint8Array} key
+ * @param {Collection} type
+ * @param {Row} row
+ * @param {Row[]} rows
+ * @param {AfterEdit} changed
+ */
+function rowTools(key, type, row, rows, changed) {
+  const canEdit = !type.isAppendOnly && !row.some(it => it?.length > PAGE_BYTES);
+  function remove() {
+    const cells = type.cells(row, rows).slice(0, 2);
+    const summary = h(
+      'p',
+      {},
+      cells.flatMap(it => [it, ' ']),
+    );
+    edit(t('Remove this element?'), [summary, () => type.remove(key, row)], t('Remove')).then(changed);
+  }
+  return [
+    canEdit && button(t('Edit'), () => edit(shown(key), type.form(key, row)).then(changed), ''),
+    button(t('Remove'), remove, ''),
+  ];
+}
+
+/**
+ * @param {Uint8Array} key
+ * @param {Collection} type
+ * @param {number} count
+ * @param {AfterEdit} changed
+ */
 function collection(key, type, count, changed) {
   const cursors = [undefined];
   const element = region(async () => {
     const command = type.read(key, cursors.at(-1));
     const [rows, next] = await type.rows((await askDb(command))[0], key, cursors.at(-1));
-    const tools = row => [
-      !type.isAppendOnly &&
-        row.every(it => !(it?.length > PAGE_BYTES)) &&
-        button(t('Edit'), () => edit(shown(key), type.form(key, row)).then(changed), ''),
-      button(
-        t('Remove'),
-        () =>
-          edit(
-            t('Remove this element?'),
-            [
-              h(
-                'p',
-                {},
-                type
-                  .cells(row, rows)
-                  .slice(0, 2)
-                  .flatMap(it => [it, ' ']),
-              ),
-              () => type.remove(key, row),
-            ],
-            t('Remove'),
-          ).then(changed),
-        '',
-      ),
-    ];
     return [
       table(
         [...type.columns(), ['', 'tools']],
-        rows.map(row => [...type.cells(row, rows), tools(row)]),
+        rows.map(row => [...type.cells(row, rows), rowTools(key, type, row, rows, changed)]),
       ),
       h(
         'div',
@@ -376,6 +436,11 @@ function collection(key, type, count, changed) {
   return element;
 }
 
+/**
+ * @param {Uint8Array} key
+ * @param {string} type
+ * @param {AfterEdit} changed
+ */
 async function sketch(key, type, changed) {
   if (!SKETCHES[type]) return notice(t('The console cannot show this type'));
   const [family, add] = SKETCHES[type];
@@ -401,7 +466,10 @@ async function sketch(key, type, changed) {
   ];
 }
 
-// A stream's consumer groups, with a warning for those that fall behind.
+/**
+ * A stream's consumer groups, with a warning for those that fall behind.
+ * @param {Reply[]} groups
+ */
 export const groupTable = groups =>
   table(
     [
@@ -418,7 +486,47 @@ export const groupTable = groups =>
     ]),
   );
 
-// The view of a key. `onChange` gets the key's name after an edit, or null after its deletion.
+/**
+ * The buttons that act on a whole key. `bytes` is its memory usage.
+ * @param {Uint8Array} key
+ * @param {number} ttl
+ * @param {?number} bytes
+ * @param {OnKey} onChange
+ */
+function keyTools(key, ttl, bytes, onChange) {
+  function expire() {
+    const seconds = secondsField(ttl);
+    edit(shown(key), [
+      [seconds],
+      () => [seconds.input.value ? ['EXPIRE', key, seconds.input.value] : ['PERSIST', key]],
+    ]).then(isDone => isDone && onChange(key));
+  }
+  function rename() {
+    const name = bytesField(t('Name'), key);
+    dialog(t('Rename'), name, t('Rename'), async () => {
+      if ((await askDb(['RENAMENX', key, name.read()]))[0] === 0) throw new Failure(t('A key with this name exists.'));
+    }).then(isDone => isDone && onChange(name.read()));
+  }
+  const remove = () =>
+    edit(
+      t('Delete this key?'),
+      [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => [['UNLINK', key]]],
+      t('Delete'),
+    ).then(isDone => isDone && onChange(null));
+  return h(
+    'div',
+    { class: 'find' },
+    button(t('Set expiry'), expire),
+    button(t('Rename'), rename),
+    button(t('Delete'), remove),
+  );
+}
+
+/**
+ * The view of a key. `onChange` gets the key's name after an edit, or null after its deletion.
+ * @param {Uint8Array} key
+ * @param {OnKey} onChange
+ */
 export function viewer(key, onChange) {
   const changed = isDone => isDone && onChange(key);
   return region(async () => {
@@ -432,26 +540,6 @@ export function viewer(key, onChange) {
     ]);
     const [bytes, count] = facts.map(it => (it instanceof Failure ? null : it));
     const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
-    function expire() {
-      const seconds = secondsField(ttl);
-      edit(shown(key), [
-        [seconds],
-        () => [seconds.input.value ? ['EXPIRE', key, seconds.input.value] : ['PERSIST', key]],
-      ]).then(changed);
-    }
-    function rename() {
-      const name = bytesField(t('Name'), key);
-      dialog(t('Rename'), name, t('Rename'), async () => {
-        if ((await askDb(['RENAMENX', key, name.read()]))[0] === 0)
-          throw new Failure(t('A key with this name exists.'));
-      }).then(isDone => isDone && onChange(name.read()));
-    }
-    const remove = () =>
-      edit(
-        t('Delete this key?'),
-        [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => [['UNLINK', key]]],
-        t('Delete'),
-      ).then(isDone => isDone && onChange(null));
     function value() {
       if (type === 'string') return stringValue(key, count, changed);
       if (type === 'ReJSON-RL') return jsonValue(key, bytes, changed);
@@ -468,13 +556,7 @@ export function viewer(key, onChange) {
         TYPES[type]?.count && count != null && fact(t('elements'), number(count)),
         fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
       ),
-      h(
-        'div',
-        { class: 'find' },
-        button(t('Set expiry'), expire),
-        button(t('Rename'), rename),
-        button(t('Delete'), remove),
-      ),
+      keyTools(key, ttl, bytes, onChange),
       groups.length > 0 && [groupTable(groups), h('br')],
       await value(),
     ];
@@ -484,13 +566,7 @@ export function viewer(key, onChange) {
 // Asks for a name and a type, and then for the first value. Resolves to the name, or to null.
 export async function createKey() {
   const name = bytesField(t('Name'));
-  const type = field(
-    t('Type'),
-    { tag: 'select' },
-    Object.entries(typeNames())
-      .slice(0, -1)
-      .map(([value, words]) => h('option', { value }, words)),
-  );
+  const type = field(t('Type'), { tag: 'select' }, typeOptions());
   const isNamed = await dialog(t('New key'), [name, type], t('Next'), async () => {
     if ((await askDb(['EXISTS', name.read()]))[0]) throw new Failure(t('A key with this name exists.'));
   });
