@@ -41,9 +41,11 @@ const NOTES: &str = "\
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Cluster\n");
     let mut table = Table::new(&["Figure", "A", "Reference", "Ratio"]);
-    let (mut bars, mut notes) = (Vec::new(), NOTES.to_owned());
+    let mut bars = Vec::new();
+    let mut notes = NOTES.to_owned();
     let mut add = |label: &str, [ours, other]: [f64; 2]| {
-        let (label, value) = (label.to_owned(), ours / other);
+        let label = label.to_owned();
+        let value = ours / other;
         table.row(&[
             label.clone(),
             format!("{ours:.0}"),
@@ -76,7 +78,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let used = |side: usize| servers[side].client().info("memory", "used_memory").parse();
         add("used_memory (single)", [used(0)?, used(1)?]);
         let cpu = |side: usize| {
-            let (server, keys) = (&servers[side], &keys[..MILLION / 10]);
+            let server = &servers[side];
+            let keys = &keys[..MILLION / 10];
             let before = cpu_ns(server.pid())?;
             pipeline(server, keys.iter().map(|key| ["GET", key]))?;
             Ok((cpu_ns(server.pid())? - before) as f64 / keys.len() as f64)
@@ -121,7 +124,8 @@ fn pipeline<'a, const N: usize>(
     server: &Server,
     mut commands: impl Iterator<Item = [&'a str; N]>,
 ) -> Result<Vec<Value>> {
-    let (mut client, mut replies) = (connect(server), Vec::new());
+    let mut client = connect(server);
+    let mut replies = Vec::new();
     loop {
         let mut bytes = Vec::new();
         let count =
@@ -143,7 +147,8 @@ fn cluster(
     primaries: usize,
     timeout: &str,
 ) -> Result<Vec<Server>> {
-    let (mut nodes, mut meets) = (Vec::new(), Vec::<String>::new());
+    let mut nodes = Vec::new();
+    let mut meets = Vec::<String>::new();
     for at in 0..count {
         let bus = free_port();
         let words = format!(
@@ -157,7 +162,9 @@ fn cluster(
             let [first, end] = [at, at + 1].map(|at| at * 16_384 / primaries);
             ok(&mut client, &format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1))?;
         }
-        meets.iter().try_for_each(|meet| ok(&mut client, meet))?;
+        for meet in &meets {
+            ok(&mut client, meet)?;
+        }
         meets.push(format!("CLUSTER MEET 127.0.0.1 {} {bus}", node.port()));
         nodes.push(node);
     }
@@ -175,7 +182,8 @@ fn await_all(nodes: &[Server], line: &str, wanted: &str) -> Result<()> {
 /// Milliseconds from the kill of a primary to the first write on its replica.
 fn outage(program: &Program) -> Result<f64> {
     let mut nodes = cluster(program, 4, 3, "1000")?;
-    let (mut primary, mut replica) = (nodes[0].client(), nodes[3].client());
+    let mut primary = nodes[0].client();
+    let mut replica = nodes[3].client();
     ok(&mut replica, &format!("CLUSTER REPLICATE {}", id(&nodes[0])))?;
     await_all(&nodes, "CLUSTER NODES", "slave")?;
     await_all(&nodes[3..], "INFO replication", "master_link_status:up")?;
@@ -190,7 +198,9 @@ fn outage(program: &Program) -> Result<f64> {
 
 /// Migrates the slots atomically. Returns the write pause reported in the source's log.
 fn move_atomically(nodes: &[Server]) -> Result<String> {
-    let (mut source, last, began) = (connect(&nodes[0]), MOVED_SLOTS - 1, Instant::now());
+    let mut source = connect(&nodes[0]);
+    let last = MOVED_SLOTS - 1;
+    let began = Instant::now();
     ok(&mut source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 {last} NODE {}", id(&nodes[1])))?;
     loop {
         let state = source.shown("CLUSTER GETSLOTMIGRATIONS");
@@ -205,8 +215,11 @@ fn move_atomically(nodes: &[Server]) -> Result<String> {
 }
 
 fn move_key_by_key(nodes: &[Server]) -> Result<()> {
-    let (mut source, mut target) = (connect(&nodes[0]), connect(&nodes[1]));
-    let (from, to, port) = (id(&nodes[0]), id(&nodes[1]), nodes[1].port());
+    let mut source = connect(&nodes[0]);
+    let mut target = connect(&nodes[1]);
+    let from = id(&nodes[0]);
+    let to = id(&nodes[1]);
+    let port = nodes[1].port();
     for slot in 0..MOVED_SLOTS {
         ok(&mut target, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
         ok(&mut source, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"))?;
@@ -274,9 +287,12 @@ fn migration(program: &Program, mover: impl FnOnce(&[Server]) -> Result<()>) -> 
     let keys: Vec<String> = keys.take(MOVED_KEYS).collect();
     pipeline(&nodes[0], keys.iter().map(|key| ["SET", key, "0"]))?;
     pipeline(&nodes[0], keys[..MILLION].iter().map(|member| ["SADD", LARGE_KEY, member]))?;
-    let (source, target, values) = (connect(&nodes[0]), connect(&nodes[1]), vec![0; MOVED_KEYS]);
+    let source = connect(&nodes[0]);
+    let target = connect(&nodes[1]);
+    let values = vec![0; MOVED_KEYS];
     let mut load = Load { source, target, values, added: 0, slowest: Duration::ZERO };
-    let (is_over, began) = (AtomicBool::new(false), Instant::now());
+    let is_over = AtomicBool::new(false);
+    let began = Instant::now();
     thread::scope(|scope| {
         let client = scope.spawn(|| load.run(&keys, &is_over));
         let moved = mover(&nodes);

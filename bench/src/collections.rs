@@ -96,7 +96,9 @@ impl Collection {
     /// The command that creates the whole collection for `key`.
     pub(crate) fn whole(&self, key: u64) -> Vec<String> {
         let mut words = self.head(key);
-        (0..self.elements).for_each(|element| self.push_element(&mut words, key, element));
+        for element in 0..self.elements {
+            self.push_element(&mut words, key, element);
+        }
         words
     }
 

@@ -78,8 +78,9 @@ pub(crate) fn run_at(
     for command in workload.first {
         server.client().cmd(command);
     }
-    let (cpu, busy, children) =
-        (machine::cpu_ns(server.pid())?, machine::busy_ns()?, machine::children_ns()?);
+    let cpu = machine::cpu_ns(server.pid())?;
+    let busy = machine::busy_ns()?;
+    let children = machine::children_ns()?;
     let start = Instant::now();
     let output = Command::new("taskset")
         .args(["-c", regime.client_cpus])

@@ -37,10 +37,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     ]);
     let mut bars = Vec::new();
     for (name, target) in WORKLOADS.iter().filter(|(name, _)| options.wants(name)) {
-        let (mut pairs, mut apart) = (Vec::new(), Vec::new());
+        let mut pairs = Vec::new();
+        let mut apart = Vec::new();
         for pair in 0..options.pairs {
             let (first, second) = if pair % 2 == 0 { (1, 2) } else { (2, 1) };
-            let (a, b) = (measure(options, name, first)?, measure(options, name, second)?);
+            let a = measure(options, name, first)?;
+            let b = measure(options, name, second)?;
             let (one, two) = if first == 1 { (a, b) } else { (b, a) };
             pairs.push((one, two));
             apart.push((two_apart(options, name)?, one.rate));

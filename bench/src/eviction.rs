@@ -79,13 +79,17 @@ fn measure(program: &Program, policy: &str, zipf: &Zipf) -> Result<Found> {
     let limit = empty + (full - empty) / 2;
     client.cmd(&["CONFIG", "SET", "maxmemory-policy", policy]);
     client.cmd(&["CONFIG", "SET", "maxmemory", &limit.to_string()]);
-    let (mut hits, mut asked, mut beyond) = (0u64, 0u64, 0.0f64);
+    let mut hits = 0u64;
+    let mut asked = 0u64;
+    let mut beyond = 0.0f64;
     let batches = REQUESTS / BATCH;
     for batch in 0..batches {
         let numbers: Vec<u64> =
             (0..BATCH).map(|i| zipf.draw(scrambled((batch * BATCH + i) as u64))).collect();
         let mut out = Vec::new();
-        numbers.iter().for_each(|&n| push_command(&mut out, &["GET", &key(n)]));
+        for &n in &numbers {
+            push_command(&mut out, &["GET", &key(n)]);
+        }
         client.try_send_raw(&out)?;
         let mut missed = Vec::new();
         for &number in &numbers {
@@ -98,7 +102,9 @@ fn measure(program: &Program, policy: &str, zipf: &Zipf) -> Result<Found> {
             hits += (BATCH - missed.len()) as u64;
         }
         out.clear();
-        missed.iter().for_each(|&n| push_command(&mut out, &["SET", &key(n), &value(n)]));
+        for &n in &missed {
+            push_command(&mut out, &["SET", &key(n), &value(n)]);
+        }
         client.try_send_raw(&out)?;
         for _ in &missed {
             client.try_reply()?;
@@ -130,7 +136,9 @@ impl Zipf {
                 sum
             })
             .collect();
-        sums.iter_mut().for_each(|s| *s /= sum);
+        for s in &mut sums {
+            *s /= sum;
+        }
         Zipf { sums }
     }
 
@@ -146,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_are_drawn_most() {
+    fn the_first_keys_are_drawn_most_often() {
         let zipf = Zipf::new(1000, 0.99);
         let mut counts = [0u32; 1000];
         for i in 0..100_000 {

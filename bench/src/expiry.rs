@@ -69,7 +69,8 @@ fn measure(program: &Program) -> Result<Found> {
     // Leave time for loading and the baseline measurement.
     let due_ms = now_ms()? + 12_000;
     load(&server, 0, DUE, |i| {
-        let (key, at) = (format!("due:{i:012}"), due_ms + i % 1000);
+        let key = format!("due:{i:012}");
+        let at = due_ms + i % 1000;
         vec!["SET".into(), key, format!("{i:016}"), "PXAT".into(), at.to_string()]
     })?;
     ensure!(now_ms()? + BEFORE.as_millis() as u64 <= due_ms, "loading took too long");
@@ -103,7 +104,8 @@ fn stays(i: u64) -> String {
 
 /// Reads persistent keys one at a time. Returns each latency in microseconds.
 fn reads(client: &mut Client, time: Duration) -> Vec<f64> {
-    let (began, mut times) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut times = Vec::new();
     while began.elapsed() < time {
         let key = stays(scrambled(times.len() as u64 + 7) % STAY);
         let start = Instant::now();

@@ -53,7 +53,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let ours: Vec<f64> = pairs.iter().map(|pair| pair.0).collect();
     let theirs: Vec<f64> = pairs.iter().map(|pair| pair.1).collect();
     for (name, values) in [("A", &ours), ("B", &theirs)] {
-        let (low, high) = (quantile(values, 0.25), quantile(values, 0.75));
+        let low = quantile(values, 0.25);
+        let high = quantile(values, 0.75);
         table.row(&[
             name.to_owned(),
             format!("{:.0}", median(values)),
@@ -188,7 +189,9 @@ fn outage(program: &Program) -> Result<f64> {
             if matches!(reply, Some(Value::Status(_))) {
                 if began.elapsed() > 2 * TARGET {
                     // Print the logs to explain the delay, which is usually a split vote.
-                    sentinels.iter().for_each(|one| println!("{}", one.log()));
+                    for one in &sentinels {
+                        println!("{}", one.log());
+                    }
                 }
                 return Ok(began.elapsed().as_secs_f64() * 1000.0);
             }

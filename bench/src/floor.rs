@@ -55,7 +55,9 @@ fn answer(socket: &mut Socket, scratch: &mut [u8], out: &mut Vec<u8>) -> bool {
         Ok(None) => return true,
         Ok(Some(bytes)) => bytes,
     };
-    let (mut parser, mut args, mut at) = (Parser::new(), Args::new(), 0);
+    let mut parser = Parser::new();
+    let mut args = Args::new();
+    let mut at = 0;
     out.clear();
     loop {
         match parser.next(&mut scratch[at..bytes], &Limits::default(), &mut args) {

@@ -80,7 +80,8 @@ fn name(i: u64) -> String {
 
 fn measure(program: &Program) -> Result<Memory> {
     let server = Server::start(program, &["--io-threads", "1"]);
-    let (mut used_peak, mut rss_peak) = (0, 0);
+    let mut used_peak = 0;
+    let mut rss_peak = 0;
     for step in 0..KEYS / STEP {
         load(&server, 0, STEP, |i| {
             let i = step * STEP + i;
@@ -90,7 +91,8 @@ fn measure(program: &Program) -> Result<Memory> {
         rss_peak = rss_peak.max(machine::rss_bytes(server.pid())?);
     }
     thread::sleep(Duration::from_secs(2));
-    let (used_settled, rss_settled) = (used(&server)?, machine::rss_bytes(server.pid())?);
+    let used_settled = used(&server)?;
+    let rss_settled = machine::rss_bytes(server.pid())?;
     load(&server, 0, KEYS / STAYS, |i| {
         let gone = (1..STAYS).map(|j| name(i * STAYS + j));
         std::iter::once("DEL".to_owned()).chain(gone).collect()

@@ -31,7 +31,9 @@ pub(crate) fn load(
 
 fn check(client: &mut Client, replies: usize, batch: &[&[String]]) -> Result<()> {
     let mut out = Vec::new();
-    batch.iter().for_each(|command| push_command(&mut out, command));
+    for command in batch {
+        push_command(&mut out, command);
+    }
     client.try_send_raw(&out).context("loading")?;
     for _ in 0..replies {
         let reply = client.try_reply().context("loading")?;

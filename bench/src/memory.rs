@@ -133,7 +133,8 @@ struct Case {
 
 fn cases() -> Vec<Case> {
     let large = SHAPES.iter().map(|&Shape { name, units, target, command }| {
-        let (name, command) = (name.to_owned(), Box::new(command));
+        let name = name.to_owned();
+        let command = Box::new(command);
         Case { group: "large", name, target, units, commands: units, command }
     });
     let whole = |group, shape: Collection, units| {
@@ -187,14 +188,16 @@ fn compare(options: &Options, cases: &[Case]) -> Result<()> {
         }
         thread::sleep(SETTLE);
         for (case, (ours, theirs)) in cases.iter().zip(pairs) {
-            let (ours, theirs) = (ours.each(case.units)?, theirs.each(case.units)?);
+            let ours = ours.each(case.units)?;
+            let theirs = theirs.each(case.units)?;
             let mut row = vec![case.name.clone(), case.units.to_string()];
             for (a, b) in [(ours.used, theirs.used), (ours.rss, theirs.rss)] {
                 row.extend([format!("{a:.1}"), format!("{b:.1}"), format!("{:.2}", a / b)]);
             }
             row.push(format!("{:.2}", case.target));
             table.row(&row);
-            let (label, value) = (case.name.clone(), ours.rss / theirs.rss);
+            let label = case.name.clone();
+            let value = ours.rss / theirs.rss;
             bars.push(Bar { label, value, quartiles: None, tick: Some(case.target) });
         }
     }
@@ -230,7 +233,8 @@ impl Loaded {
 
     /// Memory per unit, in bytes.
     fn each(&self, units: u64) -> Result<Bytes> {
-        let (now, units) = (Bytes::of(&self.server)?, units as f64);
+        let now = Bytes::of(&self.server)?;
+        let units = units as f64;
         Ok(Bytes {
             used: (now.used - self.empty.used) / units,
             rss: (now.rss - self.empty.rss) / units,

@@ -41,7 +41,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ("vector-sets", vector_sets, "redis88"),
         ("series", series, "redis-stack"),
     ];
-    let (mut table, mut bars) = (Table::new(&["Measure", "A", "B", "A/B"]), Vec::new());
+    let mut table = Table::new(&["Measure", "A", "B", "A/B"]);
+    let mut bars = Vec::new();
     for (_, suite, peer) in suites.into_iter().filter(|(name, ..)| options.wants(name)) {
         let measure = |program: &Program| {
             let server = Server::start(program, &["--save", ""]);
@@ -76,7 +77,8 @@ impl Run {
     fn send(&mut self, count: u64, command: impl Fn(u64) -> Command) -> Result<Vec<Value>> {
         let mut replies = Vec::new();
         for first in (0..count).step_by(100) {
-            let (batch, mut bytes) = (first..count.min(first + 100), Vec::new());
+            let batch = first..count.min(first + 100);
+            let mut bytes = Vec::new();
             batch.clone().for_each(|i| ochre_testkit::push_command(&mut bytes, &command(i)));
             self.client.try_send_raw(&bytes)?;
             for i in batch {
@@ -96,7 +98,7 @@ impl Run {
                 !info.contains(&format!(" {name}, (int)"))
                     || info.contains(&format!(" {name}, (int) 0"))
             };
-            (is_zero("indexing") && is_zero("unlinked_vectors")).then_some(())
+            is_zero("indexing") && is_zero("unlinked_vectors")
         });
     }
 

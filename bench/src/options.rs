@@ -72,7 +72,9 @@ pub(crate) struct Options {
 
 impl Options {
     pub(crate) fn from_args() -> Result<Options> {
-        let (mut ochre, mut peer, mut client) = (None, None, None);
+        let mut ochre = None;
+        let mut peer = None;
+        let mut client = None;
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut options = Options {
             parts: Vec::new(),

@@ -75,7 +75,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         println!("A's saves: {}", ours.said.join("; "));
     }
     if options.wants("log") {
-        let (ours, theirs) = (log_us(options, &options.ochre)?, log_us(options, &options.peer)?);
+        let ours = log_us(options, &options.ochre)?;
+        let theirs = log_us(options, &options.peer)?;
         row("log everysec, us a write", ours, theirs, 0.4);
         let always = always(options)?;
         row("log always, requests/s", always.0, always.1, 1.2);
@@ -106,16 +107,19 @@ impl Saved {
         let before = machine::rss_bytes(server.pid())?;
         let (idle_s, _) = save(&mut client, &server)?;
         let mut writer = Writer::start(options, &server)?;
-        let (mut loaded_s, mut extra, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+        let mut loaded_s = Vec::new();
+        let mut extra = Vec::new();
+        let mut kept = Vec::new();
         for _ in 0..SAVES {
             let quiet = rate(&mut client, BEFORE)?;
             let commands = processed(&mut client)?;
             let resident = machine::rss_bytes(server.pid())?.max(before);
             let (took_s, peak) = save(&mut client, &server)?;
             let during = (processed(&mut client)? - commands) / took_s;
-            let more = match program_is_ochre(options, program) {
-                true => peak.saturating_sub(resident) as f64,
-                false => client.info("persistence", "rdb_last_cow_size").parse()?,
+            let more = if program_is_ochre(options, program) {
+                peak.saturating_sub(resident) as f64
+            } else {
+                client.info("persistence", "rdb_last_cow_size").parse()?
             };
             let used: f64 = client.info("memory", "used_memory").parse()?;
             loaded_s.push(took_s);
@@ -156,7 +160,8 @@ fn fill(server: &Server) -> Result<()> {
 
 /// Runs BGSAVE. Returns its duration in seconds and the peak resident memory.
 fn save(client: &mut Client, server: &Server) -> Result<(f64, u64)> {
-    let (began, mut peak) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut peak = 0;
     let reply = client.cmd(&["BGSAVE"]);
     ensure!(reply.error().is_none(), "BGSAVE: {reply:?}");
     loop {
@@ -177,7 +182,8 @@ fn processed(client: &mut Client) -> Result<f64> {
 }
 
 fn rate(client: &mut Client, time: Duration) -> Result<f64> {
-    let (began, first) = (Instant::now(), processed(client)?);
+    let began = Instant::now();
+    let first = processed(client)?;
     thread::sleep(time);
     Ok((processed(client)? - first) / began.elapsed().as_secs_f64())
 }
@@ -188,7 +194,8 @@ struct Writer(Child);
 impl Writer {
     fn start(options: &Options, server: &Server) -> Result<Writer> {
         let port = server.port().to_string();
-        let (range, value) = (KEYS.to_string(), "v".repeat(32));
+        let range = KEYS.to_string();
+        let value = "v".repeat(32);
         let child = Command::new(&options.client)
             .args(["-p", &port, "-c", "50", "-P", "16", "-n", "1000000000", "-r", &range, "-q"])
             .args(["SET", "key:__rand_int__", &value])
@@ -266,7 +273,8 @@ fn log_us(options: &Options, program: &Program) -> Result<f64> {
             ["--io-threads", "1", "--appendonly", log, "--auto-aof-rewrite-percentage", "0"];
         Server::start_behind(&pinned, program, &words)
     };
-    let (with, without) = (start("yes"), start("no"));
+    let with = start("yes");
+    let without = start("no");
     let count = driver::requests_for(&options.client, &without, &SETS, &P16, options.seconds)?;
     let mut added = Vec::new();
     for _ in 0..options.pairs {

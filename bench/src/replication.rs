@@ -65,7 +65,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let (ours, theirs) = lags(options)?;
         for (name, of) in Lag::FIELDS {
             let middle = |lags: &[Lag]| median(&lags.iter().map(of).collect::<Vec<_>>());
-            let (a, b) = (middle(&ours), middle(&theirs));
+            let a = middle(&ours);
+            let b = middle(&theirs);
             table.row(&[name.to_owned(), format!("{a:.1}"), format!("{b:.1}")]);
             // Omit the ratio for differences, and when the peer has no lag.
             if b > 0.0 && !name.starts_with("growth") {
@@ -88,7 +89,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ] {
             table.row(&[name.to_owned(), us(&ours, of), us(&theirs, of)]);
         }
-        let (ours, theirs) = (Ratio::of(&ours), Ratio::of(&theirs));
+        let ours = Ratio::of(&ours);
+        let theirs = Ratio::of(&theirs);
         table.row(&["with / without".into(), ours.text(), theirs.text()]);
         for (label, ratio) in [("price of A", ours), ("price of B", theirs)] {
             bars.push(Bar {
@@ -126,7 +128,8 @@ impl Pair {
 
     /// Waits until the replica has caught up, and returns the time taken.
     fn level(&self) -> Result<Duration> {
-        let (mut primary, mut replica) = (self.primary.client(), self.replica.client());
+        let mut primary = self.primary.client();
+        let mut replica = self.replica.client();
         let began = Instant::now();
         let end = written(&mut primary)?;
         while applied(&mut replica)? < end {
@@ -155,7 +158,8 @@ struct Load(Child);
 
 impl Load {
     fn start(client: &Path, server: &Server, requests: u64, processors: &str) -> Result<Load> {
-        let (port, requests) = (server.port().to_string(), requests.to_string());
+        let port = server.port().to_string();
+        let requests = requests.to_string();
         let child = Command::new("taskset")
             .args(["-c", processors])
             .arg(client)
@@ -222,11 +226,13 @@ impl Lag {
 
     fn measure(options: &Options, program: &Program) -> Result<Lag> {
         let pair = Pair::start(program, ALL, ALL)?;
-        let (mut primary, mut replica) = (pair.primary.client(), pair.replica.client());
+        let mut primary = pair.primary.client();
+        let mut replica = pair.replica.client();
         let mut load = Load::start(&options.client, &pair.primary, u64::MAX >> 33, ALL)?;
         thread::sleep(WARM_UP);
         let length = Duration::from_secs_f64(options.seconds * LAG_RUNS);
-        let (began, from) = (Instant::now(), commands(&mut primary)?);
+        let began = Instant::now();
+        let from = commands(&mut primary)?;
         let mut next = began;
         // Offsets of the primary that the replica has not reached, with their times.
         let mut ahead: VecDeque<(Instant, u64)> = VecDeque::new();
@@ -239,7 +245,9 @@ impl Lag {
                 ahead.push_back((Instant::now(), written(&mut primary)?));
             }
             let has = applied(&mut replica)?;
-            if let Some((_, end)) = ahead.back().filter(|_| sampled) {
+            if let Some((_, end)) = ahead.back()
+                && sampled
+            {
                 lag.bytes.push(end.saturating_sub(has) as f64);
             }
             while let Some((at, _)) = ahead.front().filter(|(_, end)| *end <= has) {
@@ -279,7 +287,8 @@ fn commands(client: &mut Client) -> Result<f64> {
 
 /// Measures the lag of both servers in alternating runs.
 fn lags(options: &Options) -> Result<(Vec<Lag>, Vec<Lag>)> {
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     for pair in 0..options.pairs {
         let turn = [(&options.ochre, &mut ours), (&options.peer, &mut theirs)];
         let order = if pair.is_multiple_of(2) { [0, 1] } else { [1, 0] };
@@ -346,7 +355,8 @@ type Prices = Vec<(f64, f64)>;
 
 /// Measures both servers' CPU time per request, with and without a replica.
 fn prices(options: &Options) -> Result<(Prices, Prices)> {
-    let (ours, theirs) = (Contest::start(&options.ochre)?, Contest::start(&options.peer)?);
+    let ours = Contest::start(&options.ochre)?;
+    let theirs = Contest::start(&options.peer)?;
     let began = Instant::now();
     Load::start(&options.client, &theirs.without, CALIBRATION, OF_OTHERS)?.finish()?;
     let rate = CALIBRATION as f64 / began.elapsed().as_secs_f64();

@@ -153,7 +153,8 @@ fn watch(server: &Server, commands: &[&[&str]]) -> Result<Seen> {
     thread::scope(|scope| {
         let readers: Vec<_> = (0..READERS)
             .map(|index| {
-                let (client, stop) = (server.client(), &stop);
+                let client = server.client();
+                let stop = &stop;
                 scope.spawn(move || read(client, index as u64, stop))
             })
             .collect();
@@ -190,7 +191,8 @@ fn sum_up(began: Instant, took: Duration, replies: &[Vec<Instant>]) -> Seen {
     let end = began + took;
     let count = (took.as_nanos() / SLICE.as_nanos()).max(1) as usize;
     let mut slices = vec![false; count];
-    let (mut served, mut worst) = (0, Duration::ZERO);
+    let mut served = 0;
+    let mut worst = Duration::ZERO;
     for times in replies {
         let mut last = began;
         let during = times.iter().filter(|at| (began..=end).contains(*at));

@@ -29,15 +29,15 @@ const NOTES: &str = "A us and B us: median CPU microseconds a request, all threa
 
 /// Runs the workloads of the basic data types.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    compare(options, ("speed", "Speed"), WORKLOADS)
+    compare(options, "speed", "Speed", WORKLOADS)
 }
 
 /// Runs the workloads of the other command families.
 pub(crate) fn run_families(options: &Options) -> Result<()> {
-    compare(options, ("families", "Families"), FAMILIES)
+    compare(options, "families", "Families", FAMILIES)
 }
 
-fn compare(options: &Options, (name, title): (&str, &str), workloads: &[Workload]) -> Result<()> {
+fn compare(options: &Options, name: &str, title: &str, workloads: &[Workload]) -> Result<()> {
     println!("\n## {title}\n");
     let mut table = Table::new(&[
         "Workload",
@@ -110,7 +110,8 @@ impl Servers {
         let floor = (options.has_floor && tls.is_none())
             .then(|| Server::start_behind(&["taskset", "-c", P1.server_cpus], &options.floor, &[]));
         let peer = tls.as_ref().map_or(&options.peer, |tls| &tls.peer);
-        let (ours, theirs) = (start(&options.ochre, 0), start(peer, 1));
+        let ours = start(&options.ochre, 0);
+        let theirs = start(peer, 1);
         let words = tls.as_ref().map(Tls::client_words).unwrap_or_default();
         Ok(Some(Servers { ours, theirs, floor, tls, words }))
     }
@@ -172,7 +173,8 @@ fn contest(
     let requests = driver::requests_for_at(&theirs, workload, regime, options.seconds)?;
     // Warm-up: the first run after loading finds cold caches and unfinished rehashing.
     go(&servers.ours, requests / 4)?;
-    let (mut pairs, mut floor): (Vec<(Run, Run)>, Vec<f64>) = (Vec::new(), Vec::new());
+    let mut pairs: Vec<(Run, Run)> = Vec::new();
+    let mut floor: Vec<f64> = Vec::new();
     for round in 0..options.pairs {
         let pair = if round % 2 == 0 {
             let ours = go(&servers.ours, requests)?;
@@ -182,7 +184,9 @@ fn contest(
             (go(&servers.ours, requests)?, theirs)
         };
         pairs.push(pair);
-        if let Some(server) = servers.floor.as_ref().filter(|_| workload.data != Data::List) {
+        if let Some(server) = servers.floor.as_ref()
+            && workload.data != Data::List
+        {
             floor.push(go(server, requests)?.cpu_us);
         }
     }

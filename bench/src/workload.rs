@@ -284,8 +284,10 @@ pub(crate) fn prepare(server: &Server, data: Data) -> Result<()> {
             vec![word("SET"), word(key), "uU".repeat(1 << 19)]
         }),
         Data::Places => load(server, 0, RANGE / 10, |i| {
-            let (x, y) = (scrambled(i) % 10_000, scrambled(i + RANGE) % 10_000);
-            let (x, y) = (x as f64 / 1000.0 - 2.5, y as f64 / 1000.0 + 43.0);
+            let x = scrambled(i) % 10_000;
+            let y = scrambled(i + RANGE) % 10_000;
+            let x = x as f64 / 1000.0 - 2.5;
+            let y = y as f64 / 1000.0 + 43.0;
             vec![word("GEOADD"), word("places"), x.to_string(), y.to_string(), element(i)]
         }),
         Data::Unsorted => load(server, 0, LIST, |i| {

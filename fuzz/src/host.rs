@@ -2,7 +2,7 @@
 
 use ochre_resp::{Protocol, Reply};
 use ochre_script::api::Constants;
-use ochre_script::vm::{Done, Entry};
+use ochre_script::vm::{Callee, Done, Entry};
 use ochre_script::{Host, Limits, Tick, Vm};
 
 /// A stub server that supports no commands.
@@ -48,7 +48,8 @@ pub(crate) fn run(vm: &mut Vm<Nobody>, code: &[u8], args: &[&[u8]]) -> Result<Ve
     let function = vm.compile(code)?;
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, Protocol::Resp3);
-    let (host, done) = vm.run(Nobody, &function, (Entry::Script, b"f"), &[], args, &mut reply);
+    let callee = Callee { entry: Entry::Script, name: b"f" };
+    let (host, done) = vm.run(Nobody, &function, callee, &[], args, &mut reply);
     assert!(host.is_some(), "the host comes back");
     match done {
         Done::Replied => Ok(out),

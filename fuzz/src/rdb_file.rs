@@ -21,11 +21,13 @@ fn keys(data: &[u8]) -> Option<u64> {
 
 fn keys_by_pieces(data: &[u8]) -> Option<u64> {
     let mut reader = RdbReader::new(data, options(data)).ok()?;
-    let family = match data.starts_with(b"VALKEY") {
-        true => ochre_rdb::Family::Valkey,
-        false => ochre_rdb::Family::Redis,
+    let family = if data.starts_with(b"VALKEY") {
+        ochre_rdb::Family::Valkey
+    } else {
+        ochre_rdb::Family::Redis
     };
-    let (mut records, mut keys) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut keys = 0;
     loop {
         records.clear();
         match reader.next_piece(&mut records).ok()? {

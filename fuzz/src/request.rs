@@ -8,7 +8,9 @@ const COMMANDS_MAX: usize = 1000;
 
 /// Parses `bytes` in chunks of `piece` bytes. Returns the commands and any final error.
 fn commands(bytes: &[u8], piece: usize, limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Option<Vec<u8>>) {
-    let (mut parser, mut args, mut found) = (Parser::new(), Args::new(), Vec::new());
+    let mut parser = Parser::new();
+    let mut args = Args::new();
+    let mut found = Vec::new();
     let mut pending: Vec<u8> = Vec::new();
     for part in bytes.chunks(piece.max(1)) {
         pending.extend_from_slice(part);

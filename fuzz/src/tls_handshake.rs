@@ -20,7 +20,8 @@ fn fixture() -> &'static Fixture {
     FIXTURE.get_or_init(|| {
         let folder = std::env::temp_dir().join(format!("ochre-fuzz-{}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("a folder");
-        let (cert, key) = (folder.join("certificate.pem"), folder.join("key.pem"));
+        let cert = folder.join("certificate.pem");
+        let key = folder.join("key.pem");
         std::fs::write(&cert, CERTIFICATE).expect("a file");
         std::fs::write(&key, KEY).expect("a file");
         let options = Options {

@@ -59,11 +59,15 @@ fn known_and_damaged_inputs_do_a_server_no_harm() {
 fn try_targets(targets: &[(&str, Target)], damaged: usize) {
     let seed = std::env::var("OCHRE_SEED").map_or(1, |text| text.parse().unwrap());
     for (name, check) in targets {
-        let (corpus, mut rng) = (corpus(name), Rng::new(seed));
-        corpus.iter().for_each(|input| check(input));
+        let corpus = corpus(name);
+        let mut rng = Rng::new(seed);
+        for input in &corpus {
+            check(input);
+        }
         for count in 0..damaged {
             let mut pick = || &corpus[rng.below(corpus.len() as u64) as usize];
-            let (mut input, other) = (pick().clone(), pick().clone());
+            let mut input = pick().clone();
+            let other = pick().clone();
             for _ in 0..=rng.below(4) {
                 damage(&mut rng, &mut input, &other);
             }

@@ -54,7 +54,10 @@ pub(crate) fn forget_packaged_crates() -> Result<()> {
     let home = std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set")?;
     // A registry without a host is a local one.
     for registry in entries(PathBuf::from(home).join("registry/src")).collect::<Result<Vec<_>>>()? {
-        for source in entries(registry.clone()).filter(|_| name_of(&registry).starts_with('-')) {
+        if !name_of(&registry).starts_with('-') {
+            continue;
+        }
+        for source in entries(registry) {
             let source = source?;
             if name_of(&source).starts_with("ochre-") {
                 std::fs::remove_dir_all(source)?;
@@ -62,13 +65,15 @@ pub(crate) fn forget_packaged_crates() -> Result<()> {
         }
     }
     for list in entries(target_dir().join("debug/deps")) {
-        let (name, list) = list.map(|list| (name_of(&list), list))?;
+        let list = list?;
+        let name = name_of(&list);
         if let Some(stem) = name.strip_suffix(".d").filter(|it| it.starts_with("ochre_"))
             && std::fs::read_to_string(&list)?.contains("/registry/src/-")
-            && let library = list.with_file_name(format!("lib{stem}.rlib"))
-            && library.exists()
         {
-            std::fs::remove_file(library)?;
+            let library = list.with_file_name(format!("lib{stem}.rlib"));
+            if library.exists() {
+                std::fs::remove_file(library)?;
+            }
         }
     }
     Ok(())

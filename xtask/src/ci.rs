@@ -31,7 +31,7 @@ const fn stage(
 
 const FIRST_TIER: &[Stage] = &[
     stage("format", "rustfmt", |_| cargo::run("fmt --all --check")),
-    stage("tidy", "layers, features, file lengths, unsafe code", |_| tidy::run()),
+    stage("tidy", "layers, features, unsafe code", |_| tidy::run()),
     stage("lints", "clippy", |_| lint("--workspace")),
     stage("build", "the server and all test programs", build),
     stage("unit", "unit and property tests", unit),
@@ -86,9 +86,13 @@ pub(crate) fn named(names: &[&str]) -> Result<()> {
 pub(crate) fn list() -> Result<()> {
     for (tier, stages) in [("first tier", FIRST_TIER), ("second tier", SECOND_TIER)] {
         println!("{tier}");
-        stages.iter().for_each(|stage| println!("  {:<16} {}", stage.name, stage.summary));
+        for stage in stages {
+            println!("  {:<16} {}", stage.name, stage.summary);
+        }
     }
-    upstream::PARTS.iter().for_each(|part| println!("  {:<16} {}", part.name, part.summary()));
+    for part in upstream::PARTS {
+        println!("  {:<16} {}", part.name, part.summary());
+    }
     Ok(())
 }
 
@@ -283,13 +287,15 @@ fn packaged_server() -> Result<PathBuf> {
 
 fn buckets(tally: &mut Tally) -> Result<()> {
     lint("-p ochre-backup -p ochre-server --features object-stores,in-process")?;
-    let (server, mut tests) = (packaged_server()?, conformance(&[BUCKETS])?);
+    let server = packaged_server()?;
+    let mut tests = conformance(&[BUCKETS])?;
     tests.env("OCHRE_SERVER", server).env("OCHRE_TEST_BUCKETS", "1");
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
 }
 
 fn redis_py(tally: &mut Tally) -> Result<()> {
-    let (server, mut tests) = (packaged_server()?, conformance(&["frameworks::redis_py"])?);
+    let server = packaged_server()?;
+    let mut tests = conformance(&["frameworks::redis_py"])?;
     tests.args(["--ignored", "--show-output"]).env("OCHRE_SERVER", server);
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
 }

@@ -75,7 +75,9 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         println!("{name}: {} inputs", runs.unwrap_or("?"));
         if !output.status.success() {
             let tail: Vec<&str> = text.lines().rev().take(40).collect();
-            tail.iter().rev().for_each(|line| eprintln!("{line}"));
+            for line in tail.iter().rev() {
+                eprintln!("{line}");
+            }
             anyhow::bail!("{name} fails: see {}", failures.display());
         }
     }

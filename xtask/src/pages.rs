@@ -48,7 +48,8 @@ pub(crate) fn follow<'a>(page: &Path, link: &'a str) -> (PathBuf, &'a str) {
 
 /// The files and directories that `pages` link to. All paths are relative to the checkout.
 pub(crate) fn targets(pages: &[PathBuf]) -> Result<BTreeSet<PathBuf>> {
-    let (top, mut targets) = (root().canonicalize()?, BTreeSet::new());
+    let top = root().canonicalize()?;
+    let mut targets = BTreeSet::new();
     for name in pages {
         let path = top.join(name);
         for link in links(&fs::read_to_string(&path)?) {

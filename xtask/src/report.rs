@@ -33,7 +33,9 @@ impl Tally {
         self.passed += other.passed;
         self.failed.extend(other.failed);
         self.panics.extend(other.panics);
-        other.skipped.iter().for_each(|(reason, tests)| self.skip(reason, *tests));
+        for (reason, tests) in &other.skipped {
+            self.skip(reason, *tests);
+        }
     }
 
     /// Counts one line of the output of `cargo test`.
@@ -61,7 +63,8 @@ impl Tally {
         if let Some((thread, rest)) = line.strip_prefix("thread '").and_then(|l| l.split_once('\''))
             && let Some((_, place)) = rest.split_once("panicked ")
         {
-            (self.panicking, line) = (Some(thread.to_owned()), place);
+            self.panicking = Some(thread.to_owned());
+            line = place;
         } else if line.is_empty() || line.starts_with("note: ") || line.starts_with("----") {
             self.panicking = None;
         }
@@ -138,7 +141,9 @@ impl Report {
         let has_passed = tally.failed.is_empty();
         let verdict = if has_passed { "ok" } else { "FAILED" };
         self.lines.push(format!("{name:<16} {seconds:>5.0} s  {verdict:<6} {counts}"));
-        tally.failed.iter_mut().for_each(|test| *test = format!("{name}: {test}"));
+        for test in &mut tally.failed {
+            *test = format!("{name}: {test}");
+        }
         self.total.add(tally);
         self.seconds += seconds;
         has_passed
@@ -147,7 +152,9 @@ impl Report {
     /// Prints the report. `not_run` names the stages that were left out.
     pub(crate) fn finish(self, not_run: &[&str]) -> Result<()> {
         println!("\n== summary");
-        self.lines.iter().for_each(|line| println!("{}", line.trim_end()));
+        for line in &self.lines {
+            println!("{}", line.trim_end());
+        }
         println!("{:<16} {:>5.0} s", "total", self.seconds);
         if !not_run.is_empty() {
             println!("stages that did not run: {}", not_run.join(", "));
@@ -158,7 +165,9 @@ impl Report {
         for failed in &self.total.failed {
             println!("failed: {failed}");
             let panic = failed.split_once(": ").and_then(|(_, test)| self.total.panics.get(test));
-            panic.into_iter().flatten().for_each(|line| println!("    {line}"));
+            for line in panic.into_iter().flatten() {
+                println!("    {line}");
+            }
         }
         println!("{}", self.total);
         if self.total.failed.is_empty() { Ok(()) } else { Err(anyhow::Error::msg(Failed)) }
@@ -170,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_each_test_once() {
+    fn the_report_counts_each_test_once() {
         let mut tally = Tally::default();
         for line in [
             "test a::b ... FAILED",
@@ -187,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_the_message_of_a_panic() {
+    fn the_report_keeps_the_message_of_a_panic() {
         let mut tally = Tally::default();
         for line in ["thread 'a::b' (7) panicked at b.rs:1:2:", "no reply", "---- log", "ready"] {
             tally.read_test_output(line);

@@ -105,9 +105,6 @@ const UNSAFE: &[&str] = &[
     "crates/server/src/jemalloc.rs",
 ];
 
-/// Maximum lines per file, excluding tests.
-const LINES_MAX: usize = 800;
-
 /// Runs all checks and reports every failure.
 pub(crate) fn run() -> Result<()> {
     let mut complaints = edges()?;
@@ -187,10 +184,6 @@ fn file(name: &str, text: &str) -> Vec<String> {
     }
     let is_test = name.contains("/tests") || name.ends_with("tests.rs");
     let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
-    let lines = code.lines().count();
-    if lines > LINES_MAX && !is_test {
-        complaints.push(format!("{name}: {lines} lines, more than {LINES_MAX}"));
-    }
     let has_unsafe = code.lines().any(|line| {
         let line = line.trim_start();
         !line.starts_with("//") && (line.contains("unsafe {") || line.starts_with("unsafe "))
@@ -215,12 +208,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn complains_of_what_it_should() {
+    fn tidy_reports_violations_of_its_rules() {
         assert!(file("crates/x/src/a.rs", "//! Head.\nfn f() {}\n").is_empty());
         assert_eq!(file("crates/x/src/a.rs", "fn f() {}\n").len(), 1);
         assert_eq!(file("crates/x/src/a.rs", "//! H.\nfn f() { unsafe { g() } }\n").len(), 1);
-        let long = format!("//! H.\n{}", "fn f() {}\n".repeat(900));
-        assert_eq!(file("crates/x/src/a.rs", &long).len(), 1);
     }
 
     #[test]

@@ -110,7 +110,8 @@ impl Part {
             [] => self.suite.list(&format!("units-{}.txt", self.kind()))?,
             named => named.iter().map(|unit| (*unit).to_owned()).collect(),
         };
-        let (tests, server) = (self.suite.tests()?, server()?);
+        let tests = self.suite.tests()?;
+        let server = server()?;
         let logs = cargo::target_dir().join("upstream/logs").join(self.name);
         std::fs::create_dir_all(&logs)?;
         let trees = (0..AT_ONCE.min(units.len())).map(|_| Tree::new(self, &tests, &server));
@@ -160,7 +161,9 @@ impl Part {
                 tally.failed.push(format!("{unit}: {test}"));
             }
         }
-        known.iter().for_each(|test| notes += &format!("\n    listed, but did not fail: {test}"));
+        for test in &known {
+            notes += &format!("\n    listed, but did not fail: {test}");
+        }
         if !tally.failed.is_empty() {
             notes += &format!("\n    output: {}", log.display());
         }

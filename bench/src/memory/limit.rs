@@ -20,7 +20,8 @@ pub(super) fn run(options: &Options) -> Result<()> {
     let mut table = Table::new(&["Shape", "A resident, MB", "B resident, MB", "Keys kept, A/B"]);
     let mut bars = Vec::new();
     for shape in COMMON {
-        let (ours, theirs) = (measure(&options.ochre, shape)?, measure(&options.peer, shape)?);
+        let ours = measure(&options.ochre, shape)?;
+        let theirs = measure(&options.peer, shape)?;
         table.row(&[
             shape.name(),
             format!("{:.0}", ours.0),

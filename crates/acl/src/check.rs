@@ -51,14 +51,14 @@ impl User {
         if self.is_unrestricted() {
             return Ok(());
         }
-        let mut told = Denied::Database(0);
+        let mut furthest = Denied::Database(0);
         for selector in self.all_selectors() {
             match selector.check(request) {
                 Ok(()) => return Ok(()),
-                Err(denied) => told = told.max(denied),
+                Err(denied) => furthest = furthest.max(denied),
             }
         }
-        Err(told)
+        Err(furthest)
     }
 
     /// Whether the user may run the command with read access to all keys, as SORT's BY and GET
@@ -73,12 +73,12 @@ impl User {
     }
 }
 
-/// A user's rights while one command runs, for the keys that the command finds without their names.
+/// A user's rights during one command, used to check keys that its arguments do not name.
 #[derive(Debug, Clone, Copy)]
 pub struct Grant<'a> {
-    /// The caller.
+    /// The user who runs the command.
     pub user: &'a User,
-    /// The command.
+    /// The command that runs.
     pub request: Request<'a>,
 }
 
@@ -111,10 +111,12 @@ impl Selector {
     /// Whether one pattern covers all keys with this prefix: it matches the prefix, and ends in a
     /// wildcard.
     fn allows_prefix(&self, prefix: &[u8], grants: fn(&KeyPattern) -> bool) -> bool {
+        // A final `*` that is escaped or inside a class is no wildcard.
         let is_open = |glob: &[u8]| {
             let head = glob.strip_suffix(b"*");
             head.is_some_and(|head| !head.ends_with(b"\\") && !head.contains(&b'['))
         };
+        // `matches` does not match `*` with the empty prefix.
         let covers = |glob: &[u8]| glob == b"*" || matches(glob, prefix, Case::Sensitive);
         self.all_keys
             || self.keys.iter().any(|it| grants(it) && is_open(&it.glob) && covers(&it.glob))
@@ -126,6 +128,7 @@ impl Selector {
         if let Some(allowed) = &self.databases {
             check_databases(request, allowed)?;
         }
+        // Every user may run the commands that need no login, such as AUTH and HELLO.
         if !spec.flags.contains(Flags::NO_AUTH) && !self.allows_call(row, args) {
             return Err(Denied::Command);
         }
@@ -186,10 +189,8 @@ impl Selector {
     /// Whether a channel is allowed. With `literal`, `name` is a pattern and must equal an allowed
     /// pattern.
     pub(crate) fn allows_channel(&self, name: &[u8], literal: bool) -> bool {
-        let allows = |glob: &[u8]| match literal {
-            true => glob == name,
-            false => matches(glob, name, Case::Sensitive),
-        };
+        let allows =
+            |glob: &[u8]| if literal { glob == name } else { matches(glob, name, Case::Sensitive) };
         self.all_channels || self.channels.iter().any(|glob| allows(glob))
     }
 }

@@ -66,8 +66,8 @@ const ABSENT_COMMANDS: &str = "arcount ardel ardelrange arget argetrange argrep 
 /// Prefixes of the commands of modules that Redis 8 bundles.
 const ABSENT_PREFIXES: [&str; 6] = ["json.", "ft.", "_ft.", "search.", "ts.", "timeseries."];
 
-/// Whether a peer has this command, which this server lacks. The name is in lower case.
-/// A rule for such a name is kept and has no effect, so that a peer's users can be loaded.
+/// Whether this lowercase name is a command of Redis or Valkey that this server lacks. A rule for
+/// it is kept without effect, so that their ACL users can be loaded.
 pub fn is_absent(name: &[u8], commands: &dyn Commands) -> bool {
     let command = name.split(|byte| *byte == b'|').next().unwrap_or(name);
     let is_listed = ABSENT_COMMANDS.split(' ').any(|absent| absent.as_bytes() == name);
@@ -76,9 +76,8 @@ pub fn is_absent(name: &[u8], commands: &dyn Commands) -> bool {
     // This server's FT.DEBUG takes only TTL.
     let is_debugging =
         has_prefix && command == b"ft.debug" && name != command && name != b"ft.debug|ttl";
-    is_debugging
-        || is_listed && commands.by_name(name).is_none()
-        || has_prefix && commands.by_name(command).is_none()
+    let lacks = |name: &[u8]| commands.by_name(name).is_none();
+    is_debugging || (is_listed && lacks(name)) || (has_prefix && lacks(command))
 }
 
 /// Looks up a category by its case-insensitive name, without `@`. Also returns the canonical name.

@@ -25,6 +25,58 @@ pub struct Users {
     next_id: u64,
 }
 
+/// All errors of an ACL file. It prints as one line, as in Redis.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileError {
+    path: String,
+    /// Each problem with its line number, which starts at 1.
+    problems: Vec<(usize, Problem)>,
+}
+
+/// An error in one line of an ACL file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Problem {
+    NoUserKeyword,
+    InvalidName(String),
+    DuplicateUser(String),
+    UnmatchedParenthesis,
+    /// This rule names an unknown command or category.
+    UnknownName(String),
+    Rule(RuleError),
+}
+
+impl std::fmt::Display for FileError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let path = &self.path;
+        for (line, problem) in &self.problems {
+            match problem {
+                Problem::NoUserKeyword => write!(
+                    f,
+                    "{path}:{line} should start with user keyword followed by the username. "
+                )?,
+                Problem::InvalidName(name) => {
+                    write!(f, "'{path}:{line}: username '{name}' contains invalid characters. ")?;
+                }
+                Problem::DuplicateUser(name) => {
+                    write!(f, "WARNING: Duplicate user '{name}' found on line {line}. ")?;
+                }
+                Problem::UnmatchedParenthesis => {
+                    write!(f, "{path}:{line}: Unmatched parenthesis in selector definition. ")?;
+                }
+                Problem::UnknownName(rule) => write!(
+                    f,
+                    "{path}:{line}: Error in applying operation '{rule}': {}. ",
+                    RuleError::Unknown
+                )?,
+                Problem::Rule(error) => write!(f, "{path}:{line}: {error}. ")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for FileError {}
+
 /// An error in a `user` line of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineError {
@@ -78,6 +130,7 @@ impl Users {
 
     /// Removes a user. The caller must not remove `default`.
     pub fn remove(&mut self, name: &[u8]) -> Option<Arc<User>> {
+        debug_assert!(name != DEFAULT, "the user `default` always exists");
         self.by_name.remove(name)
     }
 
@@ -114,10 +167,10 @@ impl Users {
         path: &str,
         before: &Users,
         context: Context<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, FileError> {
         let mut users = Self::new(context, before.next_id);
         let mut seen: Vec<Vec<u8>> = Vec::new();
-        let mut errors = String::new();
+        let mut problems = Vec::new();
         for (at, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let number = at + 1;
             let line = line.trim_ascii();
@@ -126,33 +179,30 @@ impl Users {
                 continue;
             }
             let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-            let (name, rules) = match words.as_slice() {
-                [b"user", name, rules @ ..] => (*name, rules),
-                _ => {
-                    errors += &format!(
-                        "{path}:{number} should start with user keyword followed by the username. "
-                    );
-                    continue;
-                }
+            let [b"user", name, ref rules @ ..] = words[..] else {
+                problems.push((number, Problem::NoUserKeyword));
+                continue;
             };
             let shown = String::from_utf8_lossy(name);
             if !is_valid_name(name) {
-                errors +=
-                    &format!("'{path}:{number}: username '{shown}' contains invalid characters. ");
+                problems.push((number, Problem::InvalidName(shown.into_owned())));
                 continue;
             }
             if seen.iter().any(|other| other == name) {
-                errors += &format!("WARNING: Duplicate user '{shown}' found on line {number}. ");
+                problems.push((number, Problem::DuplicateUser(shown.into_owned())));
                 continue;
             }
             seen.push(name.to_vec());
             let mut user = users.fresh(name, context);
-            errors += &user_of_line(&mut user, rules, &format!("{path}:{number}"), context);
+            for problem in apply_line(&mut user, rules, context) {
+                problems.push((number, problem));
+            }
             users.put(user);
         }
-        if !errors.is_empty() {
-            return Err(errors);
+        if !problems.is_empty() {
+            return Err(FileError { path: path.to_owned(), problems });
         }
+        // A session whose user has another ID counts as one of a deleted user, and is closed.
         users.keep_ids(before);
         Ok(users)
     }
@@ -220,32 +270,26 @@ pub fn is_valid_name(name: &[u8]) -> bool {
     !name.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0B))
 }
 
-/// Applies a line's rules and returns the error messages. Reports every unknown command, but only
+/// Applies a line's rules and returns their errors. Reports every unknown command, but only
 /// the first other error, since it may cause the rest.
-fn user_of_line(user: &mut User, rules: &[&[u8]], place: &str, context: Context<'_>) -> String {
-    let Ok(rules) = merged(rules) else {
-        return format!("{place}: Unmatched parenthesis in selector definition. ");
-    };
-    let mut errors = String::new();
-    let mut told = false;
+fn apply_line(user: &mut User, rules: &[&[u8]], context: Context<'_>) -> Vec<Problem> {
+    let Ok(rules) = merged(rules) else { return vec![Problem::UnmatchedParenthesis] };
+    let mut problems = Vec::new();
+    let mut has_other_error = false;
     for rule in rules {
         match user.apply(rule.trim_ascii(), context) {
             Ok(()) => {}
             Err(RuleError::Unknown) => {
-                let rule = String::from_utf8_lossy(&rule);
-                errors += &format!(
-                    "{place}: Error in applying operation '{rule}': {}. ",
-                    RuleError::Unknown
-                );
+                problems.push(Problem::UnknownName(String::from_utf8_lossy(&rule).into_owned()));
             }
-            Err(error) if !told => {
-                told = true;
-                errors += &format!("{place}: {error}. ");
+            Err(error) if !has_other_error => {
+                has_other_error = true;
+                problems.push(Problem::Rule(error));
             }
             Err(_) => {}
         }
     }
-    errors
+    problems
 }
 
 #[cfg(test)]

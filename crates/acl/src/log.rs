@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn like_refusals_are_counted_together_for_a_minute() {
+    fn similar_denials_within_a_minute_share_an_entry() {
         let mut log = Log::default();
         log.note(entry("a", 0), 8);
         log.note(entry("b", 1), 8);

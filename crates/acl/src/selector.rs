@@ -95,6 +95,7 @@ impl Selector {
         if !context.terse || !matches!(rule, [b'+' | b'-', ..]) {
             return self.apply_rule(rule, context.commands);
         }
+        // Redis 7.0 drops a command rule that changes nothing, so it is tried on a copy.
         let mut changed = self.clone();
         changed.apply_rule(rule, context.commands)?;
         // First-argument rules have no effect on a fully allowed command.
@@ -212,7 +213,8 @@ impl Selector {
             return Ok(());
         }
         let at = name.iter().rposition(|byte| *byte == b'|').ok_or(RuleError::Unknown)?;
-        let (command, arg) = (&name[..at], &name[at + 1..]);
+        let command = &name[..at];
+        let arg = &name[at + 1..];
         let row = commands.by_name(command).ok_or(RuleError::Unknown)?;
         if command.contains(&b'|') {
             return Err(RuleError::FirstArgOfSubcommand);
@@ -220,6 +222,7 @@ impl Selector {
         if arg.is_empty() || has_blank(arg) {
             return Err(RuleError::Syntax);
         }
+        // After a container, the word must be a subcommand, and the lookup above found none.
         if !commands.subcommands(row).is_empty() {
             return Err(RuleError::Unknown);
         }
@@ -233,7 +236,8 @@ impl Selector {
     /// Parses the text after `%`: `R~glob`, `W~glob`, `RW~glob`.
     fn add_key_permission(&mut self, rest: &[u8]) -> Result<(), RuleError> {
         let end = rest.iter().position(|byte| *byte == b'~').unwrap_or(rest.len());
-        let (mut read, mut write) = (false, false);
+        let mut read = false;
+        let mut write = false;
         for letter in &rest[..end] {
             match letter.to_ascii_uppercase() {
                 b'R' if !read => read = true,

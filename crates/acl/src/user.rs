@@ -100,6 +100,7 @@ impl User {
     /// Whether the user may authenticate with the password that has this digest.
     pub fn accepts(&self, password: &Digest) -> bool {
         let known = password.is_among(&self.passwords);
+        // `&` and `|` do not short-circuit, so the time does not reveal which test has failed.
         self.enabled & (self.no_password | known)
     }
 

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn malformed_records_are_refused() {
         for bytes in [
             &b"PING\r\n"[..],
             b"*0\r\n",

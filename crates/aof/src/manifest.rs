@@ -28,8 +28,6 @@ pub const OUTDATED: &str =
 /// The comment that precedes the size of a base file of commands.
 pub const BASE_SIZE: &str = "# The base file has this many bytes: ";
 
-const FORM: &str = "Invalid AOF manifest file format";
-
 /// The role of a file in a multi-part AOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
@@ -71,7 +69,8 @@ pub struct Manifest {
     pub increments: Vec<Entry>,
     /// Files to be deleted.
     pub history: Vec<Entry>,
-    /// Set if the server's snapshot file is newer than all of these files: their total size then.
+    /// The total size of the AOF files when the RDB file became newer than them; `None` if it is
+    /// not newer.
     pub outdated_at: Option<u64>,
     /// The size of the base file, if Ochre has written it as commands.
     pub base_bytes: Option<u64>,
@@ -94,13 +93,33 @@ impl fmt::Display for ShortBase {
     }
 }
 
+/// A rule of the manifest format that a line breaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each error describes it")]
+pub enum Fault {
+    #[error("Found an empty AOF manifest")]
+    Empty,
+    #[error("The AOF manifest file contains too long line")]
+    LongLine,
+    #[error("Invalid AOF manifest file format")]
+    Format,
+    #[error("Unknown AOF file type")]
+    UnknownType,
+    #[error("File can't be a path, just a filename")]
+    Path,
+    #[error("Found duplicate base file information")]
+    SecondBase,
+    #[error("Found a non-monotonic sequence number")]
+    OutOfOrder,
+}
+
 /// A manifest syntax error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invalid {
     /// The line number, from 1.
     pub line: usize,
-    /// Description of the error.
-    pub why: &'static str,
+    /// The rule that the line breaks.
+    pub why: Fault,
 }
 
 impl fmt::Display for Invalid {
@@ -116,12 +135,12 @@ impl Manifest {
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         let mut manifest = Self::default();
         if text.is_empty() {
-            return Err(Invalid { line: 0, why: "Found an empty AOF manifest" });
+            return Err(Invalid { line: 0, why: Fault::Empty });
         }
         for (at, line) in text.lines().enumerate() {
             let invalid = |why| Invalid { line: at + 1, why };
             if line.len() > LINE_MAX {
-                return Err(invalid("The AOF manifest file contains too long line"));
+                return Err(invalid(Fault::LongLine));
             }
             if line.starts_with('#') {
                 let bytes = line.strip_prefix(OUTDATED).and_then(|bytes| bytes.parse().ok());
@@ -133,7 +152,7 @@ impl Manifest {
             let entry = entry(line).map_err(invalid)?;
             match entry.part {
                 Part::Base if manifest.base.is_some() => {
-                    return Err(invalid("Found duplicate base file information"));
+                    return Err(invalid(Fault::SecondBase));
                 }
                 Part::Base => manifest.base = Some(entry),
                 Part::History => manifest.history.push(entry),
@@ -141,7 +160,7 @@ impl Manifest {
                     let ascends =
                         manifest.increments.last().is_none_or(|last| last.seq < entry.seq);
                     if !ascends {
-                        return Err(invalid("Found a non-monotonic sequence number"));
+                        return Err(invalid(Fault::OutOfOrder));
                     }
                     manifest.increments.push(entry);
                 }
@@ -150,7 +169,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Fails if a base file of so many bytes has lost its end.
+    /// Fails if the base file, now `bytes` long, is shorter than the manifest says.
     pub fn check_base(&self, bytes: u64) -> Result<(), ShortBase> {
         match self.base_bytes {
             Some(written) if bytes < written => Err(ShortBase { written }),
@@ -246,19 +265,20 @@ fn quoted(name: &str) -> String {
     out
 }
 
-fn entry(line: &str) -> Result<Entry, &'static str> {
-    let rest = line.strip_prefix("file ").ok_or(FORM)?;
+fn entry(line: &str) -> Result<Entry, Fault> {
+    let rest = line.strip_prefix("file ").ok_or(Fault::Format)?;
     let (name, rest) = match rest.strip_prefix('"') {
-        Some(quoted) => unquote(quoted).ok_or(FORM)?,
+        Some(quoted) => unquote(quoted).ok_or(Fault::Format)?,
         None => {
-            let (name, rest) = rest.split_once(' ').ok_or(FORM)?;
+            let (name, rest) = rest.split_once(' ').ok_or(Fault::Format)?;
             (name.to_owned(), rest)
         }
     };
-    let (mut seq, mut part) = (None, None);
+    let mut seq = None;
+    let mut part = None;
     let mut words = rest.split_whitespace();
     while let Some(key) = words.next() {
-        let value = words.next().ok_or(FORM)?;
+        let value = words.next().ok_or(Fault::Format)?;
         match key {
             "seq" => seq = value.parse().ok().filter(|seq| *seq > 0),
             "type" => {
@@ -266,20 +286,20 @@ fn entry(line: &str) -> Result<Entry, &'static str> {
                     "b" => Part::Base,
                     "i" => Part::Increment,
                     "h" => Part::History,
-                    _ => return Err("Unknown AOF file type"),
+                    _ => return Err(Fault::UnknownType),
                 });
             }
             // A damaged line end has joined two lines.
-            "file" => return Err(FORM),
+            "file" => return Err(Fault::Format),
             // Ignore other fields, such as Redis 8's replication offsets.
             _ => {}
         }
     }
     // A name with a directory could reach files elsewhere.
     if name.is_empty() || name.contains('/') {
-        return Err("File can't be a path, just a filename");
+        return Err(Fault::Path);
     }
-    Ok(Entry { name, seq: seq.ok_or(FORM)?, part: part.ok_or(FORM)? })
+    Ok(Entry { name, seq: seq.ok_or(Fault::Format)?, part: part.ok_or(Fault::Format)? })
 }
 
 /// Parses a quoted name, starting after the opening quote. Also returns the remaining text.
@@ -296,8 +316,8 @@ fn unquote(text: &str) -> Option<(String, &str)> {
                 'a' => '\u{7}',
                 'b' => '\u{8}',
                 'x' => {
-                    let (high, low) =
-                        (chars.next()?.1.to_digit(16)?, chars.next()?.1.to_digit(16)?);
+                    let high = chars.next()?.1.to_digit(16)?;
+                    let low = chars.next()?.1.to_digit(16)?;
                     char::from_u32(high << 4 | low)?
                 }
                 other => other,
@@ -313,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_life_of_a_manifest() {
+    fn a_new_base_turns_the_older_files_into_history() {
         let mut manifest = Manifest::default();
         let base = manifest.next_base("a.aof", true);
         manifest.base = Some(base);
@@ -341,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_names_survive() {
+    fn file_names_with_special_characters_survive_a_round_trip() {
         let mut manifest = Manifest::default();
         manifest.add_increment("my \"file\" \\.aof");
         manifest.add_increment(" two\nlines\r\t\u{1}'\u{7}\u{8}.aof ");
@@ -350,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_manifest_is_refused() {
+    fn malformed_manifests_are_refused() {
         for text in [
             "",
             "nonsense",

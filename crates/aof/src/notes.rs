@@ -21,44 +21,45 @@ use std::io::Write;
 
 /// The smallest unit that a disk stores or loses, in bytes.
 pub const SECTOR: u64 = 512;
-/// Maximum length of a seal's line, in bytes.
+/// Maximum length of a checksum line in the AOF, in bytes.
 pub(crate) const SEAL_MAX: u64 = 48;
 
-/// A place in a replication history.
+/// A position in a replication history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Position {
     /// The replication ID.
     pub id: String,
     /// The replication offset.
     pub offset: u64,
-    /// The data's lineage when the position was last noted, as one word. It may be empty.
+    /// The data's lineage (its past replication histories) as last recorded, encoded without
+    /// spaces. May be empty.
     pub lineage: String,
 }
 
-/// The note that ends a part.
+/// The checksum line that ends each write to the AOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seal {
-    /// The bytes that were written before this note. It counts from the file's start, so that a
-    /// damaged or swallowed seal does not make the next part look edited.
+    /// Number of bytes written before this checksum line. Counted from the file's start, so that a
+    /// damaged or lost checksum line does not make the next write look edited.
     pub(crate) length: u64,
-    /// CRC-32 of the bytes since the seal before.
+    /// CRC-32 of the bytes since the previous checksum line.
     pub(crate) checksum: u32,
-    /// Present after a sync: all was on the disk, except this many bytes before this note.
+    /// Number of bytes just before this line that were not yet synced. Only present after a sync.
     pub(crate) unsynced: Option<u64>,
 }
 
-/// A note that [`mod@crate::verify`] understands.
+/// An AOF annotation (a `#` line) that [`mod@crate::verify`] understands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// A seal follows after this many bytes. Without this note, a lost sector inside a value of an
-    /// unsealed part would look like a value of zeros that another server has appended.
+    /// Announces that a checksum line comes after this many bytes. Without it, a lost sector in an
+    /// unfinished write would look like a value of zeros that another server has appended.
     Announcement(u64),
     Position(Option<Position>),
     Seal(Seal),
 }
 
 impl Note {
-    /// Parses a whole line. Returns `None` for any other note.
+    /// Parses an annotation line. Returns `None` for an unknown kind.
     pub(crate) fn parse(line: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(line.strip_prefix(b"#")?.strip_suffix(b"\r\n")?).ok()?;
         let hex = |word| u64::from_str_radix(word, 16).ok();
@@ -104,19 +105,19 @@ impl Note {
     }
 }
 
-/// Seals the parts of one file. The default is for an empty file.
+/// Adds a checksum line to each write to one AOF file. The default value is for an empty file.
 #[derive(Debug, Clone, Default)]
 pub struct Sealer {
-    /// The length that a seal would state at the end of the file.
+    /// The length that a checksum line at the end of the file would state.
     pub(crate) length: u64,
-    /// The checksum of the bytes since the last seal.
+    /// The checksum of the bytes since the last checksum line.
     pub(crate) checksum: crc32fast::Hasher,
 }
 
 impl Sealer {
-    /// Turns the bytes in `part` into the file's next part. `unsynced` is the number of bytes at the
-    /// file's end that no sync has covered; pass it once after each sync. Returns the number of bytes
-    /// that were inserted in front.
+    /// Prepares `part` as the file's next write, by appending its checksum line. `unsynced` is the
+    /// number of unsynced bytes at the file's end; pass it once after each sync. Returns the number
+    /// of bytes inserted at the front of `part`.
     pub fn seal(&mut self, part: &mut Vec<u8>, unsynced: Option<u64>) -> usize {
         let mut announcement = Vec::new();
         if part.len() as u64 >= SECTOR {
@@ -135,20 +136,21 @@ impl Sealer {
         announcement.len()
     }
 
-    /// Adds bytes to the open part. A length from a file may be any number, so the sums wrap.
+    /// Adds bytes to the running checksum and length. The length wraps, because a file may state
+    /// any number.
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         self.checksum.update(bytes);
         self.length = self.length.wrapping_add(bytes.len() as u64);
     }
 
-    /// Begins the part after `seal`, whose line has `line_bytes`.
+    /// Restarts the checksum after the checksum line `seal`, which is `line_bytes` long.
     pub(crate) fn restart(&mut self, seal: Seal, line_bytes: u64) {
         self.checksum.reset();
         self.length = seal.length.wrapping_add(line_bytes);
     }
 }
 
-/// Appends the note of a replication position, or of its absence.
+/// Appends the `#POS` annotation for a replication position, or `#POS:none`.
 pub fn push_position(out: &mut Vec<u8>, position: Option<Position>) {
     Note::Position(position).append_to(out);
 }
@@ -178,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_lines() {
+    fn an_annotation_ends_at_the_end_of_its_line() {
         assert_eq!(time(1_700_000_000), b"#TS:1700000000\r\n");
         assert_eq!(time_of(&time(-5)), Some(-5));
         assert_eq!(time_of(b"#TS:x\r\n"), None);

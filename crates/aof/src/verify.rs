@@ -19,19 +19,20 @@ use std::ops::Range;
 use crate::notes::{Note, Position, SEAL_MAX, SECTOR, Seal, Sealer};
 use crate::walk::{Step, Walk};
 
-/// A hole within this many bytes of the file's end may have taken the only seal with it: two pages.
+/// Distance from the file's end, in bytes, within which a lost sector may have erased the only
+/// checksum line: two pages.
 const LAST_PAGES: u64 = 8192;
-/// Capacity of the buffer for reading again.
+/// Capacity of the buffer for rereading the bytes after the last valid checksum line.
 const BUFFER: usize = 64 << 10;
 
 /// The condition of a file after its last usable record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tail {
-    /// The file ends there.
+    /// The file ends with its last usable record.
     Whole,
-    /// The rest is an incomplete write, which was never synced.
+    /// The file ends in an incomplete write, which was never synced.
     Torn,
-    /// The rest differs from what was written. The text says where and how.
+    /// The rest of the file is corrupt. The text says where and how.
     Damaged(String),
 }
 
@@ -44,36 +45,37 @@ pub struct Verdict {
     pub good: u64,
     /// The condition of the bytes from `good` on.
     pub tail: Tail,
-    /// The end of the last seal. Nothing vouches for the bytes from here to `good`.
+    /// The offset after the last checksum line. The bytes from here to `good` are unverified.
     pub sealed: u64,
-    /// The offset up to which a seal states that the file was synced.
+    /// The offset up to which the file was synced, according to its checksum lines.
     pub synced: u64,
-    /// The first part whose length differs from its seal.
+    /// The byte range of the first write whose length differs from what its checksum line states.
     pub edited: Option<Range<u64>>,
-    /// The replication position at `sealed`, if the notes prove it.
+    /// The replication position at `sealed`, if the file's annotations prove it.
     pub position: Option<Position>,
     /// The replication stream that leads to `position`.
     pub stream: Stream,
-    /// Continues the file at `good`.
+    /// The checksum state for appending to the file at `good`.
     pub sealer: Sealer,
 }
 
-/// The commands since the last note of the position. They are the replication stream, byte for byte.
+/// The AOF's commands since the last `#POS` annotation. They equal the replication stream, byte for
+/// byte.
 #[derive(Debug, Clone, Default)]
 pub struct Stream {
-    /// The database that is selected at its end.
+    /// The database that is selected at the end of the stream.
     pub db: u16,
-    /// The replication offset after its last write, if it has one.
+    /// The replication offset after the stream's last write, if it has one.
     pub last_write: Option<u64>,
-    /// The bytes of its PINGs and messages.
+    /// Total bytes of the stream's PINGs and Pub/Sub messages.
     pub idle: u64,
-    /// The file offset and the replication offset of its first part, and of some later ones.
+    /// A sparse index of the stream: pairs of a file offset and its replication offset.
     marks: Vec<(u64, u64)>,
 }
 
 impl Stream {
     fn mark(&mut self, file_offset: u64, offset: u64) {
-        /// Bytes between two marks, at least.
+        /// Minimum distance between two entries of `marks`, in bytes of the file.
         const SPACING: u64 = 64 << 10;
         if self.marks.last().is_none_or(|(last, _)| file_offset - last >= SPACING) {
             self.marks.push((file_offset, offset));
@@ -82,7 +84,7 @@ impl Stream {
 }
 
 impl Verdict {
-    /// The end of the replication stream, `bytes` long if the file has that much of it.
+    /// Reads the last `bytes` bytes of the replication stream, or as many as the file has.
     ///
     /// # Errors
     /// The file cannot be read, or has changed.
@@ -129,47 +131,50 @@ pub fn verify(file: &mut (impl Read + Seek), span: Range<u64>) -> io::Result<Ver
     Ok(Verdict { start: span.start, good, tail, sealed, synced, edited, position, stream, sealer })
 }
 
-/// The place at which the first pass has ended.
+/// The record at which the first pass over the file has ended.
 struct Stop {
-    /// The last step. A note stands for a seal that is wrong.
+    /// The parser's last step. An annotation here means an invalid checksum line.
     step: Step,
-    /// The offset of the record of that step.
+    /// The file offset of the record at which parsing stopped.
     at: u64,
     /// The last record boundary outside a transaction.
     good: u64,
 }
 
-/// The seals that follow the last sound one, at the places that they state.
+/// The checksum lines found after the last valid one. Only lines at the offset that they state
+/// count.
 struct LaterSeals {
     first: u64,
-    /// The highest offset that one of them calls synced.
+    /// The highest offset that any of these checksum lines reports as synced.
     synced: u64,
 }
 
-/// The effect of the open part on the replication position.
+/// The change of the replication position since the last checksum line.
 #[derive(Default)]
 struct Progress {
-    /// The content of its note `#POS`. The other fields count from there, or from the part's start.
+    /// The position in a `#POS` annotation, if any. The other fields count from that annotation, or
+    /// else from the last checksum line.
     stated: Option<Option<Position>>,
-    /// The bytes of its commands.
+    /// Total bytes of the commands.
     bytes: u64,
-    /// The bytes of its commands up to the end of the last write.
+    /// Bytes of the commands up to the end of the last write command.
     written: Option<u64>,
-    /// The bytes of its PINGs and messages.
+    /// Total bytes of the PINGs and Pub/Sub messages.
     idle: u64,
 }
 
-/// The facts up to the last seal that was accepted.
+/// The state of an AOF verification, as of the last accepted checksum line.
 struct Check {
     span: Range<u64>,
     sealed: u64,
-    /// The length that a seal at `sealed` would state. An edit makes the two differ.
+    /// The length that a checksum line at offset `sealed` would state. After an edit, it no longer
+    /// matches that offset.
     sealed_length: u64,
     synced: u64,
     edited: Option<Range<u64>>,
     position: Option<Position>,
     stream: Stream,
-    /// The offset at which the open part has announced its seal.
+    /// The offset of the next checksum line, if an annotation has announced it.
     announced: Option<u64>,
 }
 
@@ -187,7 +192,7 @@ impl Check {
         }
     }
 
-    /// Accepts parts until the file ends or something is wrong.
+    /// Verifies each write against its checksum line, until the end of the file or the first error.
     fn walk(&mut self, mut walk: Walk<impl Read>) -> io::Result<Stop> {
         let mut part = Sealer::default();
         let mut progress = Progress::default();
@@ -236,7 +241,7 @@ impl Check {
         }
     }
 
-    /// Moves the position over a part that was accepted.
+    /// Advances the replication position past a verified write.
     fn advance(&mut self, part: Progress) {
         if let Some(stated) = part.stated {
             self.position = stated;
@@ -279,14 +284,15 @@ impl Check {
         Ok((stop.good, tail))
     }
 
-    /// Whether a power cut may have ended the file inside the announced part. A peer that repairs a
-    /// torn tail removes the last seal too, and zeros in that part are then data.
+    /// Whether a power cut may have ended the file inside a write whose size was announced. When
+    /// Redis or Valkey repairs a truncated file, it removes the last checksum line too; zeros in
+    /// that write are then data.
     fn ends_in_own_write(&self, stop: &Stop) -> bool {
         let is_cut_on_purpose = stop.step == Step::End && !stop.good.is_multiple_of(SECTOR);
         !is_cut_on_purpose && self.announced.is_some_and(|due| stop.good <= due)
     }
 
-    /// Judges a bad part that a seal follows.
+    /// Decides whether an invalid write is torn or damaged, given the checksum lines after it.
     fn judge_sealed(
         &self,
         file: &mut (impl Read + Seek),
@@ -319,8 +325,8 @@ impl Check {
         })
     }
 
-    /// Whether a hole has broken the record at `at` in one of Ochre's last writes. A hole far from
-    /// any note is in a peer's bytes, and those may have been synced long ago.
+    /// Whether a zeroed sector has broken the record at `at` in one of Ochre's last writes. Bytes
+    /// far from any annotation were written by Redis or Valkey, and may have been synced long ago.
     fn has_lost_its_seal(&self, file: &mut (impl Read + Seek), at: u64) -> io::Result<bool> {
         let Some(hole) = first_hole(file, at..self.span.end)? else { return Ok(false) };
         let follows_seal = self.sealed > self.span.start;
@@ -333,8 +339,9 @@ impl Check {
         Ok(is_in_own_part || is_in_first_part || self.span.end - at <= LAST_PAGES)
     }
 
-    /// Searches the raw bytes, because the records can no longer be told apart. A seal inside a
-    /// value does not count: it states another place.
+    /// Finds the checksum lines after the last valid one. Searches the raw bytes, because record
+    /// boundaries are lost. A checksum line inside a value is ignored, since it states another
+    /// offset.
     fn later_seals(&self, file: &mut (impl Read + Seek)) -> io::Result<Option<LaterSeals>> {
         let mut rest = BufReader::with_capacity(BUFFER, section(file, self.sealed..self.span.end)?);
         let mut found: Option<LaterSeals> = None;
@@ -358,7 +365,7 @@ impl Check {
     }
 }
 
-/// Reads the line whose `#` has just been consumed, for as long as it may be a seal.
+/// Reads the line whose `#` has just been consumed. Stops early if it cannot be a checksum line.
 fn read_note(rest: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<()> {
     line.clear();
     line.push(b'#');
@@ -372,7 +379,7 @@ fn read_note(rest: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// The offset up to which the seal at `at` calls the file synced.
+/// The offset up to which the file was synced, according to the checksum line at `at`.
 fn synced_by(seal: Seal, at: u64) -> u64 {
     seal.unsynced.map_or(0, |bytes| at.saturating_sub(bytes))
 }
@@ -381,7 +388,7 @@ fn broken(at: u64, why: &str) -> Tail {
     Tail::Damaged(format!("the record at offset {at} is invalid: {why}"))
 }
 
-/// The offset of the first hole in `span`, which begins with a record.
+/// The offset of the first run of zeros that may be a lost sector. `span` must begin with a record.
 fn first_hole(file: &mut (impl Read + Seek), span: Range<u64>) -> io::Result<Option<u64>> {
     let mut bytes = BufReader::with_capacity(BUFFER, section(file, span.clone())?);
     let mut sector = [0; SECTOR as usize];

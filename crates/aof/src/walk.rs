@@ -95,7 +95,8 @@ impl<R: Read> Walk<R> {
 
     /// File offset of the last step's command with zero-based index `number`.
     pub fn offset_of(&self, number: usize) -> u64 {
-        let (mut at, mut args) = (self.from, Vec::new());
+        let mut at = self.from;
+        let mut args = Vec::new();
         for _ in 0..number {
             let Record::Command(length) = record(&self.bytes[at..self.to], &mut args) else {
                 break;
@@ -137,7 +138,8 @@ impl<R: Read> Walk<R> {
 
     /// Parses the next annotation or run of up to `most` commands.
     pub fn step(&mut self, most: usize) -> io::Result<Step> {
-        (self.from, self.last) = (self.to, self.to);
+        self.from = self.to;
+        self.last = self.to;
         let mut count = 0;
         loop {
             if self.end() >= self.stop || count == most {
@@ -160,6 +162,7 @@ impl<R: Read> Walk<R> {
                         }
                         return Ok(Step::Broken(why));
                     }
+                    // One line has the count, and each argument has two: length and value.
                     self.take(length, 1 + 2 * self.args.len() as u64);
                     self.follow_command();
                     count += 1;
@@ -186,6 +189,7 @@ impl<R: Read> Walk<R> {
     fn take(&mut self, length: usize, lines: u64) {
         self.to += length;
         self.lines += lines;
+        debug_assert!(self.from <= self.last && self.last <= self.to);
         if self.multi.is_none() {
             self.good = self.base + self.to as u64;
         }
@@ -206,7 +210,7 @@ impl<R: Read> Walk<R> {
         std::mem::take(&mut self.idle)
     }
 
-    /// Notes the effect of the command that was just taken.
+    /// Records the last command's effect: a new selected database, a change of data, or idle bytes.
     fn follow_command(&mut self) {
         const IDLE: [&[u8]; 4] = [b"ping", b"publish", b"spublish", b"replconf"];
         let name = self.args().next().unwrap_or_default();
@@ -255,7 +259,9 @@ impl<R: Read> Walk<R> {
     fn refill(&mut self) -> io::Result<bool> {
         self.bytes.drain(..self.to);
         self.base += self.to as u64;
-        (self.from, self.last, self.to) = (0, 0, 0);
+        self.from = 0;
+        self.last = 0;
+        self.to = 0;
         let start = self.bytes.len();
         // Double the buffer, so that a large command is reparsed only a few times.
         let room = BLOCK.max(start);
@@ -304,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_end_at_notes() {
+    fn a_run_of_commands_ends_at_an_annotation() {
         let (steps, good) = steps(FILE, usize::MAX);
         let times = [Step::Note(Some(7)), Step::Note(Some(9))];
         assert_eq!(steps, [times[0], Step::Commands, times[1], Step::Commands, Step::End]);
@@ -324,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_cut_off_could_end_before_what_is_cut() {
+    fn a_truncated_file_is_valid_up_to_its_last_whole_record() {
         let multi = FILE.windows(5).position(|window| window == b"MULTI").unwrap() - 8;
         let exec = FILE.windows(4).position(|window| window == b"EXEC").unwrap() + 6;
         for end in 0..FILE.len() {
@@ -350,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_an_end() {
+    fn the_stop_offset_reads_as_the_end_of_the_file() {
         let mut walk = Walk::new(FILE, Vec::new(), 0).stop_at(8);
         assert_eq!(walk.step(99).unwrap(), Step::Note(Some(7)));
         assert_eq!(walk.step(99).unwrap(), Step::Commands);
@@ -359,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_whole() {
+    fn an_unpaired_multi_or_exec_is_a_syntax_error() {
         for (bytes, at) in [
             (&b"*1\r\n$4\r\nEXEC\r\n"[..], 0),
             (b"*1\r\n$5\r\nMULTI\r\n*1\r\n$5\r\nMULTI\r\n", 15),

@@ -22,7 +22,7 @@ use crate::directory::Directory;
 use crate::double;
 use crate::page::{Element, Entry, Page};
 
-/// The facts about the type.
+/// The descriptor of the array value type.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: "array",
     encoding: "sliced-array",
@@ -76,11 +76,13 @@ impl Array {
 
     /// Stores an element at an index below `u64::MAX`. Returns whether the index was empty.
     pub(crate) fn set(&mut self, index: u64, element: Element<'_>) -> bool {
+        debug_assert!(ALL.contains(&index));
         let entry = (index, element);
         let below = self.pages.floor(index);
         let around = below.filter(|page| index <= page.last());
         let is_new = around.is_none_or(|page| page.find(index).is_none());
         let has_room = |page: &&Page| page.can_take(entry);
+        // Pages must not overlap, so an index inside a page can go into that page only.
         let host = match around {
             Some(_) => around.filter(has_room),
             None => below.filter(has_room).or_else(|| self.pages.above(index).filter(has_room)),
@@ -104,6 +106,7 @@ impl Array {
     /// Removes the elements within a range of indexes, and returns their number.
     pub(crate) fn remove(&mut self, indexes: &Range<u64>) -> u64 {
         let before = self.count;
+        // The pages are visited from the highest down.
         let mut end = indexes.end;
         while end > indexes.start
             && let Some(page) = self.pages.floor(end - 1)
@@ -132,15 +135,17 @@ impl Array {
         self.cursor.checked_sub(1).unwrap_or_else(|| self.len().saturating_sub(1))
     }
 
-    /// The `count` indexes that end at `newest`, oldest first. They are two ranges, because the
-    /// highest index precedes index 0. `count` must not exceed the length.
+    /// The `count` indexes that end at `newest`, oldest first, as two ranges because they may wrap
+    /// around. `count` must not exceed the length.
     pub(crate) fn ending_at(&self, newest: u64, count: u64) -> [Range<u64>; 2] {
-        let (len, end) = (self.len(), newest + 1);
+        let len = self.len();
+        let end = newest + 1;
         [len - count.saturating_sub(end)..len, end.saturating_sub(count)..end]
     }
 
-    /// Makes the array a ring of `size` indexes. If it is longer, or shorter and has wrapped, its
-    /// newest elements move to index 0, at O(size). Those before the newest gap are dropped.
+    /// Resizes the array to a ring of `size` indexes. If the array shrinks, or grows after
+    /// wrapping, its newest elements move to the front in O(size). That move drops the elements
+    /// older than the newest gap.
     pub(crate) fn fit_ring(&mut self, size: u64) {
         let len = self.len();
         let has_wrapped = (1..len).contains(&self.cursor);
@@ -174,8 +179,8 @@ impl Array {
         let Some(other) = neighbours.find(|other| page.can_join(other)).map(Page::first) else {
             return;
         };
-        let (low, high) =
-            (self.pages.remove(first.min(other)), self.pages.remove(first.max(other)));
+        let low = self.pages.remove(first.min(other));
+        let high = self.pages.remove(first.max(other));
         self.pages.insert(Page::pack(&Vec::from_iter(low.all().chain(high.all()))));
     }
 }

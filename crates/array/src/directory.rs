@@ -19,7 +19,8 @@ use ochre_types::defrag::{Defrag, Progress};
 use crate::buffer;
 use crate::page::Page;
 
-/// Most slots of a group: 8 KB. Tests use small groups, so that they split often.
+/// Maximum number of pages in a group, whose slots then take 8 KB. Tests use small groups, so that
+/// they split often.
 const GROUP_MAX: usize = if cfg!(test) { 4 } else { 512 };
 
 #[derive(Debug, Clone)]
@@ -93,6 +94,7 @@ impl Directory {
         let (at, above) = self.locate(first);
         let group = &mut self.groups[at];
         self.bytes -= buffer::heap_bytes(group);
+        debug_assert!(above == 0 || group[above - 1].page.last() < first, "pages do not overlap");
         buffer::insert(group, above, Slot { first, page: Arc::new(page) });
         let upper = (group.len() > GROUP_MAX).then(|| group.split_off(GROUP_MAX / 2));
         buffer::resize_for(group, group.len());
@@ -158,14 +160,16 @@ impl Directory {
         use ochre_base::memory::occupied;
 
         let mut bytes = occupied(self.groups.capacity() * size_of::<Vec<Slot>>());
-        let (mut pages, mut last) = (0, None);
+        let mut pages = 0;
+        let mut last = None;
         for group in &self.groups {
             assert!((1..=GROUP_MAX).contains(&group.len()));
             bytes += occupied(group.capacity() * size_of::<Slot>());
             for Slot { first, page } in group {
                 page.check();
                 assert!(*first == page.first() && last < Some(*first));
-                (pages, last) = (pages + 1, Some(page.last()));
+                pages += 1;
+                last = Some(page.last());
                 bytes += page.heap_bytes();
             }
         }

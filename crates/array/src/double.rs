@@ -30,7 +30,7 @@ pub(crate) fn text(x: f64) -> Vec<u8> {
     plain_text(x).map_or_else(other, String::into_bytes)
 }
 
-/// The double that Redis stores in place of a text, if it does.
+/// The double that Redis stores in place of `text`; `None` if Redis does not store it as a double.
 pub(crate) fn stored_for(text: &[u8]) -> Option<f64> {
     let x = parse_f64(text).filter(|x| x.to_bits() & DROPPED_BITS == 0)?;
     (plain_text(x)?.as_bytes() == text).then_some(x)
@@ -46,7 +46,8 @@ fn plain_text(x: f64) -> Option<String> {
         return None;
     }
     let (digits, power) = grisu2(x);
-    let (digits, places) = (digits.to_string(), power.unsigned_abs() as usize);
+    let digits = digits.to_string();
+    let places = power.unsigned_abs() as usize;
     let first_power = power + digits.len() as i32 - 1;
     if (0..8).contains(&power) {
         Some(format!("{sign}{digits}{}.0", "0".repeat(places)))
@@ -63,9 +64,11 @@ fn plain_text(x: f64) -> Option<String> {
 fn grisu2(x: f64) -> (u128, i32) {
     // The double, and the midpoints to its neighbours, in one unit and with up to 64 bits.
     let (mantissa, exponent) = split_double(x);
-    let (value, exponent) = (u128::from(mantissa) << 11, exponent - 11);
+    let value = u128::from(mantissa) << 11;
+    let exponent = exponent - 11;
     let step_down = if mantissa.is_power_of_two() { 1 << 9 } else { 1 << 10 };
-    let (low, high) = (value - step_down, value + (1 << 10));
+    let low = value - step_down;
+    let high = value + (1 << 10);
 
     // A power of ten from -348 in steps of 8 scales them to at most 60 bits behind the point.
     let least = (f64::from(-61 - exponent) * LOG10_2).ceil() as i32;
@@ -74,16 +77,21 @@ fn grisu2(x: f64) -> (u128, i32) {
     let scaled = |n: u128| (n * (factor.mantissa >> 64) + (1 << 63)) >> 64;
     let one = 1u128 << -(exponent + factor.exponent + 128);
     // The interval shrinks by the error of the scaling.
-    let (mut low, mut value, mut high) = (scaled(low) + 1, scaled(value), scaled(high) - 1);
+    let mut low = scaled(low) + 1;
+    let mut value = scaled(value);
+    let mut high = scaled(high) - 1;
 
     // The last digit has the largest unit of which a multiple lies in the interval. Behind the
     // point of the scaled number, Redis excludes the interval's lower end.
-    let (mut unit, mut power) = (one * 10u128.pow(9), 9 - scale);
+    let mut unit = one * 10u128.pow(9);
+    let mut power = 9 - scale;
     while high % unit + u128::from(power < -scale) > high - low {
         if unit > one {
             unit /= 10;
         } else {
-            (low, value, high) = (low * 10, value * 10, high * 10);
+            low *= 10;
+            value *= 10;
+            high *= 10;
         }
         power -= 1;
     }
@@ -103,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_texts_that_redis_stores_as_doubles_come_back() {
+    fn texts_that_redis_stores_as_doubles_survive_a_round_trip() {
         // The last three are not the shortest texts of their doubles.
         let stored = "1.5 100.0 -0.0 0.001953125 123456789.125 4611686018427387904.0 \
             9223372036854776000.0 0.27645707914397333 0.6747959492461439 93.04345000000001";
@@ -119,7 +127,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(5000))]
 
         #[test]
-        fn a_text_gives_its_double_back(mantissa in -1.0..1.0, power in -40..100) {
+        fn a_printed_double_parses_back_to_itself(mantissa in -1.0..1.0, power in -40..100) {
             let x: f64 = mantissa * 2f64.powi(power);
             assert_eq!(parse_f64(&text(x)).map(f64::to_bits), Some(x.to_bits() & !DROPPED_BITS));
         }

@@ -8,7 +8,7 @@
 //! | `directory`, `page`, `buffer` | its storage |
 //! | `commands` | rows and handlers |
 //! | `pattern` | the regular expressions of ARGREP |
-//! | `extended`, `magnitude` | the arithmetic of AROP |
+//! | `number_text`, `magnitude` | parsing and printing AROP's numbers |
 //! | `double` | the texts that Redis stores as doubles |
 //!
 //! Source: documentation and behaviour of Redis 8.8.0.
@@ -20,13 +20,13 @@ mod buffer;
 mod commands;
 mod directory;
 mod double;
-mod extended;
 mod magnitude;
+mod number_text;
 mod page;
 mod pattern;
 
 use ochre_command::module::Module;
 
-/// The registration of this family.
+/// The module that registers the array type and its commands.
 pub static MODULE: Module =
     Module { types: &[&array::TYPE], commands: commands::TABLES, ..Module::EMPTY };

@@ -1,6 +1,6 @@
 //! Unsigned floating-point numbers with a mantissa of 128 bits.
 //!
-//! They hold the intermediate results of arithmetic on 64-bit mantissas. An operation that drops
+//! They hold the intermediate results of a conversion to decimal. An operation that drops
 //! bits sets the lowest one, so that a later rounding can tell a tie from a little more.
 //!
 //! Scaling by a power of ten up to 27 is one such operation. A larger power takes several, and may
@@ -47,24 +47,14 @@ impl Magnitude {
         self
     }
 
-    /// Adds a number that is not larger.
-    pub(crate) fn plus(self, smaller: Self) -> Self {
-        let unit = self.exponent + 1;
-        Self::new(self.in_units(unit) + smaller.in_units(unit), unit)
-    }
-
-    /// Subtracts a number that is not larger.
-    pub(crate) fn minus(self, smaller: Self) -> Self {
-        Self::new(self.mantissa - smaller.in_units(self.exponent), self.exponent)
-    }
-
     /// Rounds to a mantissa of 64 bits.
     pub(crate) fn rounded(self) -> Self {
         let unit = self.exponent + 64;
         Self::new(self.round_to_units(unit), unit)
     }
 
-    /// The nearest number of units of `2^unit`; of two, the even one. It must be below 2^126.
+    /// Divides by `2^unit` and rounds to the nearest integer, ties to even. The result must be
+    /// below 2^126.
     pub(crate) fn round_to_units(self, unit: i32) -> u128 {
         let quarters = self.in_units(unit - 2);
         (quarters + 1 + (quarters >> 2 & 1)) >> 2
@@ -72,7 +62,7 @@ impl Magnitude {
 
     /// The number of whole units of `2^unit`, with the lowest bit set if there is a remainder.
     /// `unit` must not be below the exponent.
-    pub(crate) fn in_units(self, unit: i32) -> u128 {
+    fn in_units(self, unit: i32) -> u128 {
         let shift = (unit - self.exponent) as u32;
         let whole = self.mantissa.unbounded_shr(shift);
         whole | u128::from(whole.unbounded_shl(shift) != self.mantissa)

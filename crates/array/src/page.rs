@@ -20,10 +20,11 @@ use ochre_types::defrag::Defrag;
 
 use crate::buffer;
 
-/// Most elements of a page. A look-up adds up this many tags.
+/// Maximum number of elements in a page. A lookup sums up to this many tags.
 pub(crate) const COUNT_MAX: usize = 256;
 
-/// Largest weight of a page with several elements. An element weighs its size and one byte.
+/// Maximum weight of a page with several elements. An element's weight is its size in bytes plus
+/// one.
 const WEIGHT_MAX: usize = 8192;
 
 /// The value at one index.
@@ -31,7 +32,7 @@ const WEIGHT_MAX: usize = 8192;
 pub(crate) enum Element<'a> {
     /// A text that is the canonical form of an integer.
     Integer(i64),
-    /// Any other text.
+    /// A text that is not the canonical form of an integer.
     Text(&'a [u8]),
 }
 
@@ -104,19 +105,25 @@ impl Page {
         if entries.len() == 1 || (entries.len() <= COUNT_MAX && weight <= WEIGHT_MAX) {
             return put(Self::pack(entries));
         }
+        // The split is by weight, so that a large value ends up alone.
         let mut passed = 0;
-        let lighter_half = entries.iter().take_while(|(_, element)| {
+        let mut middle = 0;
+        for (_, element) in entries {
             passed += element.weight();
-            passed <= weight / 2
-        });
-        let (low, high) = entries.split_at(lighter_half.count().max(1));
+            if passed > weight / 2 {
+                break;
+            }
+            middle += 1;
+        }
+        let (low, high) = entries.split_at(middle.max(1));
         Self::pack_all(low, put);
         Self::pack_all(high, put);
     }
 
     /// Packs entries into one page. They must be ordered, not empty, and within the limits.
     pub(crate) fn pack(entries: &[Entry<'_>]) -> Self {
-        let (count, base) = (entries.len(), entries[0].0);
+        let count = entries.len();
+        let base = entries[0].0;
         let span = entries[count - 1].0 - base;
         let offset_width = if span == count as u64 - 1 { 0 } else { width(span) };
         let tag_width = width(entries.iter().fold(1, |bits, (_, element)| bits | element.tag()));
@@ -125,12 +132,14 @@ impl Page {
         let mut bytes = Vec::new();
         buffer::resize_for(&mut bytes, len);
         bytes.resize(len, 0);
-        let (tag_width, offset_width) = (tag_width as u8, offset_width as u8);
+        let tag_width = tag_width as u8;
+        let offset_width = offset_width as u8;
         let mut page = Self { bytes, base, count: count as u16, tag_width, offset_width };
         for (at, &entry) in entries.iter().enumerate() {
             page.store(at, start, entry);
             start += entry.1.size();
         }
+        debug_assert!(count == 1 || page.weight() <= WEIGHT_MAX, "a large value has its own page");
         page
     }
 
@@ -165,7 +174,8 @@ impl Page {
     }
 
     /// Whether [`Page::set`] may be called with this entry.
-    pub(crate) fn can_take(&self, (index, element): Entry<'_>) -> bool {
+    pub(crate) fn can_take(&self, entry: Entry<'_>) -> bool {
+        let (index, element) = entry;
         let weight = self.weight() + element.weight();
         match self.find(index) {
             // A large value is replaced with its page: an edit would copy it if it is shared.
@@ -239,6 +249,7 @@ impl Page {
         if self.is_dense() && positions.start == 0 {
             self.base += positions.len() as u64;
         } else if self.is_dense() && positions.end < self.count() {
+            // The removal leaves a gap, so the page needs offsets.
             let above = self.entries(positions.end..self.count());
             *self = Self::pack(&Vec::from_iter(self.entries(0..positions.start).chain(above)));
             return;
@@ -246,7 +257,8 @@ impl Page {
         self.splice(positions, 0, 0);
     }
 
-    fn fits_widths(&self, (index, element): Entry<'_>) -> bool {
+    fn fits_widths(&self, entry: Entry<'_>) -> bool {
+        let (index, element) = entry;
         let offset_fits = if self.is_dense() {
             (self.base.saturating_sub(1)..=self.last() + 1).contains(&index)
         } else {
@@ -269,12 +281,18 @@ impl Page {
             resize_region(&mut self.bytes, old, len);
         }
         self.count = (self.count() - positions.len() + count) as u16;
+        debug_assert!(
+            (1..=COUNT_MAX).contains(&self.count()),
+            "a page is neither empty nor overfull"
+        );
         bytes_after
     }
 
     /// Writes an entry into the room at position `at`, whose value begins at byte `start`.
-    fn store(&mut self, at: usize, start: usize, (index, element): Entry<'_>) {
-        let (tag, offset) = (self.tag_bytes(&(at..at + 1)), self.offset_bytes(&(at..at + 1)));
+    fn store(&mut self, at: usize, start: usize, entry: Entry<'_>) {
+        let (index, element) = entry;
+        let tag = self.tag_bytes(&(at..at + 1));
+        let offset = self.offset_bytes(&(at..at + 1));
         write(&mut self.bytes[tag], element.tag());
         write(&mut self.bytes[offset], index - self.base);
         element.encode(&mut self.bytes[start..start + element.size()]);
@@ -289,7 +307,8 @@ impl Page {
         if self.is_dense() {
             return index.saturating_sub(self.base).min(self.count.into()) as usize;
         }
-        let (mut low, mut high) = (0, self.count());
+        let mut low = 0;
+        let mut high = self.count();
         while low < high {
             let middle = low.midpoint(high);
             if self.index(middle) < index { low = middle + 1 } else { high = middle }
@@ -364,7 +383,8 @@ impl<'a> Iterator for Entries<'a> {
     type Item = Entry<'a>;
 
     fn next(&mut self) -> Option<Entry<'a>> {
-        let (at, start) = (self.positions.next()?, self.values.start);
+        let at = self.positions.next()?;
+        let start = self.values.start;
         self.values.start += self.page.size(at);
         Some(self.page.entry(at, start))
     }
@@ -387,7 +407,8 @@ fn resize_region(bytes: &mut Vec<u8>, old: Range<usize>, len: usize) {
     if len == old.len() {
         return;
     }
-    let (end, new_end) = (bytes.len(), bytes.len() - old.len() + len);
+    let end = bytes.len();
+    let new_end = bytes.len() - old.len() + len;
     if new_end > end {
         buffer::resize_for(bytes, new_end);
         bytes.resize(new_end, 0);

@@ -11,16 +11,9 @@
 
 use ochre_base::glob::Case;
 use ochre_base::token;
+use ochre_command::regex_limit::{self, PROGRAM_MAX};
 use ochre_command::{ReplyError, Result};
 use regex::bytes::{Regex, RegexBuilder};
-
-/// Largest compiled expression, in bytes. A literal of the longest allowed length must fit.
-const PROGRAM_MAX: usize = 256 << 10;
-/// Largest product of the bytes of a text and of the program that a read matches against it.
-/// A match cannot be interrupted, so this bounds the wait for a kill or a shutdown.
-const WORK_MAX: u64 = 1 << 34;
-const TOO_SLOW: ReplyError =
-    ReplyError::fixed("ERR the regular expression is too complex for a text of this length");
 
 const CLASSES: [&str; 12] = [
     "[:alnum:]",
@@ -37,7 +30,7 @@ const CLASSES: [&str; 12] = [
     "[:xdigit:]",
 ];
 
-/// Parts of the crate's messages, each with Redis' words for that mistake.
+/// Fragments of the regex crate's error messages, each with Redis' message for the same error.
 const REASONS: [(&str, &str); 8] = [
     ("unclosed group", "Missing ')'"),
     ("unclosed counted repetition", "Missing '}'"),
@@ -82,14 +75,10 @@ fn build(
         .build()
 }
 
-/// Whether an expression matches a text. Fails if the read must stop, or exceeds [`WORK_MAX`].
+/// Whether an expression matches a text. Fails if the read must stop, or is too costly.
 pub(crate) fn is_match(regex: &Regex, text: &[u8], case: Case) -> Result<bool> {
     token::spend(text.len())?;
-    let program_max = WORK_MAX / text.len().max(1) as u64;
-    if program_max < PROGRAM_MAX as u64 {
-        // Only the compiler knows the size of a program.
-        build(regex.as_str(), case, program_max as usize).map_err(|_| TOO_SLOW)?;
-    }
+    regex_limit::check_work(text.len(), |size| build(regex.as_str(), case, size).is_ok())?;
     Ok(regex.is_match(text))
 }
 
@@ -97,7 +86,7 @@ fn invalid(reason: &str) -> ReplyError {
     ReplyError::new(format!("ERR invalid regular expression: {reason}"))
 }
 
-/// Translates an expression to the crate's syntax.
+/// Translates an ARGREP expression to the syntax of the regex crate.
 fn rewrite(mut rest: &[u8]) -> Result<String> {
     let mut out = String::new();
     while let Some(&byte) = rest.split_off_first() {
@@ -126,7 +115,9 @@ fn escape(rest: &mut &[u8], out: &mut String) -> Result {
         b'e' => literal(0x1b, out),
         b'Q' => {
             let end = memchr::memmem::find(rest, b"\\E").unwrap_or(rest.len());
-            rest[..end].iter().for_each(|&byte| literal(byte, out));
+            for &byte in &rest[..end] {
+                literal(byte, out);
+            }
             *rest = rest.get(end + 2..).unwrap_or_default();
         }
         byte if b"dDsSwWbB<>afnrtx".contains(&byte) => out.extend(['\\', byte.into()]),

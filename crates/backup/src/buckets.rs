@@ -32,7 +32,7 @@ use ochre_rdb::checksum::Crc64;
 use tokio::runtime::Runtime;
 use url::Url;
 
-use crate::destination::{Error, KNOWN_SCHEMES, Object, PART_BYTES, Sent, Stop, Store, next_part};
+use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, UrlError, next_part};
 
 /// Maximum parts of an object. S3 allows 10,000.
 const PARTS_MAX: u64 = 9000;
@@ -44,21 +44,23 @@ const CLEAN_UP: Duration = Duration::from_secs(2);
 const TEXT_MAX: usize = 400;
 
 /// Creates the client for the bucket at `url`. No request is made yet.
-pub(crate) fn open<'a>(url: &str, stop: Stop<'a>) -> Result<Box<dyn Store + 'a>, String> {
+pub(crate) fn open<'a>(url: &str, stop: Stop<'a>) -> Result<Box<dyn Store + 'a>, UrlError> {
     // Installation fails harmlessly if a crypto provider is already installed.
     drop(rustls::crypto::ring::default_provider().install_default());
-    let (store, path) = client(url).map_err(|error| error.to_string())?;
+    let (store, path) = client(url).map_err(UrlError::Client)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // Blocking threads handle DNS lookups.
         .max_blocking_threads(2)
         .thread_name("backup-io")
         .build()
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| UrlError::Client(error.into()))?;
     Ok(Box::new(Bucket { runtime: Some(runtime), stop, store, path }))
 }
 
-fn client(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), Box<dyn std::error::Error>> {
+fn client(
+    url: &str,
+) -> Result<(Arc<dyn ObjectStore>, Path), Box<dyn std::error::Error + Send + Sync>> {
     let url = Url::parse(url)?;
     let (scheme, path) = ObjectStoreScheme::parse(&url)?;
     let retry = RetryConfig {
@@ -76,14 +78,14 @@ fn client(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), Box<dyn std::error:
         ObjectStoreScheme::GoogleCloudStorage => {
             Arc::new(GoogleCloudStorageBuilder::from_env().with_url(url).with_retry(retry).build()?)
         }
-        _ => return Err(KNOWN_SCHEMES.into()),
+        _ => return Err(UrlError::UnknownScheme.into()),
     };
     Ok((store, path))
 }
 
 /// A prefix in a bucket.
 struct Bucket<'a> {
-    /// `None` only during the drop.
+    /// The async runtime for requests; `None` only during the drop.
     runtime: Option<Runtime>,
     stop: Stop<'a>,
     store: Arc<dyn ObjectStore>,
@@ -171,7 +173,8 @@ impl Store for Bucket<'_> {
             Some(name) => self.path.clone().join(name),
             None if self.path.parts().next().is_some() => self.path.clone(),
             None => {
-                let (doing, why) = ("looking for ''".into(), "a bucket is not an object".into());
+                let doing = "looking for ''".into();
+                let why = "a bucket is not an object".into();
                 return Err(Error::Store { doing, why, missing: true });
             }
         };

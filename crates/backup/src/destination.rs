@@ -22,8 +22,6 @@ use crate::{directory, name};
 
 /// Size of an upload part, in bytes. S3 requires at least 5 MB.
 pub(crate) const PART_BYTES: u64 = 8 << 20;
-/// The reason given for a URL of an unknown kind.
-pub(crate) const KNOWN_SCHEMES: &str = "file, s3, az and gs are known";
 
 /// An error from a backup destination.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +32,7 @@ pub enum Error {
         /// The URL as given.
         url: String,
         /// The reason the URL is invalid.
-        why: String,
+        why: UrlError,
     },
     /// A request failed.
     #[error("{doing}: {why}")]
@@ -54,6 +52,22 @@ pub enum Error {
     Stopped,
 }
 
+/// The reason that a URL is no destination for backups.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each error describes it")]
+pub enum UrlError {
+    #[error("file, s3, az and gs are known")]
+    UnknownScheme,
+    #[error("a directory is written as file:///absolute/path")]
+    NotAbsolute,
+    #[error(
+        "this server was built without object stores; build it with `--features object-stores`"
+    )]
+    NoObjectStores,
+    #[error("{0}")]
+    Client(Box<dyn std::error::Error + Send + Sync>),
+}
+
 /// A callback that reports whether the server is shutting down.
 pub type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
 
@@ -71,14 +85,11 @@ pub(crate) trait Store {
 
 /// Refuses a bucket, and explains how to build the server with object store support.
 #[cfg(not(feature = "object-stores"))]
-fn open_bucket<'a>(url: &str, _: Stop<'a>) -> Result<Box<dyn Store + 'a>, String> {
-    let why = match url.split_once("://") {
-        Some(("s3" | "az" | "gs", _)) => {
-            "this server was built without object stores; build it with `--features object-stores`"
-        }
-        _ => KNOWN_SCHEMES,
-    };
-    Err(why.to_owned())
+fn open_bucket<'a>(url: &str, _: Stop<'a>) -> Result<Box<dyn Store + 'a>, UrlError> {
+    match url.split_once("://") {
+        Some(("s3" | "az" | "gs", _)) => Err(UrlError::NoObjectStores),
+        _ => Err(UrlError::UnknownScheme),
+    }
 }
 
 /// A directory or bucket that holds backups.
@@ -236,7 +247,7 @@ mod tests {
     const GO_ON: fn() -> bool = || false;
 
     #[test]
-    fn files_come_back_and_only_backups_are_listed() {
+    fn uploads_can_be_read_back_and_only_backups_are_listed() {
         let folder = Folder::new();
         let url = format!("file://{}/deep/er", folder.0.display());
         let destination = Destination::open(&url, &GO_ON).unwrap();
@@ -272,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_changes_is_an_error() {
+    fn reading_a_missing_or_changing_backup_fails() {
         let folder = Folder::new();
         let url = format!("file://{}", folder.0.display());
         let destination = Destination::open(&url, &GO_ON).unwrap();
@@ -287,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_to_stop_waits_no_longer() {
+    fn a_shutdown_interrupts_an_operation() {
         let folder = Folder::new();
         let url = format!("file://{}", folder.0.display());
         let stopping = AtomicBool::new(false);
@@ -301,7 +312,8 @@ mod tests {
     #[test]
     fn an_unfinished_backup_leaves_no_file() {
         let folder = Folder::new();
-        let (file, backups) = (folder.0.join("file"), folder.0.join("backups"));
+        let file = folder.0.join("file");
+        let backups = folder.0.join("backups");
         std::fs::write(&file, "content").unwrap();
         // Stop as soon as the temporary file exists.
         let stop = || backups.join("a.tmp").exists();
@@ -316,7 +328,7 @@ mod tests {
 
     #[test]
     #[cfg(not(feature = "object-stores"))]
-    fn a_bucket_names_the_missing_feature() {
+    fn a_bucket_url_is_refused_with_the_name_of_the_missing_feature() {
         let error = Destination::open("s3://bucket/x", &GO_ON).unwrap_err().to_string();
         assert!(error.ends_with("build it with `--features object-stores`"), "{error}");
     }

@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf};
 use ochre_disk::{self as disk, File, Metadata, Temporary};
 use ochre_rdb::checksum::Crc64;
 
-use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, next_part};
+use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, UrlError, next_part};
 
 /// Capacity of the read buffer.
 const BUFFER: usize = 256 << 10;
 
 /// Opens the directory at `location`, the part of a URL after `file:`. No file is touched yet.
-pub(crate) fn open<'a>(location: &str, stop: Stop<'a>) -> Result<Box<dyn Store + 'a>, String> {
-    let path = path_of(location).ok_or("a directory is written as file:///absolute/path")?;
+pub(crate) fn open<'a>(location: &str, stop: Stop<'a>) -> Result<Box<dyn Store + 'a>, UrlError> {
+    let path = path_of(location).ok_or(UrlError::NotAbsolute)?;
     Ok(Box::new(Directory { path, stop }))
 }
 
@@ -40,10 +40,12 @@ fn path_of(location: &str) -> Option<PathBuf> {
 /// Replaces each `%XX` with its byte.
 fn percent_decoded(text: &str) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {
         if let [b'%', high, low, tail @ ..] = rest
-            && let (Some(high), Some(low)) = (digit(high), digit(low))
+            && let Some(high) = digit(high)
+            && let Some(low) = digit(low)
         {
             bytes.push((high * 16 + low) as u8);
             rest = tail;

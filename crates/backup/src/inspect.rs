@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_snapshots_are_good() {
+    fn a_complete_snapshot_is_valid() {
         for checksum in [true, false] {
             let file = snapshot(checksum);
             let mut copy = Vec::new();
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_added_is_not() {
+    fn a_truncated_or_extended_snapshot_is_invalid() {
         let file = snapshot(true);
         for end in 0..file.len() {
             assert!(inspect(&file[..end], file.len() as u64).is_err(), "{end}");

@@ -19,7 +19,8 @@ const STAMP: &str = "%Y%m%dT%H%M%SZ";
 const RUN_LEN: usize = 8;
 const STAMP_LEN: usize = 16;
 
-/// The name of a backup whose cut was at `at_s` (Unix seconds), by the server with this run id.
+/// The name of a backup of the data as of `at_s` (Unix seconds), made by the server with this run
+/// ID.
 pub fn of(run_id: &str, at_s: i64) -> String {
     let run = run_id.get(..RUN_LEN).unwrap_or("00000000");
     // A real clock never produces an out-of-range timestamp.
@@ -71,7 +72,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn names_say_when(at_s in 0i64..253_402_300_799, run in "[0-9a-f]{40}") {
+        fn a_name_holds_the_time_of_its_backup(
+            at_s in 0i64..253_402_300_799,
+            run in "[0-9a-f]{40}",
+        ) {
             prop_assert_eq!(time_of(&of(&run, at_s)), Some(at_s));
         }
 

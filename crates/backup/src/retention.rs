@@ -36,12 +36,15 @@ pub fn surplus(times_s: &[i64], keep: Keep) -> Vec<usize> {
         let mut newest: BTreeMap<i64, usize> = BTreeMap::new();
         for (at, &time_s) in times_s.iter().enumerate() {
             let place = newest.entry(slots.slot(time_s)).or_insert(at);
+            // The index breaks ties, so that all classes choose the same of two equal times.
             if (time_s, at) > (times_s[*place], *place) {
                 *place = at;
             }
         }
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        newest.values().rev().take(count).for_each(|&at| wanted[at] = true);
+        for &at in newest.values().rev().take(count) {
+            wanted[at] = true;
+        }
     }
     (0..times_s.len()).filter(|&at| !wanted[at]).collect()
 }
@@ -62,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn each_class_wants_its_newest() {
+    fn each_class_keeps_its_newest_backups() {
         let keep = Keep { hourly: 2, daily: 2, weekly: 1 };
         let times = [
             MONDAY - 3 * DAY,
@@ -107,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn as_the_definition_says(
+        fn retention_agrees_with_a_simple_model(
             steps in prop::collection::vec((0i64..3 * DAY, 0u8..4), 0..60),
             (hourly, daily, weekly) in (0u64..30, 0u64..10, 0u64..6),
         ) {
@@ -133,12 +136,14 @@ mod tests {
 
         /// Pruning after each backup gives the same result as pruning once at the end.
         #[test]
-        fn cleaning_up_each_time_is_the_same(
+        fn pruning_after_each_backup_equals_pruning_once(
             steps in prop::collection::vec(1i64..DAY, 1..80),
             (hourly, daily, weekly) in (0u64..10, 0u64..10, 0u64..6),
         ) {
             let keep = Keep { hourly, daily, weekly };
-            let (mut time, mut all, mut left) = (MONDAY, Vec::new(), Vec::new());
+            let mut time = MONDAY;
+            let mut all = Vec::new();
+            let mut left = Vec::new();
             for step in steps {
                 time += step;
                 all.push(time);

@@ -20,9 +20,9 @@ const RETRY_MAX_S: i64 = 300;
 /// The interval between backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
-    /// Length of a slot in seconds, at least 1.
+    /// Length of a backup period in seconds, at least 1.
     period_s: i64,
-    /// Seconds before the epoch at which a slot begins.
+    /// Alignment of the backup periods: one begins this many seconds before the Unix epoch.
     shift_s: i64,
 }
 
@@ -39,7 +39,7 @@ impl Schedule {
         Self { period_s: seconds.max(1), shift_s: 0 }
     }
 
-    /// The number of the slot that a time is in.
+    /// The number of the backup period that contains `at_s`.
     pub fn slot(self, at_s: i64) -> i64 {
         at_s.saturating_add(self.shift_s).div_euclid(self.period_s)
     }
@@ -75,7 +75,7 @@ mod tests {
     const SUNDAY: i64 = 1_795_374_123;
 
     #[test]
-    fn slots_begin_where_calendars_do() {
+    fn slots_begin_at_calendar_boundaries() {
         assert_eq!(Schedule::HOURLY.next(Some(SUNDAY), SUNDAY), SUNDAY - 123 + 3600);
         let midnight = SUNDAY - 123 - 19 * HOUR_S + DAY_S;
         assert_eq!(Schedule::DAILY.next(Some(SUNDAY), SUNDAY), midnight);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn none_and_clocks_that_were_set_back() {
+    fn a_backup_is_due_if_the_newest_is_missing_or_far_in_the_future() {
         let daily = Schedule::DAILY;
         assert!(daily.is_due(None, SUNDAY));
         assert!(!daily.is_due(Some(SUNDAY + 10), SUNDAY));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_grow_and_end() {
+    fn the_retry_delay_doubles_up_to_its_limit() {
         let waits: Vec<i64> = (0..12).map(retry_after_s).collect();
         assert_eq!(waits, [1, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
         assert_eq!(retry_after_s(u32::MAX), 300);
@@ -113,7 +113,10 @@ mod tests {
     proptest! {
         /// The next backup is due at the start of the slot after the newest backup.
         #[test]
-        fn the_next_is_the_first_of_another_slot(schedule in schedules(), newest in 0i64..4_000_000_000) {
+        fn the_next_backup_is_due_at_the_start_of_the_next_slot(
+            schedule in schedules(),
+            newest in 0i64..4_000_000_000,
+        ) {
             let next = schedule.next(Some(newest), newest);
             prop_assert!(next > newest && next - newest <= schedule.period_s);
             prop_assert_eq!(schedule.slot(next), schedule.slot(newest) + 1);
@@ -123,8 +126,13 @@ mod tests {
         /// A server that checks at irregular times takes exactly one backup in each slot in which
         /// it checks.
         #[test]
-        fn one_in_every_slot(schedule in schedules(), looks in prop::collection::vec(0i64..400_000, 1..200)) {
-            let (mut now, mut newest, mut taken) = (SUNDAY, None, Vec::new());
+        fn each_slot_gets_exactly_one_backup(
+            schedule in schedules(),
+            looks in prop::collection::vec(0i64..400_000, 1..200),
+        ) {
+            let mut now = SUNDAY;
+            let mut newest = None;
+            let mut taken = Vec::new();
             let mut seen = std::collections::BTreeSet::new();
             for step in looks {
                 now += step;
@@ -138,7 +146,11 @@ mod tests {
         }
 
         #[test]
-        fn extreme_times_do_no_harm(newest in any::<Option<i64>>(), now in any::<i64>(), every in any::<i64>()) {
+        fn extreme_times_cause_no_overflow(
+            newest in any::<Option<i64>>(),
+            now in any::<i64>(),
+            every in any::<i64>(),
+        ) {
             for schedule in [Schedule::HOURLY, Schedule::WEEKLY, Schedule::every(every)] {
                 schedule.is_due(newest, now);
             }

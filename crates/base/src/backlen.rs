@@ -6,18 +6,19 @@
 //! they have a leading zero byte. Each server computes the width from the size, so it misreads the
 //! other form, and may crash. Source: redis#15151, valkey#3601.
 
-/// The form of the backlen for the sizes that servers disagree about.
+/// The encoding of a listpack element's trailing length (backlen), for the sizes at which server
+/// versions differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backlen {
-    /// With a leading zero byte.
+    /// The backlen has a leading zero byte.
     Wide,
-    /// As Redis 8.8 and Valkey 9.1 have it.
+    /// The backlen has no leading zero byte, as in Redis 8.8 and Valkey 9.1.
     Short,
 }
 
-/// The length of the shortest string whose element has a disputed size.
+/// Length of the shortest string whose backlen differs between server versions.
 pub const DISPUTED_FROM: usize = (1 << 14) - 1 - LONG_HEADER;
-/// The bytes in front of a string of more than 4,095 bytes.
+/// Header size of a listpack string of more than 4,095 bytes.
 const LONG_HEADER: usize = 5;
 
 #[inline]
@@ -25,7 +26,7 @@ fn is_disputed(size: usize) -> bool {
     matches!(size, 0x3FFF | 0x1F_FFFF | 0xFFF_FFFF)
 }
 
-/// Whether the element for a string of this length has two forms.
+/// Whether server versions encode the backlen differently for a string of this length.
 pub fn has_two_forms(length: usize) -> bool {
     is_disputed(length + LONG_HEADER)
 }

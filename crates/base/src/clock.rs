@@ -22,7 +22,7 @@ pub struct Now {
 }
 
 impl Now {
-    /// The date of a steady time, both in seconds.
+    /// Converts a steady time to a Unix time, both in seconds.
     pub fn date_s(&self, steady_s: i64) -> i64 {
         steady_s + (self.unix_ms - self.steady_ms + 500).div_euclid(1000)
     }

@@ -66,7 +66,8 @@ impl Compat {
 /// The version of Valkey that is reported.
 pub const VALKEY: &str = "9.1.2";
 
-/// The server that wrote the data which this server last loaded. Files and payloads stay readable for it.
+/// The server that wrote the most recently loaded data. Ochre keeps its files and payloads readable
+/// by that server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Predecessor {
     /// No data was loaded.
@@ -138,7 +139,8 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Combines the settings with the predecessor, which counts only if no server is named.
+    /// Derives the readers from the settings. `predecessor` counts only if `save-format` names no
+    /// server.
     pub fn new(named: Option<Compat>, compat: Compat, predecessor: Predecessor) -> Self {
         let backlen = match (named, predecessor) {
             (Some(Compat::Redis70 | Compat::Redis72), _) => Some(Backlen::Wide),
@@ -155,7 +157,7 @@ impl Readers {
         Self { named, compat, predecessor, backlen }
     }
 
-    /// The server whose name and version a file bears.
+    /// The server whose name and version are written into a file.
     pub fn server(self) -> Compat {
         match (self.named, self.predecessor) {
             (Some(named), _) => named,
@@ -164,7 +166,8 @@ impl Readers {
         }
     }
 
-    /// The version that a file of `server` bears. The next start takes its predecessor from it.
+    /// The version to write into a file for `server`. The next startup derives its predecessor from
+    /// this version.
     pub fn version_of(self, server: Compat) -> &'static str {
         match (server, self.backlen) {
             (Compat::Redis8, Some(Backlen::Wide)) => "8.0.0",

@@ -38,17 +38,17 @@ pub enum Case {
 /// costs more than it saves for shorter runs.
 const LONG: usize = 64;
 
-/// Length from which the verdicts of a class are remembered, in bytes.
+/// Minimum length of a character class whose match results are cached, in bytes.
 const LONG_CLASS: usize = 256;
-/// Most verdicts that a thread remembers.
+/// Maximum number of character class results that a thread caches.
 const VERDICTS_MAX: usize = 4096;
 
-/// A question to a class: the pattern's hash, the class' index, the byte, and whether case counts.
-type Question = (u64, usize, u8, bool);
+/// A key of the cache: the pattern's hash, the class' index, the byte, and whether case counts.
+type CacheKey = (u64, usize, u8, bool);
 
 thread_local! {
     /// Results of [`class`] for long classes.
-    static VERDICTS: RefCell<BTreeMap<Question, (bool, usize)>> = const { RefCell::new(BTreeMap::new()) };
+    static VERDICTS: RefCell<BTreeMap<CacheKey, (bool, usize)>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Backtracking state for the most recent `*` in the pattern.
@@ -67,44 +67,46 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
     if text.is_empty() {
         return pattern.is_empty();
     }
-    let (mut p, mut t) = (0, 0);
+    let mut pattern_at = 0;
+    let mut text_at = 0;
     let mut star: Option<Star> = None;
     let mut hash = None;
     loop {
-        if pattern.get(p) == Some(&b'*') {
+        if pattern.get(pattern_at) == Some(&b'*') {
             // `*?` equals `?*`, so these question marks need not be retried.
-            while let Some(&wildcard @ (b'*' | b'?')) = pattern.get(p) {
-                p += 1;
-                t += usize::from(wildcard == b'?');
+            while let Some(&wildcard @ (b'*' | b'?')) = pattern.get(pattern_at) {
+                pattern_at += 1;
+                text_at += usize::from(wildcard == b'?');
             }
-            if t > text.len() {
+            if text_at > text.len() {
                 return false;
             }
-            if p == pattern.len() {
+            if pattern_at == pattern.len() {
                 return true;
             }
-            let literals = long_literals(&pattern[p..]);
-            if case == Case::Sensitive && p + literals == pattern.len() {
-                return text[t..].ends_with(&pattern[p..]);
+            let literals = long_literals(&pattern[pattern_at..]);
+            if case == Case::Sensitive && pattern_at + literals == pattern.len() {
+                return text[text_at..].ends_with(&pattern[pattern_at..]);
             }
-            star = Some(Star { behind: p, tried: t, literals });
+            star = Some(Star { behind: pattern_at, tried: text_at, literals });
             continue;
         }
-        match text.get(t) {
+        match text.get(text_at) {
             // Trailing stars were already skipped above.
-            None => return p == pattern.len(),
+            None => return pattern_at == pattern.len(),
             Some(&byte) => {
-                if let Some(next) = step((pattern, &mut hash), p, byte, case) {
-                    p = next;
-                    t += 1;
+                if let Some(next) = step(pattern, &mut hash, pattern_at, byte, case) {
+                    pattern_at = next;
+                    text_at += 1;
                     continue;
                 }
             }
         }
+        // A mismatch: the last star takes more of the text, and the rest is tried again.
         let Some(last) = &mut star else {
             return false;
         };
-        if !crate::token::goes_on(t.saturating_sub(last.tried) / 8) {
+        if !crate::token::goes_on(text_at.saturating_sub(last.tried) / 8) {
             return false;
         }
         let rest = &pattern[last.behind..];
@@ -120,8 +122,8 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
             return false;
         };
         last.tried = from;
-        p = last.behind;
-        t = from;
+        pattern_at = last.behind;
+        text_at = from;
     }
 }
 
@@ -150,25 +152,29 @@ fn next_candidate(first: u8, text: &[u8], from: usize, case: Case) -> Option<usi
     memchr::memchr(first, rest).map(|found| from + found)
 }
 
-/// Matches one byte against the pattern element at `p`, which is not a star. Returns the index
-/// after the element. `hash` caches the pattern's hash.
+/// Matches one byte against the pattern element at `pattern_at`, which is not a star. Returns the
+/// index after the element. `hash` caches the pattern's hash.
 fn step(
-    (pattern, hash): (&[u8], &mut Option<u64>),
-    p: usize,
+    pattern: &[u8],
+    hash: &mut Option<u64>,
+    pattern_at: usize,
     byte: u8,
     case: Case,
 ) -> Option<usize> {
-    match *pattern.get(p)? {
-        b'?' => Some(p + 1),
+    match *pattern.get(pattern_at)? {
+        b'?' => Some(pattern_at + 1),
         b'[' => {
-            let (inside, next) = match pattern.len() - p > LONG_CLASS {
-                true => long_class((pattern, hash), p + 1, byte, case),
-                false => class(pattern, p + 1, byte, case),
+            let (inside, next) = if pattern.len() - pattern_at > LONG_CLASS {
+                long_class(pattern, hash, pattern_at + 1, byte, case)
+            } else {
+                class(pattern, pattern_at + 1, byte, case)
             };
             inside.then_some(next)
         }
-        b'\\' if p + 1 < pattern.len() => same(pattern[p + 1], byte, case).then_some(p + 2),
-        literal => same(literal, byte, case).then_some(p + 1),
+        b'\\' if pattern_at + 1 < pattern.len() => {
+            same(pattern[pattern_at + 1], byte, case).then_some(pattern_at + 2)
+        }
+        literal => same(literal, byte, case).then_some(pattern_at + 1),
     }
 }
 
@@ -186,48 +192,49 @@ fn fold(byte: u8, case: Case) -> u8 {
 /// Like [`class`], for a class that may be long.
 #[cold]
 fn long_class(
-    (pattern, hash): (&[u8], &mut Option<u64>),
-    p: usize,
+    pattern: &[u8],
+    hash: &mut Option<u64>,
+    pattern_at: usize,
     byte: u8,
     case: Case,
 ) -> (bool, usize) {
-    let short = class(&pattern[..p + LONG_CLASS], p, byte, case);
+    let (is_inside, end) = class(&pattern[..pattern_at + LONG_CLASS], pattern_at, byte, case);
     // An element has at most three bytes, so the cut has not changed an earlier end.
-    if short.1 + 3 < p + LONG_CLASS {
-        return short;
+    if end + 3 < pattern_at + LONG_CLASS {
+        return (is_inside, end);
     }
     let hash = *hash.get_or_insert_with(|| crate::hash::hash(pattern));
     VERDICTS.with_borrow_mut(|verdicts| {
         if verdicts.len() >= VERDICTS_MAX {
             verdicts.clear();
         }
-        let question = (hash, p, byte, case == Case::Sensitive);
-        *verdicts.entry(question).or_insert_with(|| class(pattern, p, byte, case))
+        let key = (hash, pattern_at, byte, case == Case::Sensitive);
+        *verdicts.entry(key).or_insert_with(|| class(pattern, pattern_at, byte, case))
     })
 }
 
-/// Parses the class at `p`. Returns whether it contains `byte`, and the index after it.
-fn class(pattern: &[u8], mut p: usize, byte: u8, case: Case) -> (bool, usize) {
-    let negated = pattern.get(p) == Some(&b'^');
-    p += usize::from(negated);
+/// Parses the class at `pattern_at`. Returns whether it contains `byte`, and the index after it.
+fn class(pattern: &[u8], mut pattern_at: usize, byte: u8, case: Case) -> (bool, usize) {
+    let negated = pattern.get(pattern_at) == Some(&b'^');
+    pattern_at += usize::from(negated);
     let mut found = false;
     loop {
-        match pattern[p.min(pattern.len())..] {
+        match pattern[pattern_at.min(pattern.len())..] {
             // An unclosed class extends to the end of the pattern.
             [] => return (found != negated, pattern.len()),
             [b'\\', escaped, ..] => {
                 found |= escaped == byte;
-                p += 2;
+                pattern_at += 2;
             }
-            [b']', ..] => return (found != negated, p + 1),
+            [b']', ..] => return (found != negated, pattern_at + 1),
             [from, b'-', to, ..] => {
                 let (low, high) = if from <= to { (from, to) } else { (to, from) };
                 found |= (fold(low, case)..=fold(high, case)).contains(&fold(byte, case));
-                p += 3;
+                pattern_at += 3;
             }
             [single, ..] => {
                 found |= same(single, byte, case);
-                p += 1;
+                pattern_at += 1;
             }
         }
     }
@@ -253,7 +260,7 @@ mod tests {
     /// Each case-sensitive pair was tried on redis-server 7.0.15 with KEYS and SCAN over one key
     /// (which take the pattern `*` as a shortcut that even matches the empty key).
     #[test]
-    fn pairs_as_the_peer_matches_them() {
+    fn patterns_match_as_in_redis() {
         for (pattern, text, expected) in [
             ("", "", true),
             ("*", "", false),
@@ -300,7 +307,8 @@ mod tests {
             ("\\\\", "\\", true),
             ("a", "A", false),
         ] {
-            let (p, t) = (pattern.as_bytes(), text.as_bytes());
+            let p = pattern.as_bytes();
+            let t = text.as_bytes();
             assert_eq!(matches(p, t, Case::Sensitive), expected, "{pattern} {text}");
         }
         for (pattern, text, expected) in [
@@ -310,7 +318,8 @@ mod tests {
             ("h[B]", "hb", true),
             ("*B*", "abc", true),
         ] {
-            let (p, t) = (pattern.as_bytes(), text.as_bytes());
+            let p = pattern.as_bytes();
+            let t = text.as_bytes();
             assert_eq!(matches(p, t, Case::Ignored), expected, "{pattern} {text}");
         }
     }
@@ -346,7 +355,7 @@ mod tests {
             None => text.is_empty(),
             Some(b'*') => (0..=text.len()).any(|skip| model(&pattern[1..], &text[skip..])),
             Some(_) => text.split_first().is_some_and(|(&byte, rest)| {
-                step((pattern, &mut None), 0, byte, Case::Sensitive)
+                step(pattern, &mut None, 0, byte, Case::Sensitive)
                     .is_some_and(|next| model(&pattern[next..], rest))
             }),
         }
@@ -355,7 +364,7 @@ mod tests {
     proptest! {
         /// A literal run between two stars that is long enough for the substring search.
         #[test]
-        fn long_literals_are_found_where_they_are(
+        fn long_literals_are_found_at_any_position(
             text in "[ab]{60,90}(ab){0,40}",
             literals in "(ab){30,40}b?",
             end in "[?]?[*]?",
@@ -367,13 +376,15 @@ mod tests {
                 "*" => text.contains(&literals),
                 _ => text[..text.len() - 1].contains(&literals),
             };
-            let (p, t) = (pattern.as_bytes(), text.as_bytes());
+            let p = pattern.as_bytes();
+            let t = text.as_bytes();
             prop_assert_eq!(matches(p, t, Case::Sensitive), found, "{} {}", pattern, text);
         }
 
         #[test]
-        fn agrees_with_the_definition(pattern in "[ab*?\\[\\]^\\\\-]{0,9}", text in "[ab\\]-]{1,8}") {
-            let (p, t) = (pattern.as_bytes(), text.as_bytes());
+        fn random_patterns_match_as_the_definition_says(pattern in "[ab*?\\[\\]^\\\\-]{0,9}", text in "[ab\\]-]{1,8}") {
+            let p = pattern.as_bytes();
+            let t = text.as_bytes();
             prop_assert_eq!(matches(p, t, Case::Sensitive), model(p, t), "{} {}", pattern, text);
         }
     }

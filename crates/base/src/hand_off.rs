@@ -22,7 +22,7 @@ pub struct HandOffSlot<T>(Mutex<State<T>>);
 #[derive(Debug, Default)]
 struct State<T> {
     /// The parked value if `is_parked` is set; otherwise `T::default()`.
-    thing: T,
+    value: T,
     is_parked: bool,
     /// Number of times the value was parked.
     runs: u64,
@@ -37,23 +37,24 @@ impl<T> HandOffSlot<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Parks the value, leaving the placeholder in `thing`.
+    /// Parks the value, leaving the placeholder in `value`.
     #[inline]
-    pub fn park(&self, thing: &mut T) {
+    pub fn park(&self, value: &mut T) {
         let mut state = self.lock();
-        std::mem::swap(&mut state.thing, thing);
+        debug_assert!(!state.is_parked, "only the thread that holds the value can park it");
+        std::mem::swap(&mut state.value, value);
         state.is_parked = true;
         state.runs += 1;
     }
 
-    /// Reclaims the value. Returns false, leaving `thing` unchanged, if it was taken over.
+    /// Reclaims the value. Returns false, leaving `value` unchanged, if it was taken over.
     #[inline]
-    pub fn take_back(&self, thing: &mut T, owner: Owner) -> bool {
+    pub fn take_back(&self, value: &mut T, owner: Owner) -> bool {
         let mut state = self.lock();
         if state.owner != owner {
             return false;
         }
-        std::mem::swap(&mut state.thing, thing);
+        std::mem::swap(&mut state.value, value);
         state.is_parked = false;
         true
     }
@@ -65,12 +66,12 @@ impl<T> HandOffSlot<T> {
     }
 
     /// Takes over the value if it is still parked for run number `run`. Returns the new owner ID.
-    pub fn take_over(&self, thing: &mut T, run: u64) -> Option<Owner> {
+    pub fn take_over(&self, value: &mut T, run: u64) -> Option<Owner> {
         let mut state = self.lock();
         if !state.is_parked || state.runs != run {
             return None;
         }
-        std::mem::swap(&mut state.thing, thing);
+        std::mem::swap(&mut state.value, value);
         state.is_parked = false;
         state.owner += 1;
         Some(state.owner)
@@ -82,9 +83,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_owner_learns_that_it_has_lost_the_thing() {
+    fn an_owner_cannot_reclaim_a_value_that_was_taken_over() {
         let slot = HandOffSlot::default();
-        let (mut mine, mut other) = (vec![1], Vec::new());
+        let mut mine = vec![1];
+        let mut other = Vec::new();
         slot.park(&mut mine);
         assert!(mine.is_empty() && slot.look() == (1, true));
         assert!(slot.take_back(&mut mine, 0) && mine == [1]);

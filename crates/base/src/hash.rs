@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn differs_by_content_and_length() {
+    fn hashes_differ_by_content_and_length() {
         assert_eq!(hash(b"abc"), hash(b"abc"));
         assert_ne!(hash(b"abc"), hash(b"abd"));
         assert_ne!(hash(b""), hash(b"\0"));

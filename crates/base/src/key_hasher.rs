@@ -2,7 +2,8 @@
 
 use std::hash::Hasher;
 
-/// Adapts [`crate::hash`] to the `Hasher` trait. Unlike the default hasher, it repeats in a simulation.
+/// Adapts [`crate::hash`] to the `Hasher` trait. Unlike the default hasher, it is deterministic in
+/// a simulation.
 #[derive(Debug, Default)]
 pub struct KeyHasher(u64);
 

@@ -16,5 +16,6 @@ pub mod num;
 pub mod rng;
 pub mod slot;
 pub mod slot_set;
+pub mod tls;
 pub mod token;
 pub mod word_lock;

@@ -32,7 +32,9 @@ impl Waits {
 
     /// Resets the histogram.
     pub fn reset(&self) {
-        self.0.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+        for count in &self.0 {
+            count.store(0, Ordering::Relaxed);
+        }
     }
 
     /// Formats the non-empty buckets by upper bound in microseconds, as in `<64=3,<1024=1`.
@@ -61,7 +63,9 @@ mod tests {
     fn waits_are_counted_by_their_length() {
         let waits = Waits::new();
         assert_eq!(waits.text(), "");
-        [0, 63, 64, 64, 1023, 1024, u64::MAX].into_iter().for_each(|us| waits.count(us));
+        for us in [0, 63, 64, 64, 1023, 1024, u64::MAX] {
+            waits.count(us);
+        }
         assert_eq!(waits.text(), "<1=1,<64=1,<128=2,<1024=1,<2048=1,more=1");
         waits.reset();
         assert_eq!(waits.text(), "");

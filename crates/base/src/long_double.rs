@@ -1,13 +1,13 @@
-//! The 80-bit `long double` of x86, for INCRBYFLOAT and HINCRBYFLOAT.
+//! The 80-bit `long double` of x86, for INCRBYFLOAT, HINCRBYFLOAT and AROP.
 //!
-//! Redis computes these commands in `long double` and prints `%.17Lf` without trailing zeros. The
+//! Redis computes the increments in `long double` and prints `%.17Lf` without trailing zeros. The
 //! text is stored and replicated, so it must agree digit for digit on every platform.
 //! `rustc_apfloat` does the arithmetic in software. This file adds C's syntax and output format.
 //!
 //! Source: Intel SDM vol. 1, 4.2.2 (double extended precision); behaviour of redis-server 7.0.15.
 
-use rustc_apfloat::ieee::X87DoubleExtended as X87;
-use rustc_apfloat::{Float, Round, Status};
+use rustc_apfloat::ieee::{Double, X87DoubleExtended as X87};
+use rustc_apfloat::{Float, FloatConvert, Round, Status};
 
 use crate::num::{is_infinity_word, parse_exponent, parse_hex, round_shift, split_sign};
 
@@ -21,13 +21,19 @@ const EXPONENT_MAX: i64 = 20_000;
 const BIAS: i32 = 16383 + 63;
 
 /// A number of double extended precision, or an infinity.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub struct LongDouble(X87);
 
 impl LongDouble {
     /// Converts an integer, exactly.
     pub fn from_i64(n: i64) -> Self {
         Self(X87::from_i128(n.into()).value)
+    }
+
+    /// Converts a double that is not NaN, exactly.
+    pub fn from_f64(x: f64) -> Self {
+        let mut loses_info = false;
+        Self(Double::from_bits(x.to_bits().into()).convert(&mut loses_info).value)
     }
 
     /// Parses the whole text as C's `strtold` does: decimal, hexadecimal, `inf` or `infinity`.
@@ -53,6 +59,31 @@ impl LongDouble {
         self.0.is_infinite()
     }
 
+    /// Whether the sign is a minus, also of zero.
+    pub fn is_sign_negative(self) -> bool {
+        self.0.is_negative()
+    }
+
+    /// Splits a finite number, without its sign, into the parts of `mantissa * 2^exponent`.
+    pub fn mantissa_and_exponent(self) -> (u64, i32) {
+        let bits = self.0.abs().to_bits();
+        // Subnormal numbers store the exponent 0, but have the scale of the exponent 1.
+        let stored_exponent = ((bits >> 64) as i32).max(1);
+        (bits as u64, stored_exponent - BIAS)
+    }
+
+    /// Drops the fraction; `None` outside the range of `i64`.
+    pub fn truncate(self) -> Option<i64> {
+        let range = Self::from_i64(i64::MIN)..=Self::from_i64(i64::MAX);
+        range.contains(&self).then(|| self.0.to_i128(128).value as i64)
+    }
+
+    /// The rounded sum, which may be infinite; `None` if it is not a number.
+    pub fn add_unless_nan(self, other: Self) -> Option<Self> {
+        let sum = (self.0 + other.0).value;
+        (!sum.is_nan()).then_some(Self(sum))
+    }
+
     /// The rounded sum, or `None` if it is infinite or not a number.
     pub fn checked_add(self, other: Self) -> Option<Self> {
         let sum = (self.0 + other.0).value;
@@ -66,8 +97,7 @@ impl LongDouble {
         if self.0.is_negative() {
             out.push(b'-');
         }
-        let bits = self.0.abs().to_bits();
-        let (mantissa, exponent) = (bits as u64, (bits >> 64) as i32 - BIAS);
+        let (mantissa, exponent) = self.mantissa_and_exponent();
         if self.is_infinite() {
             out.extend_from_slice(b"inf");
         } else if exponent >= 0 {

@@ -65,7 +65,7 @@ fn three(bytes: &[u8], at: usize) -> Option<u32> {
 }
 
 /// A short string followed by padding.
-type Roomy = [u8; SHORT_MAX + LITERALS_MAX];
+type Padded = [u8; SHORT_MAX + LITERALS_MAX];
 
 /// Compresses a string of up to [`SHORT_MAX`] bytes: there are many of them in a snapshot.
 ///
@@ -73,7 +73,7 @@ type Roomy = [u8; SHORT_MAX + LITERALS_MAX];
 /// take one byte, so the table is one cache line. Matches need at least four bytes, because three
 /// gain nothing between literals.
 fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
-    let mut text: Roomy = [0; _];
+    let mut text: Padded = [0; _];
     text[..input.len()].copy_from_slice(input);
     let four = |at: usize| {
         let at = at % SHORT_MAX;
@@ -83,7 +83,8 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     // Last position of each four-byte hash. Zero is a harmless initial guess.
     let mut seen = [0_u8; 64];
     let end = out.len() + limit;
-    let (mut at, mut copied) = (1, 0);
+    let mut at = 1;
+    let mut copied = 0;
     while at + 4 <= input.len() {
         let now = four(at);
         let before = usize::from(std::mem::replace(&mut seen[slot(now)], at as u8));
@@ -94,7 +95,7 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
         if !push_short(&text, copied..at, out, end) {
             return false;
         }
-        let len = equal(&text, before, at).min(input.len() - at);
+        let len = common_prefix_len(&text, before, at).min(input.len() - at);
         push_copy(at - before - 1, len, out);
         at += len;
         copied = at;
@@ -106,7 +107,7 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
 
 /// Length of the common prefix at `a` and `b`. May extend into the padding.
 #[inline]
-fn equal(text: &Roomy, a: usize, b: usize) -> usize {
+fn common_prefix_len(text: &Padded, a: usize, b: usize) -> usize {
     let eight = |at: usize| text[at..].first_chunk().map_or(0, |eight| u64::from_le_bytes(*eight));
     for len in (0..SHORT_MAX - b).step_by(8) {
         let differ = eight(a + len) ^ eight(b + len);
@@ -119,7 +120,7 @@ fn equal(text: &Roomy, a: usize, b: usize) -> usize {
 
 /// Appends literals of a short string. Returns false if `out` would exceed `end`.
 #[inline]
-fn push_short(text: &Roomy, range: Range<usize>, out: &mut Vec<u8>, end: usize) -> bool {
+fn push_short(text: &Padded, range: Range<usize>, out: &mut Vec<u8>, end: usize) -> bool {
     for start in range.clone().step_by(LITERALS_MAX) {
         let len = LITERALS_MAX.min(range.end - start);
         if out.len() + len >= end {
@@ -142,7 +143,8 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
     // The table stores each position plus one, so that 0 means empty.
     let mut seen = [0_u32; SLOTS];
     let end = out.len() + limit;
-    let (mut at, mut copied) = (0, 0);
+    let mut at = 0;
+    let mut copied = 0;
     while let Some(now) = three(input, at) {
         let last = std::mem::replace(&mut seen[slot(now)], at as u32 + 1).checked_sub(1);
         let last = last.map(|last| last as usize).filter(|last| at - last <= DISTANCE_MAX);
@@ -152,7 +154,8 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
         };
         push_literals(&input[copied..at], out);
         let most = COPY_MAX.min(input.len() - at);
-        let (old, new) = (&input[before..], &input[at..at + most]);
+        let old = &input[before..];
+        let new = &input[at..at + most];
         let len = new.iter().zip(old).take_while(|(a, b)| a == b).count();
         push_copy(at - before - 1, len, out);
         if out.len() > end {
@@ -185,7 +188,9 @@ fn push_literals(bytes: &[u8], out: &mut Vec<u8>) {
 /// Appends a back-reference. `offset` must be below [`DISTANCE_MAX`], and `len` from [`COPY_MIN`]
 /// to [`COPY_MAX`].
 fn push_copy(offset: usize, len: usize, out: &mut Vec<u8>) {
-    let (high, low) = ((offset >> 8) as u8, offset as u8);
+    debug_assert!(offset < DISTANCE_MAX && (COPY_MIN..=COPY_MAX).contains(&len));
+    let high = (offset >> 8) as u8;
+    let low = offset as u8;
     match len - 2 {
         n @ ..7 => out.extend_from_slice(&[(n as u8) << 5 | high, low]),
         n => out.extend_from_slice(&[7 << 5 | high, (n - 7) as u8, low]),
@@ -194,6 +199,7 @@ fn push_copy(offset: usize, len: usize, out: &mut Vec<u8>) {
 
 /// Decompresses `input` to exactly `len` bytes; `None` if it is invalid.
 pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
+    // `len` comes from a file or a client, so it is checked before it is allocated.
     if len > input.len().saturating_mul(EXPANSION_MAX) {
         return None;
     }
@@ -211,6 +217,7 @@ pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
             continue;
         }
         let mut count = usize::from(head >> 5);
+        // The largest three-bit count means that another byte of the length follows.
         if count == 7 {
             let (&more, tail) = rest.split_first()?;
             count += usize::from(more);
@@ -261,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn repeats_are_small() {
+    fn repeated_bytes_compress_well() {
         for n in [21, 100, 129, 264, 265, 4097, 100_000, 1 << 20] {
             let small = both_ways(&vec![b'a'; n]).unwrap();
             assert!(small <= 8 + n / 80, "{n} became {small}");
@@ -276,13 +283,13 @@ mod tests {
 
     /// Decompresses a hundred `a`s from a DUMP payload of redis-server 7.0.15.
     #[test]
-    fn expands_what_a_peer_wrote() {
+    fn data_that_redis_compressed_is_expanded() {
         let bytes = [0x01, 0x61, 0x61, 0xE0, 0x57, 0x00, 0x01, 0x61, 0x61];
         assert_eq!(expand(&bytes, 100), Some(vec![b'a'; 100]));
     }
 
     #[test]
-    fn broken_forms_are_refused() {
+    fn damaged_data_is_refused() {
         assert_eq!(expand(&[0x20, 0x00], 3), None, "copies from before the start");
         assert_eq!(expand(&[0x05, b'a'], 6), None, "too few bytes");
         assert_eq!(expand(&[0x00, b'a', 0xE0], 12), None, "cut copy");
@@ -292,7 +299,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
         #[test]
-        fn comes_back(
+        fn compressed_data_expands_to_the_original(
             words in prop::collection::vec(prop::collection::vec(0_u8..6, 1..40), 0..60),
             at in any::<prop::sample::Index>(),
         ) {
@@ -306,7 +313,7 @@ mod tests {
         }
 
         #[test]
-        fn nonsense_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80), len in 0..9000_usize) {
+        fn expanding_random_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80), len in 0..9000_usize) {
             if let Some(out) = expand(&bytes, len) {
                 prop_assert_eq!(out.len(), len);
             }

@@ -48,7 +48,7 @@ static PEAK: Local<AtomicI64> = Local::new(AtomicI64::new(0));
 
 thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
-    /// See [`of_thread`].
+    /// This thread's allocated bytes minus its freed bytes: see [`of_thread`].
     static NET: Cell<i64> = const { Cell::new(0) };
     /// The change of [`counted`] that the innermost [`Working`] span holds back.
     static HELD_BACK: Cell<Option<i64>> = const { Cell::new(None) };
@@ -140,14 +140,14 @@ pub struct Working {
 }
 
 impl Working {
-    /// Begins a span.
+    /// Begins a span, in which the thread's allocations do not count against `maxmemory` yet.
     #[inline]
     pub fn begin() -> Self {
         Self { outer: HELD_BACK.replace(Some(0)), _thread: PhantomData }
     }
 
-    /// Leaves a change of `bytes` to the enclosing span, if there is one. That span will declare
-    /// or free them.
+    /// Transfers `bytes` of this span's net allocation to the enclosing span, if any. That span
+    /// will account for them or free them.
     #[inline]
     pub fn pass_on(&mut self, bytes: i64) {
         if let Some(outer) = &mut self.outer {
@@ -190,19 +190,19 @@ pub const fn occupied(size: usize) -> usize {
 pub struct Uncounted(usize);
 
 impl Uncounted {
-    /// Declares `bytes` bytes.
+    /// Excludes `bytes` bytes from the memory that counts against `maxmemory`.
     pub fn new(bytes: usize) -> Self {
         let mut uncounted = Self(0);
         uncounted.set(bytes);
         uncounted
     }
 
-    /// The declared bytes.
+    /// Number of bytes that this value excludes from `maxmemory`.
     pub fn bytes(&self) -> usize {
         self.0
     }
 
-    /// Replaces the declared bytes.
+    /// Sets the number of bytes that are excluded from `maxmemory`.
     #[inline]
     pub fn set(&mut self, bytes: usize) {
         if bytes != self.0 {
@@ -213,13 +213,13 @@ impl Uncounted {
         }
     }
 
-    /// Declares `bytes` more.
+    /// Excludes `bytes` more from `maxmemory`.
     #[inline]
     pub fn add(&mut self, bytes: usize) {
         self.set(self.0 + bytes);
     }
 
-    /// Declares `bytes` fewer.
+    /// Lets `bytes` of the excluded memory count against `maxmemory` again.
     pub fn sub(&mut self, bytes: usize) {
         self.set(self.0.saturating_sub(bytes));
     }
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_are_jemallocs() {
+    fn size_classes_are_those_of_jemalloc() {
         for (size, expected) in [
             (1, 16),
             (16, 16),

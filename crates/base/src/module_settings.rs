@@ -5,13 +5,13 @@
 pub struct ModuleSettings {
     /// Milliseconds in which a query must find its matches; 0 for no limit.
     pub query_timeout_ms: u64,
-    /// Whether a late query fails. Otherwise it returns what it has.
+    /// Whether a query that times out fails. Otherwise it returns partial results.
     pub fails_on_timeout: bool,
     /// The dialect of queries that name none, from 1 to 4.
     pub dialect: u8,
-    /// Fewest bytes of a prefix, suffix or infix in a query.
+    /// Minimum length of a prefix, suffix or infix in a query, in bytes.
     pub prefix_min: usize,
-    /// Most words that one pattern in a query stands for.
+    /// Maximum number of terms that one pattern in a query expands to.
     pub expansions_max: usize,
     /// Largest offset and count in LIMIT of FT.SEARCH.
     pub results_max: usize,
@@ -23,9 +23,10 @@ pub struct ModuleSettings {
     pub chunk_bytes: u64,
     /// Whether a new time series is compressed (`ts-encoding`).
     pub compresses_series: bool,
-    /// The time of a new series' IGNORE, in milliseconds (`ts-ignore-max-time-diff`).
+    /// The maximum time difference in a new series' IGNORE option, in milliseconds
+    /// (`ts-ignore-max-time-diff`).
     pub ignored_ms: i64,
-    /// The value of a new series' IGNORE (`ts-ignore-max-val-diff`).
+    /// The maximum value difference in a new series' IGNORE option (`ts-ignore-max-val-diff`).
     pub ignored_value: f64,
     /// The error rate of a new Bloom filter (`bf-error-rate`).
     pub bloom_error: f64,
@@ -37,11 +38,11 @@ pub struct ModuleSettings {
     pub cuckoo_capacity: u64,
     /// The slots in a bucket of a new cuckoo filter (`cf-bucket-size`).
     pub cuckoo_bucket_size: u16,
-    /// The most moves of one insertion into a new cuckoo filter (`cf-max-iterations`).
+    /// Maximum number of relocations per insertion into a new cuckoo filter (`cf-max-iterations`).
     pub cuckoo_iterations: u16,
     /// The growth factor of a new cuckoo filter; 0 for none (`cf-expansion-factor`).
     pub cuckoo_expansion: u16,
-    /// The most tables of any cuckoo filter (`cf-max-expansions`).
+    /// Maximum number of tables in any cuckoo filter (`cf-max-expansions`).
     pub cuckoo_tables_max: usize,
 }
 

@@ -30,6 +30,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
         [] => None,
         [b'-', digits @ ..] => {
             let magnitude = parse_u64(digits)?;
+            // `-0` is not canonical. The magnitude of `i64::MIN` is one more than `i64::MAX`.
             match magnitude {
                 0 => None,
                 1..=0x8000_0000_0000_0000 => Some((magnitude as i64).wrapping_neg()),
@@ -154,8 +155,11 @@ pub(crate) struct HexNumber {
 /// Parses the text after `0x`: hexadecimal digits with an optional point, then an optional `p` with
 /// a decimal exponent. `None` unless the whole text matches.
 pub(crate) fn parse_hex(text: &[u8]) -> Option<HexNumber> {
-    let (mut mantissa, mut exponent, mut inexact) = (0u128, 0i64, false);
-    let (mut digits, mut after_point) = (0usize, false);
+    let mut mantissa = 0u128;
+    let mut exponent = 0i64;
+    let mut inexact = false;
+    let mut digits = 0usize;
+    let mut after_point = false;
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
         if byte == b'.' && !after_point {
@@ -302,13 +306,15 @@ impl Cursor<'_> {
 
 fn layout_shortest(value: f64, out: &mut Cursor<'_>) {
     let mut shortest = zmij::Buffer::new();
-    let (digits, count, power) = decompose(shortest.format_finite(value.abs()).as_bytes());
+    let Decimal { digits, count, power } =
+        decompose(shortest.format_finite(value.abs()).as_bytes());
     let digits = &digits[..count];
     if value < 0.0 {
         out.put(b"-");
     }
     // `power` is the decimal exponent of the last digit, and `first_power` that of the first.
     let first_power = power + count as i32 - 1;
+    // The thresholds are those of Redis 7.2: see the table at `format_f64`.
     if power >= 0 && first_power < count as i32 + 7 {
         out.put(digits);
         out.zeros(power as usize);
@@ -334,10 +340,21 @@ fn layout_shortest(value: f64, out: &mut Cursor<'_>) {
     }
 }
 
-/// Splits a printed positive double (`12.5`, `1e+20`, `0.0001`) into its significant digits, their
-/// count (1 to 17) and the power of ten of the last one.
-fn decompose(text: &[u8]) -> ([u8; 20], usize, i32) {
-    let (mut digits, mut count, mut power) = ([0u8; 20], 0, 0i32);
+/// A positive number as significant digits and a power of ten.
+struct Decimal {
+    /// ASCII digits, without leading or trailing zeros.
+    digits: [u8; 20],
+    /// Number of digits in use, from 1 to 17.
+    count: usize,
+    /// The power of ten of the last digit.
+    power: i32,
+}
+
+/// Parses a printed positive double, such as `12.5`, `1e+20` or `0.0001`.
+fn decompose(text: &[u8]) -> Decimal {
+    let mut digits = [0u8; 20];
+    let mut count = 0;
+    let mut power = 0i32;
     let mut after_point = false;
     for (at, &byte) in text.iter().enumerate() {
         match byte {
@@ -365,7 +382,7 @@ fn decompose(text: &[u8]) -> ([u8; 20], usize, i32) {
         count -= 1;
         power += 1;
     }
-    (digits, count, power)
+    Decimal { digits, count, power }
 }
 
 /// Reads an amount of memory: digits, then a case-insensitive unit: none or `b` (1), `k` (1000),
@@ -439,7 +456,7 @@ mod tests {
 
     /// The scores that redis-server 7.0.15 accepts.
     #[test]
-    fn doubles_in() {
+    fn doubles_are_parsed_as_in_redis() {
         for (text, value) in [
             ("1.", Some(1.0)),
             (".5", Some(0.5)),
@@ -484,7 +501,7 @@ mod tests {
 
     /// Texts as shown by redis-server 8.0 and valkey-server 9.1.
     #[test]
-    fn doubles_out() {
+    fn doubles_are_formatted_as_in_redis() {
         for (value, text) in [
             (f64::NAN, "nan"),
             (f64::INFINITY, "inf"),
@@ -520,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_amounts() {
+    fn memory_amounts_are_parsed_with_their_units() {
         for (text, value) in [
             ("0", Some(0)),
             ("100", Some(100)),
@@ -548,7 +565,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn headers_are_lines(n in prop_oneof![0i64..1200, any::<i64>()]) {
+        fn a_header_has_its_type_its_number_and_crlf(n in prop_oneof![0i64..1200, any::<i64>()]) {
             let mut out = b"+OK\r\n".to_vec();
             push_header(&mut out, b':', n);
             prop_assert_eq!(out, format!("+OK\r\n:{n}\r\n").into_bytes());

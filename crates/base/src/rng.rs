@@ -57,8 +57,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn same_seed_same_stream_and_below_stays_below() {
-        let (mut a, mut b) = (Rng::new(7), Rng::new(7));
+    fn a_seed_repeats_its_numbers_and_below_keeps_its_bound() {
+        let mut a = Rng::new(7);
+        let mut b = Rng::new(7);
         for n in 1..2000u64 {
             assert_eq!(a.next_u64(), b.next_u64());
             assert!(a.below(n) < n);

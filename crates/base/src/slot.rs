@@ -83,12 +83,14 @@ pub fn hash_key(key: &[u8]) -> u64 {
 #[inline]
 fn with_slot(hash: u64, slot: u16, shard_bits: u32) -> u64 {
     let slot = u64::from(slot);
-    let low = (1 << LOW_BITS) - 1;
-    let top = !(u64::MAX >> (SLOT_BITS - shard_bits));
-    hash & !(low | 3 << HIGH_AT | top)
-        | slot & low
-        | slot >> LOW_BITS << HIGH_AT
-        | (slot >> shard_bits).reverse_bits() & top
+    let low_mask = (1 << LOW_BITS) - 1;
+    let high_mask = 3 << HIGH_AT;
+    let top_mask = !(u64::MAX >> (SLOT_BITS - shard_bits));
+    // These are the three rows of the table in the module's documentation.
+    let low = slot & low_mask;
+    let high = (slot >> LOW_BITS) << HIGH_AT;
+    let top = (slot >> shard_bits).reverse_bits() & top_mask;
+    (hash & !(low_mask | high_mask | top_mask)) | low | high | top
 }
 
 /// The index of a key's slot among its shard's slots; `None` outside cluster mode.
@@ -132,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_as_the_peers_have_them() {
+    fn keys_have_the_same_slots_as_in_redis() {
         // CLUSTER KEYSLOT of redis-server 7.0.15.
         for (key, slot) in [
             ("", 0),

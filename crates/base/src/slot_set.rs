@@ -90,7 +90,9 @@ impl SlotSet {
     pub fn union<'a>(sets: impl Iterator<Item = &'a Self>) -> Self {
         let mut bits = [0; SET_BYTES];
         for set in sets.filter(|set| !set.is_empty()) {
-            bits.iter_mut().zip(set.as_bytes()).for_each(|(all, some)| *all |= some);
+            for (all, some) in bits.iter_mut().zip(set.as_bytes()) {
+                *all |= some;
+            }
         }
         Self::from_bytes(&bits)
     }
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_gives_what_was_put_in() {
+    fn a_set_contains_exactly_the_inserted_slots() {
         let slots = [0, 1, 2, 7, 8, 9, 4095, 16_382, 16_383];
         let mut set: SlotSet = slots.into_iter().collect();
         assert_eq!(set.iter().collect::<Vec<_>>(), slots);

@@ -12,18 +12,18 @@
 //! The budget limits the thread's net allocation since [`Budget::begin`]. It is granted in steps, and
 //! each step asks how much the machine has left. So many commands together cannot exhaust it.
 //!
-//! Limit: a buffer may double before the next question, so a command can take twice its budget.
+//! Limit: a buffer may double before the next check, so a command can take twice its budget.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, OnceLock};
 
 use crate::memory;
 
-/// Steps between two looks at the [`Watch`]. A step is work of some ten nanoseconds.
+/// Steps between two polls of the [`Watch`]. A step is work of some ten nanoseconds.
 const STEPS: usize = 8192;
 /// Bytes of work that count as one step.
 pub const STEP_BYTES: usize = 64;
-/// The bytes that a command gets without a look at the machine.
+/// Bytes that a command may allocate between two checks of the machine's free memory.
 const GRANT: usize = 16 << 20;
 
 /// The reason why a command ends early.
@@ -39,7 +39,8 @@ pub enum Stop {
     Shutdown,
 }
 
-/// A source of reasons to stop a read. It is asked under shard locks, so it takes leaf locks only.
+/// Decides whether a running read must stop. Called under shard locks, so it may take only leaf
+/// locks.
 pub trait Watch: std::fmt::Debug + Send + Sync {
     /// A reading of the monotonic clock, in nanoseconds.
     fn now_ns(&self) -> u64;
@@ -50,10 +51,10 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
 
 #[derive(Debug, Clone, Copy)]
 struct Account {
-    /// The thread's count at the beginning.
+    /// The thread's net allocated bytes when the budget began.
     base: i64,
     limit: usize,
-    /// The part of `limit` that the machine is known to have.
+    /// The bytes of `limit` that are known to fit in the machine's free memory.
     granted: usize,
 }
 
@@ -68,21 +69,22 @@ thread_local! {
     static STEPS_LEFT: Cell<usize> = const { Cell::new(STEPS) };
     static DEADLINE_NS: Cell<u64> = const { Cell::new(u64::MAX) };
     static WATCH: RefCell<Option<Arc<dyn Watch>>> = const { RefCell::new(None) };
-    /// The time of the first look at the watch.
+    /// The time at which the command first polled its `Watch`, in nanoseconds.
     static FIRST_LOOK_NS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Names the function that tells how many more bytes the process can allocate.
+/// Sets the function that returns how many more bytes the process can allocate.
 pub fn set_machine_room(room: fn() -> usize) {
     MACHINE_ROOM.get_or_init(|| room);
 }
 
-/// The bytes that one command may take of what the machine has left.
+/// The share of the machine's free memory that one command may use, in bytes.
 pub fn machine_share() -> usize {
     MACHINE_ROOM.get().map_or(usize::MAX, |room| room() / 2).max(GRANT)
 }
 
-/// The memory budget of one command, script or transaction. The previous one returns when it is dropped.
+/// The memory budget of one command, script or transaction. Dropping it restores the previous
+/// budget.
 #[derive(Debug)]
 #[must_use = "the budget ends when this is dropped"]
 pub struct Budget(Account);
@@ -179,7 +181,8 @@ pub fn is_stoppable() -> bool {
     IS_STOPPABLE.get()
 }
 
-/// Asks the clock and the watch now, as before one long step. Fails if the command must stop.
+/// Checks the deadline and polls the `Watch` immediately, such as before a long step. Fails if the
+/// command must stop.
 #[cold]
 pub fn look() -> Result<(), Stop> {
     STEPS_LEFT.set(STEPS);
@@ -197,7 +200,7 @@ pub fn look() -> Result<(), Stop> {
     STOPPED.get().or(reason).map_or(Ok(()), |reason| Err(stop(reason)))
 }
 
-/// Makes a read's first reason to stop final. Returns that reason.
+/// Records why a read stops, unless it has stopped already. Returns the first reason.
 #[cold]
 fn stop(reason: Stop) -> Stop {
     let reason = STOPPED.get().unwrap_or(reason);
@@ -213,12 +216,13 @@ pub fn stoppable<R>(read: impl FnOnce() -> R) -> Result<R, Stop> {
     let was_stoppable = IS_STOPPABLE.replace(true);
     let result = read();
     IS_STOPPABLE.set(was_stoppable);
+    // A nested read leaves the reason in place, so that the outer read stops too.
     let stopped = if was_stoppable { STOPPED.get() } else { STOPPED.take() };
     stopped.map_or(Ok(result), Err)
 }
 
-/// Runs work that a command does for others, such as indexing. It has a budget of its own, of the
-/// same size, and nothing else stops it.
+/// Runs side work of a command, such as indexing, with a separate memory budget of the same size.
+/// Only that budget can stop the work.
 pub fn apart<R>(work: impl FnOnce() -> R) -> R {
     let _budget = Budget::begin(ACCOUNT.get().limit);
     let was_stoppable = IS_STOPPABLE.replace(false);
@@ -250,7 +254,7 @@ impl Drop for Watched {
     }
 }
 
-/// A time limit for a part of a watched read. The read may go on after that part.
+/// A time limit for one phase of a stoppable read. The read may continue after that phase.
 #[derive(Debug)]
 #[must_use = "the limit ends when this is dropped"]
 pub struct Deadline(());
@@ -324,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrowed_budget_returns() {
+    fn the_full_budget_applies_again_after_a_narrowed_one() {
         let _budget = Budget::begin(1000);
         let narrow = Budget::narrow(10);
         assert!(!has_room(11));
@@ -333,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_goes_on_after_its_deadline_until_its_client_has_gone() {
+    fn a_read_continues_after_its_deadline_until_its_client_disconnects() {
         let _watched = Watched::by(Arc::new(Clock::default()));
         let read = stoppable(|| {
             let deadline = Deadline::after_ms(5);

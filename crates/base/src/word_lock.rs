@@ -108,7 +108,8 @@ impl WordLock {
             }
             ochre_os::thread::spin();
         }
-        let (mut began_us, mut for_walker) = (None, false);
+        let mut began_us = None;
+        let mut for_walker = false;
         loop {
             // Marked AWAITED although this thread may be the last to wait: the price is one
             // needless wake-up.
@@ -174,7 +175,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn one_at_a_time() {
+    fn only_one_thread_holds_the_lock() {
         let rounds = if cfg!(miri) { 50 } else { 200_000 };
         // The two values differ only while the lock is held.
         let pair = Mutex::new((0u64, 0u64));
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn sleepers_wake() {
+    fn sleeping_waiters_get_the_lock() {
         let (rounds, hold) = if cfg!(miri) { (3, 1) } else { (50, 2) };
         let count = Mutex::new(0);
         thread::scope(|scope| {
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn trying_does_not_wait() {
+    fn try_lock_fails_while_the_lock_is_held() {
         let lock = Mutex::new(());
         let held = lock.lock();
         assert!(lock.try_lock().is_none());

@@ -12,13 +12,15 @@ use shuttle::sync::atomic::{AtomicBool, Ordering};
 /// With three threads, one using only try-lock: holders are exclusive, no write is lost, and all
 /// finish without wake-ups.
 #[test]
-fn one_holder_at_a_time() {
+fn the_lock_has_one_holder_at_a_time() {
     shuttle::check_random(
         || {
-            let (lock, inside) = (Arc::new(Mutex::new(0)), Arc::new(AtomicBool::new(false)));
+            let lock = Arc::new(Mutex::new(0));
+            let inside = Arc::new(AtomicBool::new(false));
             let threads: Vec<_> = (0..3)
                 .map(|turn| {
-                    let (lock, inside) = (Arc::clone(&lock), Arc::clone(&inside));
+                    let lock = Arc::clone(&lock);
+                    let inside = Arc::clone(&inside);
                     shuttle::thread::spawn(move || {
                         let mut done = 0;
                         for _ in 0..3 {
@@ -43,7 +45,7 @@ fn one_holder_at_a_time() {
 /// A second thread may take over at any step: there is one owner at a time, each step runs once,
 /// and the old owner learns of the takeover.
 #[test]
-fn one_owner_at_a_time() {
+fn a_parked_value_has_one_owner_at_a_time() {
     const STEPS: u32 = 4;
     shuttle::check_random(
         || {

@@ -23,10 +23,10 @@ use crate::options::{Options, ReadFrom};
 use crate::suite::Test;
 use crate::template::{Counters, Template};
 
-/// The longest wait for a socket, after which a thread looks at the clock and at the others.
+/// Maximum wait for a socket, after which a thread checks the clock and the other threads.
 const TICK: Duration = Duration::from_millis(250);
 
-/// The longest latency that is told apart, in microseconds: an hour.
+/// The highest latency that the histogram distinguishes, in microseconds: an hour.
 const LATENCY_MAX_US: u64 = 3_600_000_000;
 
 pub(crate) struct Outcome {
@@ -42,7 +42,7 @@ struct Phase<'a> {
     template: &'a Template,
     counters: Counters,
     started: Instant,
-    /// The phase ends by time if this is present, and otherwise by the number of requests.
+    /// The time at which the phase ends; `None` if it ends after a number of requests.
     end: Option<Instant>,
     issued: AtomicU64,
     has_failed: AtomicBool,
@@ -75,17 +75,24 @@ fn connect(options: &Options, node: &Node) -> Result<Connection> {
 
 pub(crate) fn run(options: &Options, nodes: &[Node], test: &Test) -> Result<Outcome> {
     let mut seeds = Rng::new(options.seed);
-    let client = |node| {
-        let (connection, rng) = (connect(options, node)?, Rng::new(seeds.next_u64()));
-        Ok(Client { node, connection, rng, request: Vec::new(), awaited: 0, since: Instant::now() })
-    };
-    let mut clients =
-        nodes.iter().cycle().take(options.clients).map(client).collect::<Result<Vec<_>>>()?;
+    let mut clients = Vec::new();
+    for node in nodes.iter().cycle().take(options.clients) {
+        clients.push(Client {
+            node,
+            connection: connect(options, node)?,
+            rng: Rng::new(seeds.next_u64()),
+            request: Vec::new(),
+            awaited: 0,
+            since: Instant::now(),
+        });
+    }
     let template = &Template::new(options, &test.requests);
     let mut run = |duration: Option<Duration>| {
-        let (started, counters) = (Instant::now(), Counters::default());
-        let (end, issued, has_failed) =
-            (duration.map(|time| started + time), AtomicU64::new(0), AtomicBool::new(false));
+        let started = Instant::now();
+        let counters = Counters::default();
+        let end = duration.map(|time| started + time);
+        let issued = AtomicU64::new(0);
+        let has_failed = AtomicBool::new(false);
         Phase { options, test, template, counters, started, end, issued, has_failed }
             .run(&mut clients)
     };
@@ -100,14 +107,19 @@ impl Phase<'_> {
         let mut latencies = Histogram::new_with_bounds(1, LATENCY_MAX_US, self.options.precision)?;
         let share = clients.len().div_ceil(self.options.threads.max(1));
         let results = std::thread::scope(|scope| {
-            let threads = clients.chunks_mut(share).enumerate().map(|(index, clients)| {
+            let mut threads = Vec::new();
+            for (index, clients) in clients.chunks_mut(share).enumerate() {
                 let own = latencies.clone();
-                scope.spawn(move || {
-                    self.serve(clients, own, index == 0)
-                        .inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
-                })
-            });
-            Vec::from_iter(Vec::from_iter(threads).into_iter().map(|thread| thread.join()))
+                threads.push(scope.spawn(move || {
+                    let result = self.serve(clients, own, index == 0);
+                    if result.is_err() {
+                        // This stops the other threads.
+                        self.has_failed.store(true, Ordering::Relaxed);
+                    }
+                    result
+                }));
+            }
+            Vec::from_iter(threads.into_iter().map(|thread| thread.join()))
         });
         let time = self.started.elapsed();
         for result in results {
@@ -123,12 +135,16 @@ impl Phase<'_> {
         shows_progress: bool,
     ) -> Result<Histogram<u64>> {
         let shows_progress = shows_progress && !self.options.is_csv && stdout().is_terminal();
-        let (mut shown, mut ready) = (Instant::now(), Vec::new());
-        clients.iter_mut().try_for_each(|client| self.issue(client, Instant::now()))?;
+        let mut shown = Instant::now();
+        let mut ready = Vec::new();
+        for client in clients.iter_mut() {
+            self.issue(client, Instant::now())?;
+        }
         while clients.iter().any(|client| client.awaited > 0)
             && !self.has_failed.load(Ordering::Relaxed)
         {
-            let (now, mut wait) = (Instant::now(), TICK);
+            let now = Instant::now();
+            let mut wait = TICK;
             for client in clients.iter_mut().filter(|client| !client.request.is_empty()) {
                 client.send_if_due(now)?;
                 wait = wait.min(client.since.saturating_duration_since(now));
@@ -149,8 +165,8 @@ impl Phase<'_> {
                 }
             }
             if shows_progress && now - shown >= TICK {
-                let (count, seconds) =
-                    (self.issued.load(Ordering::Relaxed), (now - self.started).as_secs_f64());
+                let count = self.issued.load(Ordering::Relaxed);
+                let seconds = (now - self.started).as_secs_f64();
                 out::styled(&format!(
                     "\r\x1b[K{count} requests, {:.0} a second",
                     count as f64 / seconds
@@ -171,7 +187,8 @@ impl Phase<'_> {
 
     /// Gives a client its next batch, unless the phase is over.
     fn issue(&self, client: &mut Client<'_>, now: Instant) -> Result<()> {
-        let (options, length) = (self.options, self.test.requests.len());
+        let options = self.options;
+        let length = self.test.requests.len();
         let first = self.issued.fetch_add((length * options.pipeline) as u64, Ordering::Relaxed);
         client.since = match options.rate {
             0 => now,
@@ -209,9 +226,10 @@ impl Client<'_> {
         Ok(())
     }
 
-    /// Reads what has come. Returns whether that completes the batch.
+    /// Reads the available replies. Returns whether the batch is complete.
     fn receive(&mut self, now: Instant, latencies: &mut Histogram<u64>) -> Result<bool> {
-        let (client, mut count) = (&mut self.connection.client, 0);
+        let client = &mut self.connection.client;
+        let mut count = 0;
         // Under TLS, the readable bytes may be no reply, and a read may leave some behind.
         while client.receive(Duration::from_millis(1)).map_err(broken)?
             && client.stream().has_buffered()

@@ -53,7 +53,9 @@ fn run() -> Result<()> {
     loop {
         for test in &tests {
             if let Some(command) = &test.setup {
-                nodes.iter().try_for_each(|node| node.target.connect()?.ask(command).map(drop))?;
+                for node in &nodes {
+                    node.target.connect()?.ask(command)?;
+                }
             }
             let outcome = load::run(&options, &nodes, test)?;
             report::print(&options, &test.title, &outcome, nodes.len(), &settings);
@@ -90,10 +92,9 @@ fn nodes(options: &Options, connection: &mut Connection) -> Result<Vec<Node>> {
     );
     if !options.is_csv {
         say!("Cluster has {} nodes:\n", nodes.len());
-        nodes
-            .iter()
-            .enumerate()
-            .for_each(|(index, node)| say!("Node {index}: {}", node.target.address()));
+        for (index, node) in nodes.iter().enumerate() {
+            say!("Node {index}: {}", node.target.address());
+        }
         say!("");
     }
     Ok(nodes)
@@ -106,17 +107,12 @@ fn idle(options: &Options, nodes: &[Node]) -> Result<()> {
     let mut connections = connections.collect::<Result<Vec<_>>>()?;
     loop {
         for connection in &mut connections {
-            match connection
-                .client
-                .reply(Duration::ZERO)
-                .map_err(broken)?
-                .as_ref()
-                .map(|reply| reply.error())
-            {
-                Some(Some(error)) => bail!("Error from server: {}", text(error)),
-                Some(None) => warn!("Warning: a reply came without a request"),
-                None => {}
+            let reply = connection.client.reply(Duration::ZERO).map_err(broken)?;
+            let Some(reply) = reply else { continue };
+            if let Some(error) = reply.error() {
+                bail!("Error from server: {}", text(error));
             }
+            warn!("Warning: a reply came without a request");
         }
         std::thread::sleep(Duration::from_millis(250));
     }

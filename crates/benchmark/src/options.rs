@@ -24,7 +24,7 @@ pub(crate) struct Options {
     pub(crate) read_from: ReadFrom,
     pub(crate) tracks: bool,
     pub(crate) clients: usize,
-    /// 0 if the option is not given.
+    /// The value of `--threads`; 0 if it is not given.
     pub(crate) threads: usize,
     pub(crate) requests: u64,
     pub(crate) duration: Option<Duration>,
@@ -63,7 +63,8 @@ impl Options {
             precision: 3,
             ..Options::default()
         };
-        let (mut requests, mut appends_input) = (None, false);
+        let mut requests = None;
+        let mut appends_input = false;
         while let Some(option) = args.next_option().filter(|option| option != "--") {
             match &*option {
                 "--help" => {

@@ -18,7 +18,7 @@ fn ms(microseconds: u64) -> f64 {
     microseconds as f64 / 1000.0
 }
 
-/// `settings` are the values of `save` and `appendonly`, if the server tells them.
+/// Prints one result. `settings` are the values of `save` and `appendonly`, if known.
 pub(crate) fn print(
     options: &Options,
     title: &str,
@@ -57,7 +57,9 @@ pub(crate) fn print(
         say!("  cluster mode: yes ({nodes} nodes)");
     }
     for (name, value) in ["save", "appendonly"].iter().zip(settings) {
-        value.iter().for_each(|value| say!("  host configuration \"{name}\": {value}"));
+        if let Some(value) = value {
+            say!("  host configuration \"{name}\": {value}");
+        }
     }
     match options.threads {
         0 => say!("  multi-thread: no"),

@@ -1,4 +1,4 @@
-//! The bytes that a client sends at a time, with the places of their numbers and hash tags.
+//! The bytes that a client sends at a time, with the offsets of their numbers and hash tags.
 //!
 //! Every placeholder is replaced by text of its own length, so a request is encoded only once.
 
@@ -10,7 +10,8 @@ use ochre_base::slot::{SLOTS, slot_of};
 
 use crate::options::Options;
 
-/// `__rand_int__` is another number each time. Each of the others is one number per command.
+/// The placeholders for random numbers. `__rand_int__` gets a new number at each occurrence; the
+/// others get one number per command.
 const NUMBERS: [&[u8; 12]; 10] = [
     b"__rand_int__",
     b"__rand_1st__",
@@ -61,10 +62,12 @@ impl Template {
         let mut template = Template { bytes: Vec::new(), numbers: Vec::new(), tags: Vec::new() };
         for request in requests {
             let start = template.bytes.len();
-            for (index, name) in NUMBERS.iter().enumerate().filter(|_| options.keyspace > 0) {
-                let places = Vec::from_iter(find(request, *name).map(|at| start + at));
-                let groups = places.chunks(if index == 0 { 1 } else { usize::MAX });
-                template.numbers.extend(groups.map(|places| (index, places.to_vec())));
+            // Without -r, the placeholders are sent as they are.
+            let placeholders = if options.keyspace > 0 { &NUMBERS[..] } else { &[] };
+            for (index, name) in placeholders.iter().enumerate() {
+                let offsets = Vec::from_iter(find(request, *name).map(|at| start + at));
+                let groups = offsets.chunks(if index == 0 { 1 } else { usize::MAX });
+                template.numbers.extend(groups.map(|offsets| (index, offsets.to_vec())));
             }
             template.tags.extend(find(request, b"{tag}").map(|at| start + at + 1));
             template.bytes.extend(request);
@@ -84,24 +87,28 @@ impl Template {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
         let bytes = &mut out[start..];
-        for (index, places) in &self.numbers {
-            let mut number = match options.is_sequential {
-                true => counters[*index].fetch_add(1, Ordering::Relaxed) % options.keyspace,
-                false => rng.below(options.keyspace),
+        for (index, offsets) in &self.numbers {
+            let mut number = if options.is_sequential {
+                counters[*index].fetch_add(1, Ordering::Relaxed) % options.keyspace
+            } else {
+                rng.below(options.keyspace)
             };
             let mut digits = [b'0'; 12];
             for digit in digits.iter_mut().rev() {
-                (*digit, number) = (b'0' + (number % 10) as u8, number / 10);
+                *digit = b'0' + (number % 10) as u8;
+                number /= 10;
             }
-            places.iter().for_each(|at| bytes[*at..*at + 12].copy_from_slice(&digits));
+            for at in offsets {
+                bytes[*at..*at + 12].copy_from_slice(&digits);
+            }
         }
         if !slots.is_empty() {
             // Without -r, each node has one key, as a single server has.
             let slot = slots
                 [if options.keyspace > 0 { rng.below(slots.len() as u64) as usize } else { 0 }];
-            self.tags.iter().for_each(|at| {
+            for at in &self.tags {
                 bytes[*at..*at + 3].copy_from_slice(&TAGS[usize::from(slot) % SLOTS]);
-            });
+            }
         }
     }
 }

@@ -22,7 +22,7 @@ fn run(server: &Server, line: &str) -> String {
 }
 
 #[test]
-fn exactly_so_many_requests_are_sent() {
+fn the_requested_number_of_requests_is_sent() {
     let server = Server::ochre(&[]);
     assert_eq!(run(&server, "-n 20 -c 3 --csv").lines().count(), 25);
     let mut client = server.client();
@@ -49,7 +49,7 @@ fn with_a_rate_latency_counts_from_the_planned_start() {
         .stdout(std::process::Stdio::piped())
         .spawn();
     wait_until("the first request waits", || {
-        client.shown("INFO clients").contains("blocked_clients:1").then_some(())
+        client.shown("INFO clients").contains("blocked_clients:1")
     });
     std::thread::sleep(std::time::Duration::from_secs(2));
     client.line("CLIENT UNPAUSE");
@@ -73,7 +73,7 @@ fn each_node_of_a_cluster_gets_its_own_keys() {
     ));
     for (node, _) in &nodes {
         wait_until("the cluster is up", || {
-            node.client().shown("CLUSTER INFO").contains("cluster_state:ok").then_some(())
+            node.client().shown("CLUSTER INFO").contains("cluster_state:ok")
         });
     }
     run(&nodes[0].0, "--cluster -n 200 -c 4 -r 1000 -q");

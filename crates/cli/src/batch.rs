@@ -17,7 +17,7 @@ use crate::{FLAVOR, Flavor, Reported, out, say, warn};
 const READING: &str = "Reading messages... (press Ctrl-C to quit or any key to type command)\r";
 const ERASE_LINE: &str = "\x1b[K";
 
-/// One step of waiting for messages without an end.
+/// The timeout of one read in a loop that waits for messages for ever.
 const FOR_EVER: Duration = Duration::from_secs(3600);
 
 /// A session whose replies go to standard output.
@@ -89,9 +89,11 @@ pub(crate) fn insert_input(options: &Options, command: &mut Vec<Word>) -> Result
     Ok(())
 }
 
-/// Runs the lines of standard input. A lost connection fails one line, and the exit code tells.
+/// Runs the lines of standard input. A lost connection fails one line, which shows in the exit
+/// code.
 pub(crate) fn lines(options: &Options) -> Result<()> {
-    let (mut batch, mut input) = (Batch::new(options, true), Lines::default());
+    let mut batch = Batch::new(options, true);
+    let mut input = Lines::default();
     let mut is_broken = false;
     // The peers ignore `-e` for the lines of a pipe.
     batch.stops_at_error &= *FLAVOR == Flavor::Ochre;
@@ -102,12 +104,7 @@ pub(crate) fn lines(options: &Options) -> Result<()> {
         warn!("{error:#}");
     }
     loop {
-        let result =
-            batch.await_input(&input).and_then(|()| input.next()).and_then(|line| match line {
-                Some(line) => batch.run_line(&line),
-                None => Ok(false),
-            });
-        match result {
+        match batch.run_next_line(&mut input) {
             Ok(true) => {}
             Ok(false) if is_broken && *FLAVOR == Flavor::Ochre => return Err(Reported.into()),
             Ok(false) => return Ok(()),
@@ -120,15 +117,17 @@ pub(crate) fn lines(options: &Options) -> Result<()> {
     }
 }
 
-/// Splits off the number before a command, which repeats it.
+/// Splits a line into its leading repeat count and its command.
 pub(crate) fn repeats(words: &[Word]) -> Result<(i64, &[Word]), &'static str> {
-    match words.split_first().map(|(first, rest)| (text(first).parse::<i64>(), rest)) {
-        Some((Ok(count @ 1..), rest)) if !rest.is_empty() => Ok((count, rest)),
-        Some((Ok(_), rest)) if !rest.is_empty() => {
-            Err("Invalid redis-cli repeat command option value.")
+    if words.len() > 1
+        && let Ok(count) = text(&words[0]).parse::<i64>()
+    {
+        if count < 1 {
+            return Err("Invalid redis-cli repeat command option value.");
         }
-        _ => Ok((1, words)),
+        return Ok((count, &words[1..]));
     }
+    Ok((1, words))
 }
 
 impl<'a> Batch<'a> {
@@ -147,13 +146,28 @@ impl<'a> Batch<'a> {
         if self.has_failed && *FLAVOR == Flavor::Ochre { Err(Reported.into()) } else { Ok(()) }
     }
 
-    /// Returns false to end the input.
+    /// Waits for a line and runs it. Returns false at the end of the input.
+    fn run_next_line(&mut self, input: &mut Lines) -> Result<bool> {
+        self.await_input(input)?;
+        match input.next()? {
+            Some(line) => self.run_line(&line),
+            None => Ok(false),
+        }
+    }
+
+    /// Runs one line. Returns false to end the input.
     fn run_line(&mut self, line: &[u8]) -> Result<bool> {
         let Some(words) = split(line) else {
             say!("Invalid argument(s)");
             return Ok(true);
         };
-        let (count, command) = repeats(&words).inspect_err(|why| say!("{why}")).unwrap_or_default();
+        let (count, command) = match repeats(&words) {
+            Ok(repeated) => repeated,
+            Err(why) => {
+                say!("{why}");
+                return Ok(true);
+            }
+        };
         match command {
             [] => {}
             _ if begins(command, "quit") || begins(command, "exit") => return Ok(false),
@@ -177,13 +191,14 @@ impl<'a> Batch<'a> {
         Ok(true)
     }
 
-    /// Ends the input after a loss that would change the meaning of the next lines.
+    /// Runs a command. Ends the input if a lost connection would change what the next lines do.
     fn run_guarded(&mut self, command: &[Word], count: i64) -> Result<()> {
         let sets_state = ["select", "auth", "hello", "reset"].iter().any(|it| begins(command, it));
         let was_lost = self.session.has_lost_transaction;
         self.run(command, count).map_err(|error| {
             let is_final = sets_state || was_lost || self.session.has_lost_transaction;
             if is_final && !error.is::<Reported>() {
+                // `lines` stops at an `io::Error`, and goes on after other errors.
                 return io::Error::other(format!("{error:#}; the remaining lines were not run"))
                     .into();
             }
@@ -195,7 +210,10 @@ impl<'a> Batch<'a> {
         let options = self.printer.options;
         let mut left = count;
         while left != 0 {
-            left -= i64::from(left > 0);
+            // A negative count repeats for ever.
+            if left > 0 {
+                left -= 1;
+            }
             let reply = self.session.run(command, &mut self.printer)?;
             self.has_failed = reply.as_ref().is_some_and(|reply| reply.error().is_some());
             match &reply {
@@ -225,9 +243,11 @@ impl<'a> Batch<'a> {
             if input.has_line() {
                 break;
             }
-            let (stdin, stream) = (io::stdin(), self.session.connect()?.client.stream());
+            let stdin = io::stdin();
+            let stream = self.session.connect()?.client.stream();
             let mut waited =
                 [PollFd::new(&stdin, PollFlags::IN), PollFd::new(stream, PollFlags::IN)];
+            // `poll` does not see bytes that TLS has already taken from the socket.
             if !stream.has_buffered() {
                 out::styled(if shows_notice { READING } else { "" });
                 rustix::io::retry_on_intr(|| poll(&mut waited, None)).map_err(io::Error::from)?;
@@ -241,7 +261,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The lines of standard input. Unlike the standard library's buffer, this one can be asked.
+/// The lines of standard input. Unlike `Stdin`, this buffer tells whether it holds a whole line.
 #[derive(Default)]
 struct Lines {
     bytes: Vec<u8>,
@@ -259,7 +279,8 @@ impl Lines {
             if let Some(index) = self.bytes[searched..].iter().position(|byte| *byte == b'\n') {
                 break searched + index + 1;
             }
-            self.bytes.drain(..std::mem::take(&mut self.start));
+            self.bytes.drain(..self.start);
+            self.start = 0;
             searched = self.bytes.len();
             // A read of this size bypasses the standard library's buffer.
             let mut block = [0; 64 << 10];
@@ -268,7 +289,8 @@ impl Lines {
                 count => self.bytes.extend(&block[..count]),
             }
         };
-        let line = self.bytes[std::mem::replace(&mut self.start, end)..end].to_vec();
+        let line = self.bytes[self.start..end].to_vec();
+        self.start = end;
         Ok(Some(line).filter(|line| !line.is_empty()))
     }
 }

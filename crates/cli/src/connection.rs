@@ -12,7 +12,7 @@ use ochre_resp::push_command;
 use crate::target::Target;
 use crate::words::text;
 
-/// A silence without a limit is awaited in steps of this length.
+/// The timeout of one read, on a connection without a time limit.
 const STEP: Duration = Duration::from_secs(1);
 
 /// A connection that has logged in.
@@ -26,6 +26,27 @@ pub struct Connection {
 
 /// The fields of INFO.
 pub type Info = BTreeMap<String, String>;
+
+/// A server's error reply to [`Connection::ask`].
+#[derive(Debug)]
+struct Refusal {
+    address: String,
+    command: String,
+    reply: String,
+}
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Error: {} refused {}: {}", self.address, self.command, self.reply)
+    }
+}
+
+impl std::error::Error for Refusal {}
+
+/// Whether an error is a server's reply that contains `words`.
+pub(crate) fn is_refusal(error: &anyhow::Error, words: &str) -> bool {
+    error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.reply.contains(words))
+}
 
 /// The error for a connection that has failed.
 pub fn broken(error: io::Error) -> anyhow::Error {
@@ -81,13 +102,14 @@ impl Connection {
         let reply = self.call(command)?;
         match (reply.error(), command.first()) {
             (Some(error), Some(name)) => {
-                bail!("Error: {} refused {}: {}", self.address, text(name.as_ref()), text(error))
+                let address = self.address.clone();
+                Err(Refusal { address, command: text(name.as_ref()), reply: text(error) }.into())
             }
             _ => Ok(reply),
         }
     }
 
-    /// Like [`Connection::ask`], for words that are separated by blanks.
+    /// Like [`Connection::ask`], for a command whose arguments are separated by spaces.
     pub fn ask_line(&mut self, line: &str) -> Result<Value> {
         self.ask(&Vec::from_iter(line.split(' ')))
     }
@@ -97,10 +119,12 @@ impl Connection {
         &mut self,
         commands: impl IntoIterator<Item = C>,
     ) -> Result<Vec<Value>> {
-        let (mut commands, mut replies) = (commands.into_iter().peekable(), Vec::new());
+        let mut commands = commands.into_iter().peekable();
+        let mut replies = Vec::new();
         while commands.peek().is_some() {
             // A request that fits the socket's buffer cannot block while the replies pile up.
-            let (mut request, mut count) = (Vec::new(), 0);
+            let mut request = Vec::new();
+            let mut count = 0;
             while let Some(command) = commands.next_if(|_| request.len() < 64 << 10) {
                 push_command(&mut request, command.as_ref());
                 count += 1;
@@ -141,9 +165,12 @@ impl Connection {
         pattern: Option<&[u8]>,
         count: u32,
     ) -> Result<(u64, Vec<Vec<u8>>)> {
-        let (cursor, count) = (cursor.to_string(), count.to_string());
+        let cursor = cursor.to_string();
+        let count = count.to_string();
         let mut command = vec![&b"SCAN"[..], cursor.as_bytes(), b"COUNT", count.as_bytes()];
-        command.extend(pattern.into_iter().flat_map(|pattern| [&b"MATCH"[..], pattern]));
+        if let Some(pattern) = pattern {
+            command.extend([&b"MATCH"[..], pattern]);
+        }
         let reply = self.ask(&command)?;
         let (cursor, keys) = page(&reply).context("Error: the reply to SCAN is malformed")?;
         Ok((cursor, keys.iter().filter_map(Value::bytes).map(<[u8]>::to_vec).collect()))
@@ -187,8 +214,10 @@ pub type Shard = (std::ops::RangeInclusive<u16>, Vec<Target>);
 pub fn shards(connection: &mut Connection, target: &Target) -> Result<Vec<Shard>> {
     let node = |node: &Value| {
         let [host, port, ..] = node.items()? else { return None };
-        let host = Some(string(host)).filter(|host| !host.is_empty() && host != "?");
-        Some(target.at(host.as_deref().unwrap_or(&target.host), string(port).parse().ok()?))
+        let host = string(host);
+        // A node may not know its own address.
+        let host = if host.is_empty() || host == "?" { &target.host } else { &host };
+        Some(target.at(host, string(port).parse().ok()?))
     };
     let shard = |entry: &Value| {
         let [first, last, nodes @ ..] = entry.items()? else { return None };

@@ -1,7 +1,7 @@
 //! Matches typed words against a command's syntax, and finds what may follow.
 //!
 //! Optional arguments that stand together may come in any order. Matching is greedy and never goes
-//! back, so a hint is a help and no judgement.
+//! back, so a valid command may fail to match.
 
 use crate::table::{Argument, Table};
 use crate::words::{Word, spans};
@@ -15,13 +15,21 @@ pub(crate) struct Progress<'a> {
     rest: Vec<String>,
     /// The values and tokens that the next word may be, if all words fit.
     pub(crate) next: Vec<&'a Argument>,
-    /// Whether the last argument lacks a word.
+    /// Whether the last argument is incomplete and needs another word.
     is_open: bool,
 }
 
 impl Argument {
-    fn has(&self, flag: char) -> bool {
-        self.flags.contains(flag)
+    fn is_optional(&self) -> bool {
+        self.flags.contains('?')
+    }
+
+    fn repeats(&self) -> bool {
+        self.flags.contains('+')
+    }
+
+    fn repeats_token(&self) -> bool {
+        self.flags.contains('t')
     }
 
     /// The syntax without the token.
@@ -36,16 +44,21 @@ impl Argument {
     }
 
     fn repetition(&self) -> String {
-        let token = if self.has('t') { &*self.token } else { "" };
-        if self.has('+') { format!("[{} ...]", join([token, &self.body()])) } else { String::new() }
+        let token = if self.repeats_token() { &*self.token } else { "" };
+        if self.repeats() {
+            format!("[{} ...]", join([token, &self.body()]))
+        } else {
+            String::new()
+        }
     }
 
     fn syntax(&self) -> String {
         let once = join([&*self.token, &self.body(), &self.repetition()]);
-        if self.has('?') { format!("[{once}]") } else { once }
+        if self.is_optional() { format!("[{once}]") } else { once }
     }
 
-    /// The arguments that can stand first in this one. One with a token stands for the token.
+    /// The arguments that can come first within this argument. A returned argument with a token
+    /// represents that token.
     fn beginnings(&self, with_token: bool) -> Vec<&Argument> {
         match &*self.kind {
             _ if with_token && !self.token.is_empty() => vec![self],
@@ -84,24 +97,24 @@ impl Argument {
     /// Matches all occurrences. `words` is not empty.
     fn matches(&self, words: &[Word]) -> Option<Progress<'_>> {
         let mut progress = self.once(words, true)?;
-        if !self.has('+') {
+        if !self.repeats() {
             return Some(progress);
         }
         while progress.used < words.len()
-            && let Some(again) = self.once(&words[progress.used..], self.has('t'))
+            && let Some(again) = self.once(&words[progress.used..], self.repeats_token())
         {
             progress = Progress { used: progress.used + again.used, ..again };
         }
         // The peers close the bracket of an optional repetition twice.
-        progress.rest.push(self.repetition() + if self.has('?') { "]" } else { "" });
+        progress.rest.push(self.repetition() + if self.is_optional() { "]" } else { "" });
         if !progress.is_open {
-            progress.next.extend(self.beginnings(self.has('t')));
+            progress.next.extend(self.beginnings(self.repeats_token()));
         }
         Some(progress)
     }
 }
 
-/// Bounds such as `-`, `(1` and `$` count as numbers.
+/// Whether a typed word may be a number. Range bounds such as `-`, `(1` and `$` count too.
 fn may_be_number(word: &[u8]) -> bool {
     !word.first().is_some_and(u8::is_ascii_alphabetic) || word.eq_ignore_ascii_case(b"inf")
 }
@@ -110,12 +123,12 @@ fn join<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
     Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ")
 }
 
-/// The beginnings of the arguments up to the first that is required.
+/// The values and tokens that can come first in `arguments`, up to the first required argument.
 fn beginnings<'a>(arguments: impl IntoIterator<Item = &'a Argument>) -> Vec<&'a Argument> {
     let mut found = Vec::new();
     for argument in arguments {
         found.extend(argument.beginnings(true));
-        if !argument.has('?') {
+        if !argument.is_optional() {
             break;
         }
     }
@@ -124,9 +137,11 @@ fn beginnings<'a>(arguments: impl IntoIterator<Item = &'a Argument>) -> Vec<&'a 
 
 /// Matches as many words as fit.
 pub(crate) fn sequence<'a>(arguments: &'a [Argument], words: &[Word]) -> Progress<'a> {
-    let (mut left, mut progress) = (Vec::from_iter(arguments), Progress::default());
+    let mut left = Vec::from_iter(arguments);
+    let mut progress = Progress::default();
     while progress.used < words.len() {
-        let required = left.iter().position(|argument| !argument.has('?')).unwrap_or(usize::MAX);
+        let required =
+            left.iter().position(|argument| !argument.is_optional()).unwrap_or(usize::MAX);
         let mut candidates = left.iter().take(required.saturating_add(1)).enumerate();
         let rest = &words[progress.used..];
         let Some((index, step)) =
@@ -135,14 +150,18 @@ pub(crate) fn sequence<'a>(arguments: &'a [Argument], words: &[Word]) -> Progres
             return progress;
         };
         // A required argument ends the options before it.
-        left.drain(if index == required { 0 } else { index }..=index);
+        if index == required {
+            left.drain(..=index);
+        } else {
+            left.remove(index);
+        }
         progress = Progress { used: progress.used + step.used, ..step };
     }
     progress.rest.extend(left.iter().map(|argument| argument.syntax()));
     if !progress.is_open {
         progress.next.extend(beginnings(left.iter().copied()));
     }
-    progress.is_open |= left.iter().any(|argument| !argument.has('?'));
+    progress.is_open |= left.iter().any(|argument| !argument.is_optional());
     progress
 }
 
@@ -151,13 +170,14 @@ pub(crate) fn syntax(arguments: &[Argument]) -> String {
     join(sequence(arguments, &[]).rest.iter().map(String::as_str))
 }
 
-/// The words of a line that a blank has ended.
+/// The words of a line that are completely typed, meaning followed by a space.
 pub(crate) fn finished_words(line: &str) -> Vec<Word> {
     let finished = spans(line.as_bytes()).into_iter().filter(|span| span.range.end < line.len());
     finished.map(|span| span.word(line.as_bytes(), true).unwrap_or_default()).collect()
 }
 
-/// The syntax that may follow the finished words of `line`, as the peers show it.
+/// The syntax hint for the rest of `line`, after its complete words, as redis-cli and valkey-cli
+/// show it.
 pub(crate) fn hint(table: &Table, line: &str) -> String {
     let words = finished_words(line);
     let Some((command, count)) = table.find(&words) else { return String::new() };
@@ -171,12 +191,17 @@ pub(crate) fn hint(table: &Table, line: &str) -> String {
 /// Removes closing brackets that have no opening one.
 pub(crate) fn balanced(hint: &str) -> String {
     let mut depth = 0;
-    let is_kept = |character: &char| {
-        let is_stray = *character == ']' && depth == 0;
-        depth += i32::from(*character == '[') - i32::from(*character == ']' && !is_stray);
-        !is_stray
-    };
-    hint.chars().filter(is_kept).collect()
+    let mut kept = String::new();
+    for character in hint.chars() {
+        match character {
+            '[' => depth += 1,
+            ']' if depth == 0 => continue,
+            ']' => depth -= 1,
+            _ => {}
+        }
+        kept.push(character);
+    }
+    kept
 }
 
 #[cfg(test)]
@@ -185,7 +210,7 @@ mod tests {
     use crate::table::OCHRE;
 
     #[test]
-    fn hints_show_what_is_left() {
+    fn a_hint_shows_the_remaining_arguments() {
         for (line, expected) in [
             ("hset ", "key field value [field value ...]"),
             ("HSET h a 1 b ", "value [field value ...]"),
@@ -201,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_word_is_known() {
+    fn matching_lists_the_arguments_that_may_follow() {
         let next = |line: &str| {
             let words = finished_words(line);
             let progress = sequence(&OCHRE.find(&words).unwrap().0.arguments, &words[1..]);

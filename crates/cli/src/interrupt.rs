@@ -12,6 +12,7 @@ static PRESSED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 pub(crate) fn catch() {
     PRESSED.get_or_init(|| {
         let pressed = Arc::new(AtomicBool::new(false));
+        // The handlers run in this order, so only a second Ctrl-C finds the flag set.
         let caught = flag::register_conditional_default(SIGINT, pressed.clone())
             .and_then(|_| flag::register(SIGINT, pressed.clone()));
         if let Err(error) = caught {

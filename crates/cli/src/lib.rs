@@ -35,14 +35,15 @@ use anyhow::Result;
 
 use options::{Mode, Options};
 
-/// The program that the tool stands in for, by the name that it was called by.
+/// The program to imitate, chosen by the name under which this tool was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flavor {
-    /// Any other name. Error replies and failed logins end the program with the exit code 1.
+    /// Invoked as neither `redis-*` nor `valkey-*`. Error replies and failed logins end the program
+    /// with exit code 1.
     Ochre,
-    /// `redis-*`.
+    /// Invoked as `redis-*`.
     Redis,
-    /// `valkey-*`.
+    /// Invoked as `valkey-*`.
     Valkey,
 }
 

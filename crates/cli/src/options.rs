@@ -15,7 +15,7 @@ use crate::{out, say, variable, warn};
 
 const HELP: &str = include_str!("help.txt");
 
-/// The one thing that a run does.
+/// The client's mode of operation, chosen on the command line.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) enum Mode {
     /// Runs the command of the command line, or those of standard input.
@@ -42,10 +42,10 @@ pub(crate) enum Mode {
     Eval(PathBuf),
     Compare(String),
     SwitchCheck(String),
-    /// The address of a sentinel.
+    /// `--hand-over`, with the address of a sentinel.
     HandOver(String),
     Doctor,
-    /// The deletion to undo; `None` lists them.
+    /// `--recover`, with the mass deletion to undo; `None` lists the deletions.
     Recover(Option<String>),
     TestHint(String),
     TestHintFile(PathBuf),
@@ -58,7 +58,7 @@ pub(crate) struct Options {
     /// The command, or the arguments of `--eval` or `--cluster`.
     pub(crate) command: Vec<Word>,
     pub(crate) style: Style,
-    /// `-r`; negative for ever.
+    /// `-r`: the number of runs of the command; negative for no end.
     pub(crate) repeat: i64,
     pub(crate) interval: Duration,
     /// `-x`: standard input is the last argument.
@@ -66,16 +66,16 @@ pub(crate) struct Options {
     /// `-X`: standard input replaces this argument.
     pub(crate) input_tag: Option<Word>,
     pub(crate) follows_redirects: bool,
-    /// `-e`.
+    /// `-e`: an error reply ends the program.
     pub(crate) fails_on_error: bool,
     pub(crate) has_quoted_input: bool,
     pub(crate) shows_pushes: bool,
-    /// `-2`.
+    /// `-2`: the client does not switch to RESP3 by itself.
     pub(crate) keeps_resp2: bool,
     pub(crate) is_verbose: bool,
-    /// `--dry-run`.
+    /// `--dry-run`: a recovery only counts its keys.
     pub(crate) is_dry_run: bool,
-    /// `--inexact`.
+    /// `--inexact`: a recovery may use a snapshot or an interrupted AOF.
     pub(crate) accepts_inexact: bool,
     pub(crate) pattern: Option<Word>,
     pub(crate) count: Option<u32>,
@@ -130,9 +130,11 @@ impl Options {
             ..Options::default()
         };
         options.cluster.yes = variable("CLUSTER_YES").is_some_and(|value| value == "1");
-        (options.cluster.threshold, options.cluster.timeout_ms) = (2.0, 60_000);
+        options.cluster.threshold = 2.0;
+        options.cluster.timeout_ms = 60_000;
         options.cluster.pipeline = 100;
-        let (mut asks_password, mut warns) = (false, true);
+        let mut asks_password = false;
+        let mut warns = true;
         while let Some(option) = args.next_option() {
             match &*option {
                 "--help" | "-h" if option == "--help" || args.words.is_empty() => {

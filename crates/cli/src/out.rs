@@ -45,7 +45,8 @@ pub fn write(bytes: &[u8]) {
     if *IS_TERMINAL { styled(&harmless(bytes)) } else { emit(bytes) }
 }
 
-/// Writes the tool's own control sequences. Foreign parts of `text` must be [`harmless`].
+/// Writes text with the tool's own control sequences. Untrusted parts of `text` must be
+/// [`harmless`].
 pub fn styled(text: &str) {
     emit(text.as_bytes());
 }
@@ -54,6 +55,7 @@ fn emit(bytes: &[u8]) {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Ok(()) => {}
+        // 141 is the status that a shell reports after SIGPIPE: 128 + 13.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(141),
         Err(error) => {
             warn!("Error writing the output: {}", ochre_net::client::reason(&error));
@@ -72,6 +74,7 @@ pub fn write_error(bytes: &[u8]) {
 
 /// Whether a character shows as itself, and changes nothing around it.
 pub fn is_printable(character: char) -> bool {
+    // Zero-width characters, line separators and the controls of bidirectional text.
     let is_invisible =
         matches!(character, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
             || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}');
@@ -109,7 +112,8 @@ pub(crate) fn escape(bytes: &[u8], text: &mut String) {
     }
 }
 
-/// Whether output is formatted for a person. The peers' tests set `FAKETTY`.
+/// Whether output is formatted for a person. The test suites of Redis and Valkey force this with
+/// `FAKETTY`.
 pub(crate) fn is_for_a_person() -> bool {
     *IS_TERMINAL || std::env::var_os("FAKETTY").is_some()
 }
@@ -130,7 +134,9 @@ pub(crate) fn ask_password(question: &str) -> Result<Vec<u8>> {
     }
     let mut line = Vec::new();
     io::stdin().lock().read_until(b'\n', &mut line)?;
-    line.truncate(line.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1));
+    while matches!(line.last(), Some(b'\r' | b'\n')) {
+        line.pop();
+    }
     if hidden.is_some() {
         write_error(b"\n");
     }
@@ -141,7 +147,7 @@ pub(crate) fn ask_password(question: &str) -> Result<Vec<u8>> {
 pub(crate) struct TerminalMode(Termios);
 
 impl TerminalMode {
-    /// Returns `None` if standard input is no terminal.
+    /// Turns these modes off. Returns `None` if standard input is not a terminal.
     pub(crate) fn without(modes: LocalModes) -> Option<TerminalMode> {
         let before = termios::tcgetattr(io::stdin()).ok()?;
         let mut changed = before.clone();

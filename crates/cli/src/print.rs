@@ -59,9 +59,11 @@ impl Style {
             ["LC_ALL", "LC_CTYPE", "LANG"].iter().filter_map(|name| std::env::var(name).ok());
         let is_utf8 =
             |locale: String| locale.to_ascii_lowercase().replace('-', "").contains("utf8");
+        // The first variable that is set decides, as in POSIX.
         let shows_text =
             *out::IS_TERMINAL && locale.filter(|it| !it.is_empty()).take(1).any(is_utf8);
-        let (between_elements, after_reply) = ("\n".into(), "\n".into());
+        let between_elements = "\n".into();
+        let after_reply = "\n".into();
         Style { format, between_elements, after_reply, shows_text, ..Style::default() }
     }
 
@@ -153,9 +155,13 @@ impl Style {
     }
 
     fn string(&self, bytes: &[u8], indent: &str) -> String {
-        let json = str::from_utf8(bytes).ok().filter(|_| self.indents_json);
-        json.and_then(|json| indented(json, indent))
-            .unwrap_or_else(|| quote(bytes, self.shows_text))
+        if self.indents_json
+            && let Ok(json) = str::from_utf8(bytes)
+            && let Some(laid_out) = indented(json, indent)
+        {
+            return laid_out;
+        }
+        quote(bytes, self.shows_text)
     }
 
     fn list(&self, items: &[Value], mark: char, kind: &str, indent: &str, out: &mut Vec<u8>) {
@@ -168,6 +174,7 @@ impl Style {
     fn map(&self, entries: &[(Value, Value)], indent: &str, out: &mut Vec<u8>) {
         numbered(entries, '#', indent, out, |(key, value), inner, out| {
             self.standard(key, inner, out);
+            // The value follows on the key's line, so the line end goes.
             out.pop();
             out.extend(b" => ");
             if has_several_lines(value) {
@@ -306,9 +313,13 @@ pub(crate) fn quote(bytes: &[u8], shows_text: bool) -> String {
 
 /// Lays out a JSON object or array on several lines. Returns `None` if its brackets do not match.
 fn indented(json: &str, indent: &str) -> Option<String> {
-    let (mut laid_out, mut depth, mut in_string) = (String::new(), 0usize, false);
+    let mut laid_out = String::new();
+    let mut depth = 0usize;
+    let mut in_string = false;
     let mut characters = json.trim().chars().peekable();
-    characters.peek().filter(|first| matches!(first, '{' | '['))?;
+    if !matches!(characters.peek(), Some('{' | '[')) {
+        return None;
+    }
     let line = |depth: usize| format!("\n{indent}{}", "  ".repeat(depth.min(40)));
     while let Some(character) = characters.next() {
         match character {

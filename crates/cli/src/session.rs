@@ -16,10 +16,10 @@ use crate::connection::{Connection, broken, string};
 use crate::target::Target;
 use crate::words::{Word, begins, text};
 
-/// Interval at which the observer hears of a reply that has not come.
+/// Interval between the calls of [`Observer::waiting`].
 const TICK: Duration = Duration::from_millis(100);
 
-/// Redirections that one command follows.
+/// Maximum number of redirections that one command follows.
 const REDIRECTS_MAX: usize = 16;
 
 /// The prefixes of SUBSCRIBE and UNSUBSCRIBE for channels, patterns and shard channels.
@@ -29,10 +29,11 @@ const KINDS: [&str; 3] = ["", "p", "s"];
 pub(crate) trait Observer {
     /// A message or confirmation of a subscription, or a line of MONITOR.
     fn message(&mut self, message: &Value);
-    /// Any other push.
+    /// Handles a push that does not belong to a subscription.
     fn push(&mut self, push: &Value);
     fn redirected(&mut self, slot: &str, address: &str);
-    /// The reply has not come yet. An error gives up the command and its connection.
+    /// Called periodically while the reply is awaited. Returning an error abandons the command and
+    /// its connection.
     fn waiting(&mut self, _session: &Session, _time: Duration) -> Result<()> {
         Ok(())
     }
@@ -68,7 +69,10 @@ impl Session {
 
     /// Returns the connection, and opens it if there is none.
     pub(crate) fn connect(&mut self) -> Result<&mut Connection> {
-        let connection = self.connection.take().map_or_else(|| self.target.connect(), Ok)?;
+        let connection = match self.connection.take() {
+            Some(open) => open,
+            None => self.target.connect()?,
+        };
         Ok(self.connection.insert(connection))
     }
 
@@ -79,7 +83,9 @@ impl Session {
     }
 
     fn forget_modes(&mut self) {
-        (self.transaction, self.is_monitoring, self.subscriptions) = Default::default();
+        self.transaction = None;
+        self.is_monitoring = false;
+        self.subscriptions = Default::default();
         self.is_watching = false;
     }
 
@@ -105,30 +111,41 @@ impl Session {
             let way_out = if is_end { "" } else { " DISCARD ends it." };
             bail!("The command was not sent, because its transaction is lost.{way_out}");
         }
-        self.follow(command, observer).inspect_err(|_| {
+        let result = self.follow(command, observer);
+        if result.is_err() {
             self.disconnect();
-            self.has_lost_transaction |= is_any(&["multi", "watch"]);
-            self.has_lost_transaction &= !is_end;
-        })
+            if is_end {
+                self.has_lost_transaction = false;
+            } else if is_any(&["multi", "watch"]) {
+                // The transaction has not begun, but the next commands rely on it.
+                self.has_lost_transaction = true;
+            }
+        }
+        result
     }
 
     /// Sends a command, and follows its redirections.
     fn follow(&mut self, command: &[Word], observer: &mut impl Observer) -> Result<Option<Value>> {
-        let (mut is_asking, mut redirects) = (false, 0);
+        let mut is_asking = false;
+        let mut redirects = 0;
         loop {
             let reply = self.exchange(command, is_asking, observer)?;
             let error = reply.as_ref().and_then(Value::error).map(text).unwrap_or_default();
             let follows =
                 self.follows_redirects && !self.is_in_transaction() && redirects < REDIRECTS_MAX;
             match *Vec::from_iter(error.split(' ')) {
+                // An address with a slash may be a URI, which could turn TLS off.
                 [kind @ ("MOVED" | "ASK"), slot, address] if follows && !address.contains('/') => {
                     self.target = self.target.at_address(address)?;
                     observer.redirected(slot, &self.target.address());
                     self.disconnect();
-                    (is_asking, redirects) = (kind == "ASK", redirects + 1);
+                    is_asking = kind == "ASK";
+                    redirects += 1;
                 }
                 _ => {
-                    reply.iter().for_each(|reply| self.note(command, reply));
+                    if let Some(reply) = &reply {
+                        self.note(command, reply);
+                    }
                     return Ok(reply);
                 }
             }
@@ -147,9 +164,11 @@ impl Session {
             connection.ask_line("ASKING")?;
         }
         connection.send(command)?;
-        let (started, mut ticked) = (Instant::now(), Instant::now());
+        let started = Instant::now();
+        let mut ticked = Instant::now();
         loop {
             match self.next(TICK) {
+                // A successful SHUTDOWN closes the connection without a reply.
                 Err(_) if begins(command, "shutdown") => {
                     self.disconnect();
                     return Ok(None);
@@ -176,7 +195,8 @@ impl Session {
         if let Some(value) = client.received_reply().map_err(broken)? {
             return Ok(Some(value));
         }
-        client.receive(wait).and_then(|_| client.received_reply()).map_err(broken)
+        client.receive(wait).map_err(broken)?;
+        client.received_reply().map_err(broken)
     }
 
     /// Passes on one value that came without a command. Returns false if none came within `wait`.
@@ -197,6 +217,7 @@ impl Session {
         else {
             return 0;
         };
+        // Without names, UNSUBSCRIBE confirms each subscription, or once if there is none.
         if command.len() > 1 { command.len() - 1 } else { self.subscriptions[kind].len().max(1) }
     }
 
@@ -217,8 +238,11 @@ impl Session {
         if let Some((kind, subscribes)) = subscription_kind(&name) {
             let channel = items[1].bytes().unwrap_or_default();
             let names = &mut self.subscriptions[kind];
-            let _is_news =
-                if subscribes { names.insert(channel.to_vec()) } else { names.remove(channel) };
+            if subscribes {
+                names.insert(channel.to_vec());
+            } else {
+                names.remove(channel);
+            }
             observer.message(value);
             return Arrival::Confirmation;
         }
@@ -241,13 +265,14 @@ impl Session {
         let name = command.first().map(|name| text(name).to_lowercase()).unwrap_or_default();
         // Even a refused EXEC ends the transaction.
         let is_end = name == "exec" || name == "discard" && reply.error().is_none();
-        if let Some(queued) = self.transaction.take_if(|_| is_end) {
+        if is_end && let Some(queued) = self.transaction.take() {
             self.is_watching = false;
             let replies = reply.items().unwrap_or_default();
-            return queued
-                .iter()
-                .zip(replies)
-                .for_each(|(command, reply)| self.note(command, reply));
+            // A queued command such as SELECT takes effect only now.
+            for (command, reply) in queued.iter().zip(replies) {
+                self.note(command, reply);
+            }
+            return;
         }
         match (&*name, command.get(1..).unwrap_or_default(), &mut self.transaction) {
             _ if reply.error().is_some() => {}
@@ -259,20 +284,22 @@ impl Session {
             ("monitor", ..) => self.is_monitoring = true,
             ("select", [db], _) => self.target.db = text(db).parse().unwrap_or(0),
             ("auth", [login @ .., password], _) => {
-                (self.target.user, self.target.password) =
-                    (login.first().cloned(), Some(password.clone()));
+                self.target.user = login.first().cloned();
+                self.target.password = Some(password.clone());
             }
             ("hello", args, _) => {
                 self.target.resp3 = matches!(reply, Value::Map(_));
                 if let Some(login) = args.windows(3).find(|words| begins(words, "auth")) {
-                    (self.target.user, self.target.password) =
-                        (Some(login[1].clone()), Some(login[2].clone()));
+                    self.target.user = Some(login[1].clone());
+                    self.target.password = Some(login[2].clone());
                 }
             }
             ("reset", ..) => {
                 self.forget_modes();
-                (self.target.db, self.target.resp3, self.target.user, self.target.password) =
-                    Default::default();
+                self.target.db = 0;
+                self.target.resp3 = false;
+                self.target.user = None;
+                self.target.password = None;
             }
             _ => {}
         }

@@ -40,9 +40,10 @@ pub struct Command {
     pub group: String,
     /// The version that introduced the command.
     pub since: String,
-    /// `*` if the command always has a secret, or else the words that announce one.
+    /// The keywords that introduce a secret argument, or `*` if the command always contains a
+    /// secret.
     pub secret: String,
-    /// One sentence.
+    /// A one-sentence description of the command.
     pub summary: String,
     /// The syntax.
     pub arguments: Vec<Argument>,
@@ -68,7 +69,7 @@ pub struct Argument {
 pub struct Directive {
     /// The default value.
     pub default: String,
-    /// The feature that any other value needs, and that Ochre lacks; empty if none.
+    /// The feature that a non-default value needs and Ochre lacks; empty if none.
     pub missing: String,
 }
 
@@ -84,8 +85,10 @@ impl Table {
             match (depth, next()) {
                 (0, kind) if kind == "command" => {
                     let entry = table.commands.entry(next()).or_default();
-                    (entry.group, entry.since, entry.secret, entry.summary) =
-                        (next(), next(), next(), next());
+                    entry.group = next();
+                    entry.since = next();
+                    entry.secret = next();
+                    entry.summary = next();
                     command = Some(entry);
                 }
                 (0, kind) if kind == "directive" => {
@@ -104,7 +107,9 @@ impl Table {
                         flags: next(),
                         parts: Vec::new(),
                     };
-                    siblings.into_iter().for_each(|siblings| siblings.push(argument.clone()));
+                    if let Some(siblings) = siblings {
+                        siblings.push(argument);
+                    }
                 }
             }
         }
@@ -145,16 +150,18 @@ impl Table {
             self.commands
                 .entry(line(Some(name)).replace('|', " ").to_lowercase())
                 .or_insert(command);
-            field(doc, "subcommands").into_iter().for_each(|inner| self.add_docs(inner));
+            if let Some(inner) = field(doc, "subcommands") {
+                self.add_docs(inner);
+            }
         }
     }
 
     /// Removes the options that Valkey lacks.
     pub(crate) fn fit_valkey(&mut self) {
         let arguments = self.commands.get_mut("set").into_iter().flat_map(|set| &mut set.arguments);
-        arguments.for_each(|choice| {
+        for choice in arguments {
             choice.parts.retain(|it| !["IFNE", "IFDEQ", "IFDNE"].contains(&&*it.token));
-        });
+        }
     }
 
     /// The command that `words` begin with, and the number of words in its name.
@@ -221,7 +228,9 @@ mod tests {
         let secrets = "AUTH x; hello 3 auth u x; acl setuser u >x; config set port 1 RequirePass x; auht x; \
                        migrate h 1 k 0 1 AUTH2 u x; sentinel set m auth-pass x; acl setusr u >x; \
                        'auth x'; config set 'requirepass x'; hello 3 u x";
-        secrets.split(';').for_each(|line| assert!(is_secret(line), "{line}"));
+        for line in secrets.split(';') {
+            assert!(is_secret(line), "{line}");
+        }
         for line in
             ["hello 3", "config set port 1", "set auth x", "acl whoami", "migrate h 1 k 0 1"]
         {

@@ -131,7 +131,8 @@ pub struct Target {
     is_insecure: bool,
     sni: Option<String>,
     tls: tls::Options,
-    /// Built on first use, because reading the system's certificates takes milliseconds.
+    /// The TLS connector. Built on first use, because reading the system's certificates takes
+    /// milliseconds.
     connector: Arc<OnceLock<Connector>>,
 }
 
@@ -189,6 +190,7 @@ impl Target {
             self.password = Some(percent_decode(password)?);
         }
         let (address, db) = place.split_once('/').unwrap_or((place, ""));
+        // A colon inside brackets belongs to an IPv6 address.
         let (host, port) = match address.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
             Some((host, port)) => (host, port.parse().context("Invalid port in the URI")?),
             None => (address, self.port),
@@ -205,13 +207,16 @@ impl Target {
         Target { host: host.trim_matches(['[', ']']).into(), port, socket: None, ..self.clone() }
     }
 
-    /// Like [`Target::at`], for `HOST:PORT`. An empty host is this one. A URI brings its own login.
+    /// Like [`Target::at`], for `HOST:PORT`. An empty host means this target's host. A URI supplies
+    /// its own credentials.
     pub fn at_address(&self, address: &str) -> Result<Target> {
         if address.contains("://") {
             let mut target =
                 Target { uses_tls: false, user: None, password: None, port: 6379, ..self.clone() };
-            return target.set_uri(address).map(|()| target);
+            target.set_uri(address)?;
+            return Ok(target);
         }
+        // CLUSTER NODES appends the bus port after an `@`.
         let parts = address.split('@').next().and_then(|address| address.rsplit_once(':'));
         let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) =
@@ -282,7 +287,10 @@ impl Target {
     fn open_tcp(&self, connector: Option<&Connector>) -> io::Result<Stream> {
         let mut result = Err(io::Error::other("the host has no address"));
         for address in self.resolve()? {
-            result = result.or_else(|_| self.dial(&address));
+            result = self.dial(&address);
+            if result.is_ok() {
+                break;
+            }
         }
         let tcp = result?;
         tcp.set_nodelay(true)?;
@@ -315,10 +323,10 @@ impl Target {
             rustix::net::connect(&socket, address)?;
             return Ok(socket.into());
         }
-        self.timeout.map_or_else(
-            || TcpStream::connect(address),
-            |limit| TcpStream::connect_timeout(address, limit),
-        )
+        match self.timeout {
+            Some(limit) => TcpStream::connect_timeout(address, limit),
+            None => TcpStream::connect(address),
+        }
     }
 
     fn connector(&self) -> Result<&Connector> {

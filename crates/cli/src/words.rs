@@ -17,17 +17,20 @@ pub type Word = Vec<u8>;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) range: Range<usize>,
-    /// The ends of its closed quotes.
+    /// The positions at which the word's quoted sections end.
     closings: Vec<usize>,
     /// Whether the line ends inside a quote of this word.
     pub(crate) is_open: bool,
 }
 
 pub(crate) fn spans(line: &[u8]) -> Vec<Span> {
-    let (mut spans, mut at) = (Vec::new(), 0);
+    let mut spans = Vec::new();
+    let mut at = 0;
     while let Some(blanks) = line[at..].iter().position(|byte| !byte.is_ascii_whitespace()) {
         at += blanks;
-        let (start, mut quote, mut closings) = (at, None, Vec::new());
+        let start = at;
+        let mut quote = None;
+        let mut closings = Vec::new();
         while let Some(&byte) =
             line.get(at).filter(|byte| quote.is_some() || !byte.is_ascii_whitespace())
         {
@@ -49,21 +52,25 @@ pub(crate) fn spans(line: &[u8]) -> Vec<Span> {
 }
 
 impl Span {
-    /// The unquoted word. `continues` lets it go on after a closing quote, as Valkey does.
+    /// The unquoted word. With `continues`, the word may extend past a closing quote, as in Valkey.
     pub(crate) fn word(&self, line: &[u8], continues: bool) -> Option<Word> {
         let ends = self.closings.iter().copied().filter(|_| continues).chain([self.range.end]);
-        let (mut word, mut start) = (Word::new(), self.range.start);
+        let mut word = Word::new();
+        let mut start = self.range.start;
         for end in ends {
-            let (mut part, mut args) = (line[start..end].to_vec(), Args::default());
+            let mut part = line[start..end].to_vec();
+            let mut args = Args::default();
             split_in_place(&mut part, &mut args).ok()?;
-            args.iter().for_each(|arg| word.extend(&part[arg.range()]));
+            for arg in &args {
+                word.extend(&part[arg.range()]);
+            }
             start = end;
         }
         Some(word)
     }
 }
 
-/// Returns `None` if the quotes are unbalanced.
+/// Splits a line into unquoted words. Returns `None` if the quotes are unbalanced.
 pub(crate) fn split(line: &[u8]) -> Option<Vec<Word>> {
     spans(line).iter().map(|span| span.word(line, *FLAVOR == Flavor::Valkey)).collect()
 }

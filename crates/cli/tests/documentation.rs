@@ -26,7 +26,8 @@ fn secret(name: &str, candidates: &[&str]) -> String {
 }
 
 fn table() -> Table {
-    let (server, mut table) = (Ochre::start().unwrap(), Table::default());
+    let server = Ochre::start().unwrap();
+    let mut table = Table::default();
     let mut client = Client::connect(server.port().unwrap());
     table.add_docs(&client.line("COMMAND DOCS"));
     table.categories = client.line("ACL CAT").items().unwrap().iter().map(string).collect();
@@ -42,16 +43,16 @@ fn table() -> Table {
             candidates.push(name);
         }
     }
-    table
-        .commands
-        .iter_mut()
-        .for_each(|(name, command)| command.secret = secret(name, &candidates));
+    for (name, command) in &mut table.commands {
+        command.secret = secret(name, &candidates);
+    }
     table
 }
 
 #[test]
 fn the_clients_table_is_up_to_date() {
-    let (path, table) = (concat!(env!("CARGO_MANIFEST_DIR"), "/src/commands.txt"), table());
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/commands.txt");
+    let table = table();
     if std::env::var_os("OCHRE_UPDATE_DOCS").is_some() {
         std::fs::write(path, table.to_text()).unwrap();
     }

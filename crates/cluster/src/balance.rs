@@ -30,7 +30,7 @@ pub struct Transfer {
 struct Share {
     /// The slots, by weight.
     slots: BTreeSet<(u64, u16)>,
-    /// The sum of the weights that is due to the primary.
+    /// The total slot weight that the primary should have.
     due: u64,
     /// The sum of the slots' weights, minus `due`.
     excess: i128,
@@ -39,19 +39,21 @@ struct Share {
 impl Share {
     /// Picks the best slot to move to a primary that is lighter by `gap`, which must not be 0.
     fn best(&self, gap: u64) -> Option<(u64, u16)> {
+        debug_assert!(gap > 0);
         let half = self.slots.range(..=(gap / 2, u16::MAX)).next_back();
         let half = half.filter(|(weight, _)| *weight > 0);
         half.or_else(|| self.slots.range((gap / 2 + 1, 0)..(gap, 0)).next()).copied()
     }
 }
 
-/// Plans transfers between primaries. `owned` lists each primary's slots with their weights. The
-/// primaries' shares are in the proportion of `parts`, whose sum is not 0, within `tolerance` percent.
+/// Plans slot transfers that balance the primaries. `owned` lists each primary's slots with their
+/// weights. `parts` gives each primary's relative share, and must not sum to 0. `tolerance` is the
+/// allowed deviation in percent.
 pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Transfer> {
     let sum =
         |slots: &Vec<(u16, u64)>| slots.iter().map(|(_, weight)| u128::from(*weight)).sum::<u128>();
-    let (total, all_parts): (u128, u128) =
-        (owned.iter().map(sum).sum(), parts.iter().copied().map(u128::from).sum());
+    let total: u128 = owned.iter().map(sum).sum();
+    let all_parts: u128 = parts.iter().copied().map(u128::from).sum();
     let mut shares = Vec::from_iter(owned.iter().zip(parts).map(|(slots, part)| {
         let due = (total * u128::from(*part) / all_parts.max(1)) as u64;
         let excess = sum(slots) as i128 - i128::from(due);
@@ -69,11 +71,11 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
     for from in drained {
         // One taker is filled before the next, so that neighbours stay together.
         let mut taker = None;
-        while let Some(&slot) = shares[from].slots.last() {
-            let has_room = |to: &usize| shares[*to].excess < 0 || slot.0 == 0;
+        while let Some(&(weight, slot)) = shares[from].slots.last() {
+            let has_room = |to: &usize| shares[*to].excess < 0 || weight == 0;
             taker = taker.filter(has_room).or_else(|| lightest(&shares));
             let Some(to) = taker else { break };
-            move_slot(&mut shares, slot, from, to);
+            move_slot(&mut shares, weight, slot, from, to);
         }
     }
     let is_near = |share: &Share| {
@@ -82,18 +84,18 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
     while let Some(&heavy) = givers.iter().max_by_key(|index| shares[**index].excess) {
         let Some(light) = lightest(&shares) else { break };
         let gap = (shares[heavy].excess - shares[light].excess) as u64;
-        if gap == 0 || is_near(&shares[heavy]) && is_near(&shares[light]) {
+        if gap == 0 || (is_near(&shares[heavy]) && is_near(&shares[light])) {
             break;
         }
         match shares[heavy].best(gap) {
-            Some(slot) => move_slot(&mut shares, slot, heavy, light),
+            Some((weight, slot)) => move_slot(&mut shares, weight, slot, heavy, light),
             None => givers.retain(|index| *index != heavy),
         }
     }
     transfers(owned, &shares)
 }
 
-fn move_slot(shares: &mut [Share], (weight, slot): (u64, u16), from: usize, to: usize) {
+fn move_slot(shares: &mut [Share], weight: u64, slot: u16, from: usize, to: usize) {
     shares[from].slots.remove(&(weight, slot));
     shares[from].excess -= i128::from(weight);
     shares[to].slots.insert((weight, slot));
@@ -104,7 +106,9 @@ fn move_slot(shares: &mut [Share], (weight, slot): (u64, u16), from: usize, to: 
 fn transfers(owned: &[Vec<(u16, u64)>], shares: &[Share]) -> Vec<Transfer> {
     let mut owner = vec![0; SLOTS];
     for (index, slots) in owned.iter().enumerate() {
-        slots.iter().for_each(|(slot, _)| owner[usize::from(*slot)] = index);
+        for (slot, _) in slots {
+            owner[usize::from(*slot)] = index;
+        }
     }
     let mut moves: BTreeMap<(usize, usize), (SlotSet, u64)> = BTreeMap::new();
     for (to, share) in shares.iter().enumerate() {
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_follow_the_parts_and_a_drained_primary_keeps_nothing() {
+    fn shares_have_the_requested_proportions_and_a_drained_primary_keeps_nothing() {
         let third =
             |first: u16| (first..first + 4000).map(|slot| (slot, u64::from(slot % 2))).collect();
         let owned = [third(0), third(4000), third(8000)];
@@ -181,7 +185,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn shares_come_closer(
+        fn a_plan_narrows_the_gap_between_primaries(
             weights in vec((0..5usize, 0..1000u64), 0..200),
             tolerance in 0..20u64,
         ) {

@@ -58,31 +58,31 @@ pub struct Config {
     pub replicates_with_tls: bool,
     /// The server whose replies are imitated where Redis and Valkey differ (`compat`).
     pub compat: Compat,
-    /// `cluster-announce-*`.
+    /// The addresses and names that this node announces (`cluster-announce-*`).
     pub announced: Announced,
     /// `cluster-seeds`: hosts and bus ports that an isolated node probes to find the cluster.
     pub seeds: Vec<(String, u16)>,
-    /// `cluster-node-timeout`.
+    /// Silence after which a node is suspected (`cluster-node-timeout`).
     pub node_timeout: Millis,
     /// `cluster-replica-validity-factor`; 0 allows a failover however old the replica's data is.
     pub validity_factor: u32,
-    /// `repl-ping-replica-period`.
+    /// Interval of a primary's PINGs to its replicas (`repl-ping-replica-period`).
     pub replica_ping_period: Millis,
-    /// `cluster-replica-no-failover`.
+    /// This replica never takes over automatically (`cluster-replica-no-failover`).
     pub no_failover: bool,
-    /// `cluster-migration-barrier`.
+    /// Replicas that a primary keeps when one migrates away (`cluster-migration-barrier`).
     pub migration_barrier: u32,
-    /// `cluster-allow-replica-migration`.
+    /// Whether this node may move to another shard by itself (`cluster-allow-replica-migration`).
     pub allow_replica_migration: bool,
-    /// `cluster-require-full-coverage`.
+    /// The cluster is down while any slot is not served (`cluster-require-full-coverage`).
     pub require_full_coverage: bool,
-    /// `cluster-manual-failover-timeout`.
+    /// Time limit of CLUSTER FAILOVER (`cluster-manual-failover-timeout`).
     pub manual_failover_timeout: Millis,
     /// `cluster-link-sendbuf-limit`, in bytes; 0 for no limit.
     pub link_sendbuf_limit: u64,
     /// `cluster-blacklist-ttl`, here in milliseconds.
     pub blacklist_ttl: Millis,
-    /// `cluster-preferred-endpoint-type`.
+    /// Address form reported to clients (`cluster-preferred-endpoint-type`).
     pub preferred_endpoint: Endpoint,
     /// `cluster-message-gossip-perc`: 1 to 100.
     pub gossip_percent: u32,

@@ -60,8 +60,52 @@ pub struct Saved {
 pub struct FileError {
     /// One-based line number; the last line if a required entry is missing.
     pub line: usize,
-    /// Description of the parse error.
-    pub reason: String,
+    /// The rule that the line breaks.
+    pub reason: Fault,
+}
+
+/// A rule of the format of nodes.conf that the file breaks.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each error describes it")]
+pub enum Fault {
+    #[error("'{text}' is not a number")]
+    Number { text: String },
+    #[error("'{text}' is not a time")]
+    Time { text: String },
+    #[error("'{text}' is not a port")]
+    Port { text: String },
+    #[error("'{text}' is not a node id")]
+    Id { text: String },
+    #[error("slot {slot} is out of range")]
+    Slot { slot: u64 },
+    #[error("fewer than 8 fields")]
+    TooFewFields,
+    #[error("node {name} is there twice")]
+    DuplicateNode { name: NodeId },
+    #[error("a second node is 'myself'")]
+    SecondMyself,
+    #[error("no node is 'myself'")]
+    NoMyself,
+    #[error("unknown flag '{flag}'")]
+    Flag { flag: String },
+    #[error("unknown state '{state}'")]
+    State { state: String },
+    #[error("a variable has no value")]
+    VariableWithoutValue,
+    #[error("malformed open slot '{word}'")]
+    OpenSlot { word: String },
+    #[error("an open slot names the unknown node {id}")]
+    UnknownPeer { id: NodeId },
+    #[error("malformed range '{word}'")]
+    Range { word: String },
+    #[error("malformed address '{place}'")]
+    Address { place: String },
+    #[error("malformed host name '{hostname}'")]
+    Hostname { hostname: String },
+    #[error("'{part}' is not a name with a value")]
+    FieldWithoutValue { part: String },
+    #[error("malformed value '{part}'")]
+    Value { part: String },
 }
 
 impl Saved {
@@ -71,7 +115,8 @@ impl Saved {
         for entry in &self.nodes {
             self.push_line(&mut out, entry, has_tls);
         }
-        let (current, voted) = (self.current_epoch, self.last_vote_epoch);
+        let current = self.current_epoch;
+        let voted = self.last_vote_epoch;
         // Writing to a string cannot fail.
         let _ =
             writeln!(out, "vars currentEpoch {current} lastVoteEpoch {voted}{}", self.unknown_vars);
@@ -80,11 +125,15 @@ impl Saved {
 
     fn push_line(&self, out: &mut String, entry: &Entry, has_tls: bool) {
         let Entry { node, unknown } = entry;
-        let (port, other) = match has_tls {
-            true => (node.tls_port, ("tcp-port", node.port)),
-            false => (node.port, ("tls-port", node.tls_port)),
+        let (port, other) = if has_tls {
+            (node.tls_port, ("tcp-port", node.port))
+        } else {
+            (node.port, ("tls-port", node.tls_port))
         };
-        let (id, ip, bus_port, hostname) = (node.id, &node.ip, node.bus_port, &node.hostname);
+        let id = node.id;
+        let ip = &node.ip;
+        let bus_port = node.bus_port;
+        let hostname = &node.hostname;
         let _ = write!(out, "{id} {ip}:{port}@{bus_port},{hostname}");
         let number = |port: u16| if port == 0 { String::new() } else { port.to_string() };
         let values = [
@@ -105,7 +154,9 @@ impl Saved {
         push_flags(out, node, is_myself);
         let primary = node.primary.as_ref().map_or("-", |id| id.as_str());
         let state = if node.is_connected || is_myself { "connected" } else { "disconnected" };
-        let (ping, pong, epoch) = (node.ping_sent_at, node.pong_at, node.config_epoch);
+        let ping = node.ping_sent_at;
+        let pong = node.pong_at;
+        let epoch = node.config_epoch;
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");
         push_ranges(out, &node.ranges);
         if is_myself {
@@ -144,39 +195,39 @@ struct Parser {
     unknown_vars: String,
 }
 
-fn number(text: &str) -> Result<u64, String> {
-    parse_u64(text.as_bytes()).ok_or_else(|| format!("'{text}' is not a number"))
+fn number(text: &str) -> Result<u64, Fault> {
+    parse_u64(text.as_bytes()).ok_or_else(|| Fault::Number { text: text.to_owned() })
 }
 
-fn time(text: &str) -> Result<Millis, String> {
-    Millis::try_from(number(text)?).map_err(|_| format!("'{text}' is not a time"))
+fn time(text: &str) -> Result<Millis, Fault> {
+    Millis::try_from(number(text)?).map_err(|_| Fault::Time { text: text.to_owned() })
 }
 
-fn port(text: &str) -> Result<u16, String> {
-    text.parse().map_err(|_| format!("'{text}' is not a port"))
+fn port(text: &str) -> Result<u16, Fault> {
+    text.parse().map_err(|_| Fault::Port { text: text.to_owned() })
 }
 
-fn slot(text: &str) -> Result<u16, String> {
+fn slot(text: &str) -> Result<u16, Fault> {
     let slot = number(text)?;
-    if slot < SLOTS as u64 { Ok(slot as u16) } else { Err(format!("slot {slot} is out of range")) }
+    if slot < SLOTS as u64 { Ok(slot as u16) } else { Err(Fault::Slot { slot }) }
 }
 
-fn id(text: &str) -> Result<NodeId, String> {
-    NodeId::parse(text.as_bytes()).ok_or_else(|| format!("'{text}' is not a node id"))
+fn id(text: &str) -> Result<NodeId, Fault> {
+    NodeId::parse(text.as_bytes()).ok_or_else(|| Fault::Id { text: text.to_owned() })
 }
 
 impl Parser {
-    fn line(&mut self, line: &str, has_tls: bool) -> Result<(), String> {
+    fn line(&mut self, line: &str, has_tls: bool) -> Result<(), Fault> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         if let ["vars", vars @ ..] = &words[..] {
             return self.vars(vars);
         }
         let [name, place, flags, primary, ping, pong, epoch, state, slots @ ..] = &words[..] else {
-            return Err("fewer than 8 fields".into());
+            return Err(Fault::TooFewFields);
         };
         let name = id(name)?;
         if self.nodes.iter().any(|entry| entry.node.id == name) {
-            return Err(format!("node {name} is there twice"));
+            return Err(Fault::DuplicateNode { name });
         }
         let mut entry = Entry { node: Node::new(name), unknown: String::new() };
         address(&mut entry, place, has_tls)?;
@@ -184,7 +235,7 @@ impl Parser {
         for flag in flags.split(',') {
             match flag {
                 "myself" if self.myself.replace(name).is_some() => {
-                    return Err("a second node is 'myself'".into());
+                    return Err(Fault::SecondMyself);
                 }
                 "myself" | "master" | "primary" | "noflags" => {}
                 "slave" | "replica" => node.is_replica = true,
@@ -193,27 +244,28 @@ impl Parser {
                 "handshake" => node.in_handshake = true,
                 "noaddr" => node.has_no_address = true,
                 "nofailover" => node.no_failover = true,
-                _ => return Err(format!("unknown flag '{flag}'")),
+                _ => return Err(Fault::Flag { flag: flag.to_owned() }),
             }
         }
         if *primary != "-" {
             node.primary = Some(id(primary)?);
         }
-        (node.ping_sent_at, node.pong_at) = (time(ping)?, time(pong)?);
+        node.ping_sent_at = time(ping)?;
+        node.pong_at = time(pong)?;
         let epoch = number(epoch)?;
         // A replica's line shows the epoch of its primary.
         node.config_epoch = if node.is_replica { 0 } else { epoch };
         node.is_connected = match *state {
             "connected" => true,
             "disconnected" => false,
-            _ => return Err(format!("unknown state '{state}'")),
+            _ => return Err(Fault::State { state: state.to_string() }),
         };
         node.ranges = self.slots(slots)?;
         self.nodes.push(entry);
         Ok(())
     }
 
-    fn vars(&mut self, vars: &[&str]) -> Result<(), String> {
+    fn vars(&mut self, vars: &[&str]) -> Result<(), Fault> {
         for pair in vars.chunks(2) {
             match pair {
                 ["currentEpoch", value] => self.current_epoch = number(value)?,
@@ -221,14 +273,14 @@ impl Parser {
                 [name, value] => {
                     let _ = write!(self.unknown_vars, " {name} {value}");
                 }
-                _ => return Err("a variable has no value".into()),
+                _ => return Err(Fault::VariableWithoutValue),
             }
         }
         Ok(())
     }
 
     /// Parses a node's slot ranges, and records migrating and importing slots in `self`.
-    fn slots(&mut self, words: &[&str]) -> Result<Arc<[(u16, u16)]>, String> {
+    fn slots(&mut self, words: &[&str]) -> Result<Arc<[(u16, u16)]>, Fault> {
         let mut set = SlotSet::default();
         for word in words {
             if let Some(mark) = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')) {
@@ -237,15 +289,16 @@ impl Parser {
                 } else if let Some(parts) = mark.split_once("-<-") {
                     (&mut self.importing, parts)
                 } else {
-                    return Err(format!("malformed open slot '{word}'"));
+                    return Err(Fault::OpenSlot { word: word.to_string() });
                 };
                 open.insert(slot(number)?, id(other)?);
                 continue;
             }
             let (first, last) = word.split_once('-').unwrap_or((word, word));
-            let (first, last) = (slot(first)?, slot(last)?);
+            let first = slot(first)?;
+            let last = slot(last)?;
             if first > last {
-                return Err(format!("malformed range '{word}'"));
+                return Err(Fault::Range { word: word.to_string() });
             }
             for slot in first..=last {
                 set.insert(slot);
@@ -254,13 +307,13 @@ impl Parser {
         Ok(set.ranges().into())
     }
 
-    fn finish(self) -> Result<Saved, String> {
-        let myself = self.myself.ok_or("no node is 'myself'")?;
+    fn finish(self) -> Result<Saved, Fault> {
+        let myself = self.myself.ok_or(Fault::NoMyself)?;
         let known = |id: &NodeId| self.nodes.iter().any(|entry| entry.node.id == *id);
         if let Some(id) =
             self.migrating.values().chain(self.importing.values()).find(|id| !known(id))
         {
-            return Err(format!("an open slot names the unknown node {id}"));
+            return Err(Fault::UnknownPeer { id: *id });
         }
         let highest = self.nodes.iter().map(|entry| entry.node.config_epoch).max();
         Ok(Saved {
@@ -276,10 +329,10 @@ impl Parser {
 }
 
 /// `<ip>:<port>@<bus port>[,<host name>][,<name>=<value>]*`
-fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), String> {
+fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
     let mut parts = text.split(',');
     let place = parts.next().unwrap_or_default();
-    let malformed = || format!("malformed address '{place}'");
+    let malformed = || Fault::Address { place: place.to_owned() };
     let (ip, ports) = place.rsplit_once(':').ok_or_else(malformed)?;
     let (client, bus) = match ports.split_once('@') {
         Some((client, bus)) => (port(client)?, port(bus)?),
@@ -290,21 +343,26 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), String> {
         return Err(malformed());
     }
     let node = &mut entry.node;
-    (node.ip, node.bus_port) = (ip.to_owned(), bus);
-    *if has_tls { &mut node.tls_port } else { &mut node.port } = client;
+    node.ip = ip.to_owned();
+    node.bus_port = bus;
+    if has_tls {
+        node.tls_port = client;
+    } else {
+        node.port = client;
+    }
     if let Some(hostname) = parts.next() {
         if !is_name(hostname.as_bytes()) {
-            return Err(format!("malformed host name '{hostname}'"));
+            return Err(Fault::Hostname { hostname: hostname.to_owned() });
         }
         hostname.clone_into(&mut node.hostname);
     }
     for part in parts {
         let Some((name, value)) = part.split_once('=') else {
-            return Err(format!("'{part}' is not a name with a value"));
+            return Err(Fault::FieldWithoutValue { part: part.to_owned() });
         };
         let is_port = name.ends_with("-port");
         if !is_port && !is_name(value.as_bytes()) {
-            return Err(format!("malformed value '{part}'"));
+            return Err(Fault::Value { part: part.to_owned() });
         }
         match name {
             "shard-id" => node.shard = id(value)?,

@@ -20,8 +20,8 @@ use crate::view::View;
 /// on a broken link.
 pub const PUBLISHED_MAX: usize = 64 * 1024 * 1024;
 
-/// Callback that receives one answer per order of a command or transaction. Called on the bus
-/// thread, or dropped if the server ends first.
+/// Callback that receives one answer per CLUSTER subcommand of a request. Called on the bus thread,
+/// or dropped if the server exits first.
 pub type Answerer = Box<dyn FnOnce(Vec<Answer>) + Send>;
 
 /// A request from an event loop to the bus thread.
@@ -33,7 +33,7 @@ pub enum Request {
         /// Callback for the subcommands' answers.
         answer: Answerer,
     },
-    /// The primary's open slots, or a change to them.
+    /// The primary's migrating and importing slots, or a change to them.
     Replicated(Replicated),
     /// A Pub/Sub message to forward to other nodes.
     Publish {
@@ -68,7 +68,7 @@ struct Queue {
 /// The event loops' interface to the cluster.
 pub struct Handle {
     version: AtomicU64,
-    /// End of the lease, in milliseconds of the monotonic clock.
+    /// The time until which the view is valid, in milliseconds of the monotonic clock.
     lease: AtomicI64,
     view: Mutex<Arc<View>>,
     queue: Mutex<Queue>,
@@ -104,15 +104,15 @@ impl Handle {
         Arc::clone(&self.view.lock())
     }
 
-    /// Whether the view is still valid at `now_ms` on the monotonic clock. Otherwise the cluster
-    /// counts as down, whatever the view says: the process was stopped for so long that another
-    /// node may have taken over, and the bus thread has not found out yet.
+    /// Whether the view is still valid at `now_ms` on the monotonic clock. If not, the cluster
+    /// counts as down. The process was then stopped for so long that another node may have taken
+    /// over, unnoticed by the bus thread.
     #[inline]
     pub fn has_lease(&self, now_ms: Millis) -> bool {
         now_ms <= self.lease.load(Ordering::Acquire)
     }
 
-    /// Sets the end of the lease. Only the bus thread calls this.
+    /// Sets the time until which the view is valid. Only the bus thread calls this.
     pub fn renew_lease(&self, until_ms: Millis) {
         self.lease.store(until_ms, Ordering::Release);
     }
@@ -121,6 +121,7 @@ impl Handle {
     pub fn publish_view(&self, view: Arc<View>) {
         let version = view.version;
         *self.view.lock() = view;
+        // The version is stored last, so that a thread that sees it also finds the new view.
         self.version.store(version, Ordering::Release);
     }
 
@@ -130,7 +131,7 @@ impl Handle {
         self.push(Request::Command { orders, answer }, 0);
     }
 
-    /// Enqueues what the primary has replicated about its open slots.
+    /// Enqueues an update from the primary about its migrating and importing slots.
     pub fn replicated(&self, replicated: Replicated) {
         self.push(Request::Replicated(replicated), 0);
     }
@@ -155,6 +156,7 @@ impl Handle {
             return false;
         }
         queue.published_bytes += bytes;
+        debug_assert!(queue.published_bytes <= PUBLISHED_MAX);
         let was_empty = queue.requests.is_empty();
         queue.requests.push_back(request);
         drop(queue);
@@ -180,7 +182,8 @@ pub trait Server: Send {
     /// [`Server::facts`].
     fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool);
 
-    /// Blocks until the writes that a published message may tell of are as safe as a reply needs.
+    /// Blocks until earlier writes are as durable as they must be before a reply, because a
+    /// published message may reveal them.
     fn secure_writes(&mut self) {}
 
     /// Stops replicating and accepts writes, keeping the data.

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_forty_small_hex_digits_are_an_id() {
+    fn an_id_must_be_forty_lowercase_hex_digits() {
         let id = NodeId::random(&mut Rng::new(1));
         assert_eq!(NodeId::parse(id.as_str().as_bytes()), Some(id));
         for wrong in [&id.as_bytes()[1..], &[b'g'; 40], &[b'A'; 40], &[0; 40]] {

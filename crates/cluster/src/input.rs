@@ -53,7 +53,7 @@ pub enum Input<'a> {
         /// The commands, run in order.
         orders: Vec<Order>,
     },
-    /// The primary has replicated its open slots, or a change to them.
+    /// The primary has replicated its migrating and importing slots, or a change to them.
     Replicated(Replicated),
     /// A client published a message: it is sent to the other nodes.
     Publish {
@@ -81,11 +81,11 @@ pub enum Input<'a> {
 pub enum Replicated {
     /// A command of the replication stream.
     Step(SetSlot),
-    /// All open slots, from a full synchronization.
+    /// All migrating and importing slots, from a full synchronization.
     Snapshot(Vec<SetSlot>),
     /// The primary shuts down, and names this node as its successor.
     TakeOver {
-        /// The replication offset before the order.
+        /// The replication offset just before the takeover request.
         offset: u64,
     },
 }
@@ -95,8 +95,8 @@ pub enum Replicated {
 pub struct Order {
     /// The arguments after CLUSTER: `SETSLOT`, `7`, `STABLE`.
     pub words: Vec<Vec<u8>>,
-    /// Number of keys in the slot that the command names (SETSLOT), in all databases; for other commands the number of
-    /// keys of the server. [`Order::slot`] tells which.
+    /// For SETSLOT, the number of keys in its slot, over all databases. For other commands, the
+    /// number of keys on the server. See [`Order::slot`].
     pub keys: u64,
 }
 
@@ -118,8 +118,10 @@ pub struct Facts {
     /// In a replica: milliseconds since the last byte of the primary, or since the link broke.
     /// `None` if this server has never been synchronized with that primary.
     pub data_age: Option<Millis>,
-    /// In a primary that may have lost writes in a restart: a replica with a higher offset may be ahead.
+    /// The offset above which a replica may be ahead of this primary. Only set if the primary may
+    /// have lost writes in a restart.
     pub cleared_offset: Option<u64>,
-    /// In a restarted primary: a replica is ahead. In a replica: it is that one.
+    /// Whether this node is a restarted primary that has lost writes, or a replica that still has
+    /// them.
     pub awaits_failover: bool,
 }

@@ -21,6 +21,7 @@
 
 pub mod balance;
 pub mod config;
+mod error;
 pub mod file;
 pub mod handle;
 pub mod id;
@@ -33,6 +34,7 @@ pub mod view;
 pub mod wire;
 
 pub use config::Config;
+pub use error::CommandError;
 pub use handle::{Handle, Server};
 pub use id::NodeId;
 pub use input::{Facts, Input, Order, Replicated};

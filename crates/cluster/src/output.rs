@@ -109,9 +109,9 @@ pub enum Output {
     },
     /// Answer a command or a transaction.
     Reply {
-        /// The ticket of the command.
+        /// The request ID of the command being answered.
         ticket: u64,
-        /// One answer for each order.
+        /// One answer for each CLUSTER subcommand of the request.
         answers: Vec<Answer>,
     },
     /// Resolve a host name asynchronously.

@@ -15,13 +15,12 @@
 use ochre_base::clock::Millis;
 use ochre_base::num::{parse_i64, parse_u64};
 
+use crate::error::CommandError;
 use crate::view::NodeIndex;
 use crate::{NodeId, SLOTS, View};
 
-/// Name of the RDB aux field that lists a primary's open slots.
+/// Name of the RDB aux field that lists a primary's migrating and importing slots.
 pub const OPEN_SLOTS_FIELD: &[u8] = b"cluster-slot-states";
-
-const USAGE: &str = "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP";
 
 /// Default of the TIMEOUT option, in milliseconds.
 pub const TIMEOUT: Millis = 2000;
@@ -29,13 +28,13 @@ pub const TIMEOUT: Millis = 2000;
 /// The change that SETSLOT makes to a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// The keys start to leave for this node.
+    /// The slot starts migrating to the given node.
     Migrating(NodeId),
-    /// The keys start to arrive from this node.
+    /// The slot starts being imported from the given node.
     Importing(NodeId),
-    /// The slot is no longer open.
+    /// The slot is no longer migrating or importing.
     Stable,
-    /// This node becomes the owner.
+    /// The given node becomes the slot's owner.
     Node(NodeId),
 }
 
@@ -48,32 +47,32 @@ pub struct SetSlot {
     pub action: Action,
 }
 
-pub(crate) fn parse_slot(word: &[u8]) -> Result<u16, String> {
+pub(crate) fn parse_slot(word: &[u8]) -> Result<u16, CommandError> {
     let slot = parse_u64(word).filter(|slot| *slot < SLOTS as u64);
-    slot.map(|slot| slot as u16).ok_or_else(|| "Invalid or out of range slot".into())
+    slot.map(|slot| slot as u16).ok_or(CommandError::InvalidSlot)
 }
 
-fn unknown_peer(id: &[u8]) -> String {
-    format!("I don't know about node {}", String::from_utf8_lossy(id))
+fn unknown_peer(id: &[u8]) -> CommandError {
+    CommandError::UnknownPeer(String::from_utf8_lossy(id).into_owned())
 }
 
-pub(crate) fn unknown_node(id: &[u8]) -> String {
-    format!("Unknown node {}", String::from_utf8_lossy(id))
+pub(crate) fn unknown_node(id: &[u8]) -> CommandError {
+    CommandError::UnknownNode(String::from_utf8_lossy(id).into_owned())
 }
 
 impl SetSlot {
     /// Parses the arguments after SETSLOT. Also returns the maximum wait for replicas in
-    /// milliseconds, where 0 means no limit. An error is the reply without its code.
-    pub fn parse(args: &[&[u8]]) -> Result<(Self, Millis), String> {
-        let [slot, name, rest @ ..] = args else { return Err(USAGE.into()) };
+    /// milliseconds, where 0 means no limit.
+    pub fn parse(args: &[&[u8]]) -> Result<(Self, Millis), CommandError> {
+        let [slot, name, rest @ ..] = args else { return Err(CommandError::SetSlotUsage) };
         let slot = parse_slot(slot)?;
         let is_timeout = |word: &[u8]| word.eq_ignore_ascii_case(b"timeout");
         let (rest, timeout) = match rest {
-            [.., word] if is_timeout(word) => return Err("Missing timeout value".into()),
+            [.., word] if is_timeout(word) => return Err(CommandError::TimeoutMissing),
             [rest @ .., word, ms] if is_timeout(word) => match parse_i64(ms) {
                 Some(ms @ 0..) => (rest, ms),
-                Some(_) => return Err("timeout is negative".into()),
-                None => return Err("timeout is not an integer or out of range".into()),
+                Some(_) => return Err(CommandError::TimeoutNegative),
+                None => return Err(CommandError::TimeoutInvalid),
             },
             rest => (rest, TIMEOUT),
         };
@@ -83,7 +82,7 @@ impl SetSlot {
             (b"importing", [id]) => Action::Importing(peer(id)?),
             (b"stable", []) => Action::Stable,
             (b"node", [id]) => Action::Node(NodeId::parse(id).ok_or_else(|| unknown_node(id))?),
-            _ => return Err(USAGE.into()),
+            _ => return Err(CommandError::SetSlotUsage),
         };
         Ok((Self { slot, action }, timeout))
     }
@@ -100,23 +99,24 @@ impl SetSlot {
         ["CLUSTER", "SETSLOT", &slot, name].into_iter().chain(id).map(Vec::from).collect()
     }
 
-    /// Checks that the node with this view can run the command. It holds `keys` keys of the slot.
-    /// An error is the reply without its code.
-    pub fn check(&self, view: &View, keys: u64) -> Result<(), String> {
-        let (slot, me) = (self.slot, view.me());
+    /// Checks that the node with this view can run the command. `keys` is its number of keys in the
+    /// slot.
+    pub fn check(&self, view: &View, keys: u64) -> Result<(), CommandError> {
+        let slot = self.slot;
+        let me = view.me();
         if me.is_replica {
-            return Err("Please use SETSLOT only with masters.".into());
+            return Err(CommandError::SetSlotOnReplica);
         }
         let other = match self.action {
             Action::Stable => return Ok(()),
             Action::Migrating(_) if !view.is_mine(slot) => {
-                return Err(format!("I'm not the owner of hash slot {slot}"));
+                return Err(CommandError::NotOwner { slot });
             }
             Action::Importing(_) if view.is_mine(slot) => {
-                return Err(format!("I'm already the owner of hash slot {slot}"));
+                return Err(CommandError::AlreadyOwner { slot });
             }
             Action::Migrating(id) | Action::Importing(id) if id == me.id => {
-                return Err("Target node is myself".into());
+                return Err(CommandError::TargetIsMyself);
             }
             Action::Migrating(id) | Action::Importing(id) => {
                 view.node(&id).ok_or_else(|| unknown_peer(id.as_bytes()))?
@@ -124,20 +124,18 @@ impl SetSlot {
             Action::Node(id) => view.node(&id).ok_or_else(|| unknown_node(id.as_bytes()))?,
         };
         if other.is_replica {
-            return Err("Target node is not a master".into());
+            return Err(CommandError::TargetIsReplica);
         }
         let gives_away = matches!(self.action, Action::Node(id) if id != me.id);
         if gives_away && view.is_mine(slot) && keys > 0 {
-            return Err(format!(
-                "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
-            ));
+            return Err(CommandError::SlotHasKeys { slot });
         }
         Ok(())
     }
 }
 
 impl View {
-    /// The commands that would open this node's open slots.
+    /// The SETSLOT commands that would recreate this node's migrating and importing states.
     pub fn open_slots(&self) -> impl Iterator<Item = SetSlot> {
         let id = |at: &NodeIndex| self.nodes[usize::from(*at)].id;
         let incoming =

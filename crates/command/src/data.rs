@@ -75,7 +75,7 @@ pub struct Env<'a> {
     /// The caller's rights, for commands that read keys which they do not name. `None` for the
     /// server itself.
     pub user: Option<&'a dyn Rights>,
-    /// The server around the keyspace.
+    /// The handler's interface to the rest of the server.
     pub server: &'a dyn Server,
 }
 
@@ -128,16 +128,17 @@ impl<'a> Data<'a> {
         self.env.shards.visit(id, visit)
     }
 
-    /// Deletes an expired key that a walk over the shards has met: now if its lock is held, or else
+    /// Deletes an expired key found while scanning the shards: now if its lock is held, or else
     /// after the command.
     pub fn drop_expired(&mut self, name: Vec<u8>) {
         if self.env.keeps_expired || self.env.server.is_importing(&name) {
             return;
         }
-        match self.locked.holds_all() {
+        if self.locked.holds_all() {
             // The lookup deletes the key.
-            true => drop(self.find(Key::new(&name))),
-            false => self.work.seen_expired.push(name),
+            self.find(Key::new(&name));
+        } else {
+            self.work.seen_expired.push(name);
         }
     }
 
@@ -167,6 +168,7 @@ impl<'a> Data<'a> {
     pub fn find(&mut self, key: Key<'_>) -> Option<EntryRef> {
         let db = self.locked.db(self.db, key);
         let entry_ref = db.find(key)?;
+        // Without any TTL in the database, the entry need not be parsed.
         if db.expires() > 0 {
             return self.expire_if_needed(key, entry_ref);
         }
@@ -177,6 +179,8 @@ impl<'a> Data<'a> {
         if self.locked.db(self.db, key).entry(entry_ref).is_live(self.env.expiry_now) {
             return Some(entry_ref);
         }
+        // A write deletes the key even where reads only hide it, because it may create the key
+        // anew.
         if !self.env.keeps_expired || self.work.writes {
             self.expire(key);
         }
@@ -201,7 +205,8 @@ impl<'a> Data<'a> {
 
     /// Like [`Data::remove`], but without a keyspace event.
     pub fn remove_unannounced(&mut self, key: Key<'_>) -> bool {
-        let (env, db) = (self.env, self.locked.db_mut(self.db, key));
+        let env = self.env;
+        let db = self.locked.db_mut(self.db, key);
         let Some(entry_ref) = db.find(key) else { return false };
         env.bin.free(db.remove(entry_ref));
         if env.log.is_on() {
@@ -213,7 +218,9 @@ impl<'a> Data<'a> {
         let mut readers = self.locked.shard_mut(key.hash).take_readers(key.name);
         if !readers.is_empty() {
             // NOLOOP hides a client's own writes only.
-            readers.iter_mut().for_each(|reader| reader.noloop = false);
+            for reader in &mut readers {
+                reader.noloop = false;
+            }
             self.work.pushes().stale.push((key.name.to_vec(), readers));
         }
         self.tell_blocked_and_watching(key);
@@ -407,7 +414,7 @@ impl<'a> Data<'a> {
         self.changed_by(1, key, class, event);
     }
 
-    /// Like [`Data::changed`], for a change of so many elements. Save points count each of them.
+    /// Like [`Data::changed`], but counts `elements` changes towards the save points.
     #[inline]
     pub fn changed_by(&mut self, elements: usize, key: Key<'_>, class: Class, event: &'static str) {
         // The count also decides whether the command is logged.
@@ -481,6 +488,7 @@ impl<'a> Data<'a> {
     fn note_event(&mut self, key: Key<'_>, event: &'static str, subkeys: Box<[Box<[u8]>]>) {
         let pushes = self.work.pushes();
         let horizon = *pushes.horizon.get_or_insert_with(|| self.env.server.newest_subscription());
+        // A horizon of 0 means that there is no subscriber.
         if horizon > 0 {
             let notice = Notice::Event { event, db: self.db, key: key.name.into(), subkeys };
             pushes.notices.push((horizon, notice));

@@ -14,9 +14,10 @@ const FEW: u64 = 2000;
 /// The elements that a command visits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
-    /// A constant or logarithmic number. This is the default.
+    /// The command visits a constant or logarithmic number of elements. This is the default.
     Few,
-    /// A few for each argument, or so cheaply that the value's size does not matter.
+    /// The command visits a few elements per argument, or is so cheap that the value's size does
+    /// not matter.
     Arguments,
     /// Possibly the whole value.
     Whole,
@@ -24,12 +25,13 @@ pub enum Extent {
     Ranks,
     /// The elements between two bounds, unless there is a LIMIT or a COUNT.
     Bounds,
-    /// As many as the argument at this index says, if it is present. A negative number asks for
-    /// repetitions, whatever the size of the value.
+    /// The argument at this index, if present, gives the number of elements. A negative number
+    /// allows repeats, so the value's size does not limit it.
     Count(u8),
-    /// As many as the option COUNT says, or a few without it.
+    /// The COUNT option gives the number of elements. Without it, the command visits a few.
     CountOption,
-    /// The whole value with this option, and otherwise as [`Extent::CountOption`].
+    /// The command visits the whole value if this option is given. Otherwise like
+    /// [`Extent::CountOption`].
     WholeWith(&'static str),
 }
 
@@ -37,6 +39,7 @@ impl Extent {
     /// Whether a call may visit many elements. `is_large` tells whether one of its values is large.
     pub fn may_be_many(self, args: &[&[u8]], is_large: impl FnOnce() -> bool) -> bool {
         let number = |at: usize| args.get(at).and_then(|arg| parse_i64(arg));
+        // Options begin after the name and the key. The last one of a name counts.
         let option = |name| Some(2 + args.iter().skip(2).rposition(|word| is(word, name))?);
         let count = || number(option("count")? + 1);
         let is_limited = || {
@@ -48,6 +51,7 @@ impl Extent {
             Self::Whole => true,
             Self::Bounds => !is_limited(),
             Self::Ranks => match (number(2), number(3)) {
+                // Only ranks that count from the same end tell the length of the range.
                 (Some(from), Some(to)) if (from < 0) == (to < 0) => {
                     to.saturating_sub(from) > FEW as i64 && !is_limited()
                 }
@@ -75,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_a_large_value_is_not_many() {
+    fn a_short_range_of_a_large_value_counts_as_few_elements() {
         for (extent, line) in [
             (Ranks, "LRANGE k 0 49"),
             (Ranks, "lrange k -50 -1"),

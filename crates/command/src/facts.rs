@@ -61,12 +61,12 @@ pub enum ScriptArgument {
 /// The placeholder for a secret argument in logs and in MONITOR.
 pub const REDACTED: &[u8] = b"(redacted)";
 
-/// What follows a keyword, for [`redact_options`].
+/// The arguments that follow a keyword, for [`redact_options`].
 #[derive(Debug, Clone, Copy)]
 pub enum Follows {
-    /// So many secrets.
+    /// This number of secret arguments follows.
     Secrets(usize),
-    /// So many arguments that are no keywords, whatever they spell.
+    /// This number of values follows. They are not keywords, whatever they spell.
     Values(usize),
 }
 
@@ -78,7 +78,9 @@ pub fn redact_options(args: &mut [&[u8]], from: usize, keywords: &[(&str, Follow
         at += 1;
         match follows {
             Some(Follows::Secrets(count)) => {
-                args[at..].iter_mut().take(count).for_each(|secret| *secret = REDACTED);
+                for secret in args[at..].iter_mut().take(count) {
+                    *secret = REDACTED;
+                }
                 at += count;
             }
             Some(Follows::Values(count)) => at = at.saturating_add(count),
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_numbers_of_databases() {
+    fn arguments_that_name_a_database_are_found() {
         let find = |databases: Databases, line: &str| {
             let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
             Vec::from_iter(databases.positions(&args))

@@ -17,8 +17,12 @@ pub fn each_key(
         && spec.accepts(args.len())
     {
         let FoundKeys { indices, flags, destination } = find(args);
-        indices.for_each(|at| visit(at, flags));
-        destination.into_iter().for_each(|at| visit(at, KeyFlags::OW | KeyFlags::UPDATE));
+        for at in indices {
+            visit(at, flags);
+        }
+        if let Some(at) = destination {
+            visit(at, KeyFlags::OW | KeyFlags::UPDATE);
+        }
         return true;
     }
     let mut sound = true;
@@ -56,6 +60,7 @@ fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlag
         Begin::Index(index) => i64::from(index),
         Begin::Keyword(word, from) => match keyword(word, from, args) {
             Some(at) => at,
+            // The keyword is optional, so its absence is no error.
             None => return true,
         },
     };
@@ -81,7 +86,9 @@ fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlag
             let Some(number) = parse_i64(number) else {
                 return false;
             };
-            let (first, step) = (start + i64::from(first), i64::from(step));
+            let first = start + i64::from(first);
+            let step = i64::from(step);
+            // The count comes from the client, so the arithmetic is checked.
             let Some(last) = number.checked_sub(1).and_then(|n| n.checked_mul(step)) else {
                 return false;
             };

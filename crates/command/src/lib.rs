@@ -15,6 +15,7 @@ pub mod keys;
 pub mod module;
 pub mod outcome;
 pub mod pending;
+pub mod regex_limit;
 pub mod server;
 pub mod spec;
 

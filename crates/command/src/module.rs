@@ -16,29 +16,31 @@ use crate::data::Data;
 use crate::outcome::{Result, WRONG_TYPE};
 use crate::spec::CommandSpec;
 
-/// A family of commands with its value types.
+/// A built-in module: a group of commands with their value types.
 #[derive(Debug)]
 pub struct Module {
-    /// The name and version in MODULE LIST; `None` for a family that is no module in Redis.
+    /// The name and version in MODULE LIST; `None` if Redis does not implement these commands as a
+    /// module.
     pub listed: Option<(&'static str, i64)>,
-    /// The family's value types.
+    /// The module's value types.
     pub types: &'static [&'static ModuleType],
-    /// The family's command tables.
+    /// The module's command tables.
     pub commands: &'static [&'static [CommandSpec]],
-    /// Called after RENAME has moved a value of one of its types.
+    /// Called after RENAME has moved a value of one of the module's types.
     pub renamed: Option<Renamed>,
-    /// Creates its state for one server.
+    /// Creates the module's state for one server.
     pub service: Option<NewService>,
 }
 
-/// Creates a family's state for the server with these shards.
+/// Creates a module's state for the server with these shards.
 pub type NewService = fn(&Shards) -> Box<dyn Service>;
 
-/// Gets the old and the new name of a key. The value's companions are locked.
+/// A callback of RENAME, with the old and the new key. The other keys that the value refers to are
+/// locked too.
 pub type Renamed = fn(&mut Data<'_>, Key<'_>, Key<'_>);
 
 impl Module {
-    /// A family without content, to build others from.
+    /// An empty module, as a base for defining others.
     pub const EMPTY: Self =
         Self { listed: None, types: &[], commands: &[], renamed: None, service: None };
 }
@@ -54,7 +56,8 @@ pub enum Work {
     Done,
 }
 
-/// A family's state outside the keys: definitions, and data that is derived from the keys.
+/// A module's state outside the keyspace: definitions, such as of indexes, and data derived from
+/// the keys.
 ///
 /// Commands change the definitions under all locks and log the change, so a snapshot's cut sees
 /// them as it sees keys.
@@ -63,8 +66,9 @@ pub trait Service: Any + Send + Sync {
     /// The name begins with [`AUX_PREFIX`].
     fn save(&self) -> Option<(&'static str, Vec<u8>)>;
 
-    /// Takes over the definitions of a file whose keys were loaded. An aux field arrives as one
-    /// string. Returns false if they belong to another module, or why they cannot be read.
+    /// Loads the service's definitions from a file, after the file's keys. An aux field arrives as
+    /// one string. Returns false if the definitions belong to another module, and an error if they
+    /// are unreadable.
     fn load(&self, aux: &ModuleAux) -> std::result::Result<bool, String>;
 
     /// Forgets the definitions, because database 0 was flushed.
@@ -73,7 +77,7 @@ pub trait Service: Any + Send + Sync {
     /// Derives all data anew, because the keys of database 0 were replaced.
     fn rebuild(&self);
 
-    /// Whether there is a use for [`Service::work`].
+    /// Whether the service needs calls to [`Service::work`].
     fn is_on(&self) -> bool;
 
     /// Does about a millisecond of work. Background threads call it, without any lock.
@@ -85,14 +89,14 @@ pub trait Service: Any + Send + Sync {
     /// Deletes the definitions that have expired, and logs that. The caller holds all shards.
     fn expire(&self, data: &mut Data<'_>);
 
-    /// Passes on commands that create all definitions, and that change nothing where they exist. The
-    /// caller holds all shards.
+    /// Calls `each` with the commands that recreate the service's definitions. These commands leave
+    /// existing definitions unchanged. The caller holds all shard locks.
     fn as_commands(&self, each: &mut dyn FnMut(&[&[u8]]));
 
     /// Whether so much work is left that writers should wait.
     fn is_behind(&self) -> bool;
 
-    /// Whether a write to this key causes work.
+    /// Whether a write to this key causes background work for the service.
     fn follows(&self, name: &[u8]) -> bool;
 
     /// Stops counting the memory that will be freed because this key of database 0 was evicted. The

@@ -25,7 +25,7 @@ pub struct Counts {
     pub dirty: u64,
 }
 
-/// The reach of a flush.
+/// The command that has flushed: one database or all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flush {
     /// FLUSHDB.
@@ -50,14 +50,17 @@ pub struct Deleted {
 }
 
 impl Deleted {
-    /// The bytes of [`Deleted::example`] that are shown. One more is kept, to tell a longer name.
+    /// Maximum bytes of [`Deleted::example`] that are shown. One more byte is stored, to detect
+    /// truncation.
     pub const EXAMPLE_MAX: usize = 64;
 
     /// Counts a key that DEL or UNLINK has removed.
     #[inline]
     pub fn add_key(&mut self, db: DbIndex, name: &[u8], bytes: usize) {
         if self.keys == 0 {
-            (self.bytes, self.db, self.flush) = (0, db, None);
+            self.bytes = 0;
+            self.db = db;
+            self.flush = None;
             self.example.clear();
             self.example.extend_from_slice(&name[..name.len().min(Self::EXAMPLE_MAX + 1)]);
         }
@@ -68,13 +71,16 @@ impl Deleted {
     /// Counts the keys that a flush has removed.
     pub fn add_flush(&mut self, db: DbIndex, flush: Flush, keys: u64) {
         if keys > 0 {
-            self.flush = self.flush.filter(|_| self.keys > 0).max(Some(flush));
-            (self.db, self.keys) = (db, self.keys + keys);
+            // While no key is counted, `self.flush` is left over from an earlier command.
+            let earlier = if self.keys > 0 { self.flush } else { None };
+            self.flush = earlier.max(Some(flush));
+            self.db = db;
+            self.keys += keys;
         }
     }
 }
 
-/// Something to tell subscribers or monitors.
+/// A message for subscribers or monitors, which is sent when its command commits.
 #[derive(Debug)]
 pub enum Notice {
     /// A keyspace event.
@@ -106,8 +112,8 @@ pub enum Notice {
 pub struct Pushes {
     /// Notices in order, each with the number of the newest subscription that gets it.
     pub notices: Vec<(u64, Notice)>,
-    /// The number of the newest subscription at the first notice; 0 if there was none. A later
-    /// subscriber gets none of the command's messages, rather than some.
+    /// The sequence number of the newest subscription when the command queued its first message; 0
+    /// if there was none. Later subscribers get none of the command's messages, rather than some.
     pub horizon: Option<u64>,
     /// Bytes of the published messages and MONITOR lines.
     pub bytes: usize,
@@ -115,7 +121,8 @@ pub struct Pushes {
     pub stale: Vec<(Vec<u8>, Vec<Reader>)>,
     /// Keys that the command changed, collected only while broadcast tracking is active.
     pub changed_keys: Vec<Vec<u8>>,
-    /// Keys that expired or were evicted, collected in the same way. NOLOOP does not hide them.
+    /// Keys that expired or were evicted, collected only while broadcast tracking is active. NOLOOP
+    /// does not hide them.
     pub removed_keys: Vec<Vec<u8>>,
     /// Whether at least one database was flushed.
     pub flushed: bool,

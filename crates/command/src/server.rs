@@ -12,12 +12,12 @@ pub trait Server: Sync {
         0
     }
 
-    /// The families that are crates of their own.
+    /// The built-in modules, such as JSON and search.
     fn modules(&self) -> &'static [&'static Module] {
         &[]
     }
 
-    /// The services of those families.
+    /// The services of the built-in modules.
     fn services(&self) -> &[Box<dyn Service>] {
         &[]
     }

@@ -73,11 +73,13 @@ bitflags! {
         /// The command locks shards one at a time as it visits them. In a transaction or script, it
         /// takes all locks.
         const WALKS_SHARDS = 1 << 23;
-        /// The command locks all shards at once, but does not wait for detached keys.
+        /// The command locks all shards at once, but does not wait for keys that a slow command has
+        /// detached from their shard.
         const ALL_SHARDS = 1 << 24;
         /// The command runs a script, which decides about its locks.
         const RUNS_SCRIPT = 1 << 25;
-        /// The command changes what others may do. It replies once all older commands have ended.
+        /// The command changes what other clients may do. It replies once all older commands have
+        /// ended.
         const BARRIER = 1 << 26;
         /// A session command that a primary's stream or an AOF may hold. Subcommands inherit it.
         const IN_STREAM = 1 << 27;
@@ -109,19 +111,26 @@ bitflags! {
         const ONE_COMMAND = 1 << 40;
         /// The directive that enables this protected command is `enable-module-command`.
         const MANAGES_MODULES = 1 << 41;
-        /// Outside a transaction or script, the handler decides whether the command waits for data.
+        /// Outside a transaction or script, the handler decides whether the command waits for
+        /// access to the data.
         const ADMITS_ITSELF = 1 << 42;
         /// The event list records each successful call, as it does for a [`Flags::BARRIER`].
         const RECORDED = 1 << 43;
-        /// The command may use the companions of its keys' values, such as a compaction's target.
+        /// The command may use other keys that its keys' values refer to, such as a compaction's
+        /// target.
         const COMPANIONS = 1 << 44;
         /// The command searches the keyspace. Only a few such commands run at a time.
         const QUERY = 1 << 45;
-        /// The command stores a value from a payload. Its companions are unknown at admission.
+        /// The command stores a value from a payload. The other keys that this value refers to are
+        /// unknown when the locks are taken.
         const LOADS_VALUE = 1 << 46;
         /// Turns replies on or off. Valkey refuses that in a transaction.
         const SETS_REPLY_MODE = 1 << 47;
-        /// A script or transaction whose commands have both flags between them needs exclusive mode.
+        /// A server or session command that changes no data and no setting of the server. The
+        /// console runs it without "Allow changes".
+        const INSPECTS = 1 << 48;
+        /// `LOADS_VALUE` and `COMPANIONS` combined. A script or transaction whose commands together
+        /// have both flags needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();
         /// The command's effects are not confined to the keys that it names.
         const BEYOND_KEYS = Self::ALL_KEYS.bits()
@@ -228,7 +237,8 @@ bitflags! {
         const VARIABLE_FLAGS = 1 << 10;
         /// Not a key, but a pattern that expands to keys: see [`crate::keys::patterns`].
         const PATTERN = 1 << 11;
-        /// Returns data from the value, although Redis does not list `ACCESS`. The ACL takes it for that.
+        /// Returns data from the value, although Redis does not list `ACCESS`. ACL checks treat
+        /// this flag as `ACCESS`.
         const REVEALS = 1 << 12;
     }
 }
@@ -372,9 +382,9 @@ pub type FindKeys = fn(&[&[u8]]) -> FoundKeys;
 /// The result of a [`FindKeys`].
 #[derive(Clone, Debug)]
 pub struct FoundKeys {
-    /// The indices of the keys, but for the destination.
+    /// The argument indices of the keys, except the destination.
     pub indices: Range<usize>,
-    /// The flags of those keys.
+    /// The access flags of the keys at `indices`.
     pub flags: KeyFlags,
     /// The index of a further key that the command overwrites.
     pub destination: Option<usize>,
@@ -415,8 +425,8 @@ pub struct CommandSpec {
     pub script: Option<ScriptArgument>,
     /// Hides secrets from logs and MONITOR, if the command can contain any.
     pub redact: Option<Redact>,
-    /// The error in cluster mode. A command that names one other database gets it only if there
-    /// is no other.
+    /// The error that refuses the command in cluster mode. A command that names a second database
+    /// is refused only if the server has just one database.
     pub cluster_error: Option<&'static str>,
     /// Index of the argument that names the field or member to prefetch; 0 for none.
     pub element: u8,

@@ -38,7 +38,8 @@ impl DefragSettings {
     /// Returns the percentage of time to spend, given `waste` and `used` bytes; `None` below the
     /// thresholds.
     pub fn effort(&self, waste: usize, used: usize) -> Option<u64> {
-        let ((lower, upper), (min, max)) = (self.thresholds, self.cycle);
+        let (lower, upper) = self.thresholds;
+        let (min, max) = self.cycle;
         let above = (waste as u64 * 100 / used.max(1) as u64).checked_sub(lower)?;
         let more = above * max.saturating_sub(min) / upper.saturating_sub(lower).max(1);
         (waste as u64 >= self.ignore_bytes).then(|| self.bounded(min + more))
@@ -56,7 +57,8 @@ mod tests {
 
     #[test]
     fn effort_rises_between_the_thresholds() {
-        let (thresholds, cycle) = ((10, 100), (1, 25));
+        let thresholds = (10, 100);
+        let cycle = (1, 25);
         let usual =
             DefragSettings { is_on: true, cycle_us: 0, ignore_bytes: 50, thresholds, cycle };
         let efforts = [99, 100, 550, 1000, 9000].map(|waste| usual.effort(waste, 1000));

@@ -126,6 +126,7 @@ impl Config {
         if words.is_empty() || !words.len().is_multiple_of(2) {
             return Err(SetError::Syntax);
         }
+        // All names are checked before any value, so a bad name is reported first.
         let mut targets: Vec<(&'static str, Id)> = Vec::with_capacity(words.len() / 2);
         for pair in words.chunks_exact(2) {
             let given = pair[0].as_ref();
@@ -147,6 +148,7 @@ impl Config {
             notices.extend(self.admit(id, &value).map_err(failed)?);
             next.push((id, value));
         }
+        // Nothing can fail from here on, which makes the command all or nothing.
         let mut change = Change { changed: Vec::new(), notices, previous: Vec::new() };
         for (id, value) in next {
             if *self.value(id) != value || id.directive().volatile {

@@ -6,48 +6,23 @@
 
 mod backup;
 mod cluster;
-mod read;
+mod declare;
 mod replica;
 mod tls;
 mod web;
 
 pub use self::backup::BackupSettings;
 pub use self::cluster::{ClusterAnnounced, ClusterSettings, EndpointType};
+use self::declare::{FromValue, choices, get, settings};
 pub use self::replica::{DisklessLoad, ReplicaSettings};
-pub use self::tls::{TlsClients, TlsSettings, TlsUser};
+pub use self::tls::{TlsSettings, TlsUser};
 pub use self::web::{WebPort, WebSettings};
 use crate::defrag::DefragSettings;
 use crate::special::{EventClasses, OutputLimit, SavePoint};
-use crate::store::{Config, mismatch};
-use crate::table::{Id, id};
+use crate::store::Config;
 use crate::value::{Share, Value};
 use ochre_base::compat::Compat;
 use std::path::{Path, PathBuf};
-
-/// Defines an enum of a directive's choices and its conversion from the table's numbers.
-macro_rules! choices {
-    (
-        $(#[$doc:meta])*
-        $name:ident { $($(#[$case_doc:meta])* $case:ident = $number:literal,)+ }
-        else $other:ident
-    ) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum $name {
-            $($(#[$case_doc])* $case = $number,)+
-        }
-
-        impl $name {
-            /// Converts the numeric value used in the directive table.
-            fn of(number: i64) -> $name {
-                match number {
-                    $($number => $name::$case,)+
-                    _ => $name::$other,
-                }
-            }
-        }
-    };
-}
 
 choices! {
     /// The fsync policy of the AOF (`appendfsync`).
@@ -129,13 +104,14 @@ impl EvictionPolicy {
 }
 
 choices! {
-    /// The answer to a command of the primary or of the AOF that fails (`propagation-error-behavior`).
+    /// The reaction when a command from the primary or the AOF fails
+    /// (`propagation-error-behavior`).
     PropagationError {
-        /// Report it, and go on.
+        /// Report the error and continue.
         Ignore = 0,
         /// End the process.
         Panic = 1,
-        /// End the process if it is a read-only replica and the command is its primary's.
+        /// Exit if this server is a read-only replica and the command came from its primary.
         PanicOnReplicas = 2,
     } else Ignore
 }
@@ -249,52 +225,56 @@ impl ShutdownFlags {
     }
 }
 
-/// Size thresholds of the compact encodings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EncodingLimits {
-    /// Maximum fields in a listpack hash (`hash-max-listpack-entries`).
-    pub hash_entries: u64,
-    /// Maximum field or value length in a listpack hash (`hash-max-listpack-value`), in bytes.
-    pub hash_value_bytes: u64,
-    /// Maximum size of a list node (`list-max-listpack-size`): entries, or -1 to -5 for 4 to 64 KB.
-    pub list_size: i64,
-    /// Uncompressed depth at each end of a list (`list-compress-depth`), in nodes.
-    pub list_compress_depth: u64,
-    /// Maximum members in an intset (`set-max-intset-entries`).
-    pub intset_entries: u64,
-    /// Maximum members in a listpack set (`set-max-listpack-entries`).
-    pub set_entries: u64,
-    /// Maximum member length in a listpack set (`set-max-listpack-value`), in bytes.
-    pub set_value_bytes: u64,
-    /// Maximum members in a listpack sorted set (`zset-max-listpack-entries`).
-    pub zset_entries: u64,
-    /// Maximum member length in a listpack sorted set (`zset-max-listpack-value`), in bytes.
-    pub zset_value_bytes: u64,
-    /// Maximum size of a sparse HyperLogLog (`hll-sparse-max-bytes`).
-    pub hll_sparse_bytes: u64,
-    /// Maximum size of a stream node (`stream-node-max-bytes`); 0 for no limit.
-    pub stream_node_bytes: u64,
-    /// Maximum entries per stream node (`stream-node-max-entries`); 0 for no limit.
-    pub stream_node_entries: u64,
-    /// Seconds for which a stream remembers a message (`stream-idmp-duration`).
-    pub stream_idmp_duration_s: u32,
-    /// Messages that a stream remembers of each producer (`stream-idmp-maxsize`).
-    pub stream_idmp_max_count: u32,
+settings! {
+    /// Size thresholds of the compact encodings.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct EncodingLimits from config {
+        /// Maximum fields in a listpack hash.
+        pub hash_entries: u64 = "hash-max-listpack-entries",
+        /// Maximum field or value length in a listpack hash, in bytes.
+        pub hash_value_bytes: u64 = "hash-max-listpack-value",
+        /// Maximum size of a list node: entries, or -1 to -5 for 4 to 64 KB.
+        pub list_size: i64 = "list-max-listpack-size",
+        /// Uncompressed depth at each end of a list, in nodes.
+        pub list_compress_depth: u64 = "list-compress-depth",
+        /// Maximum members in an intset.
+        pub intset_entries: u64 = "set-max-intset-entries",
+        /// Maximum members in a listpack set.
+        pub set_entries: u64 = "set-max-listpack-entries",
+        /// Maximum member length in a listpack set, in bytes.
+        pub set_value_bytes: u64 = "set-max-listpack-value",
+        /// Maximum members in a listpack sorted set.
+        pub zset_entries: u64 = "zset-max-listpack-entries",
+        /// Maximum member length in a listpack sorted set, in bytes.
+        pub zset_value_bytes: u64 = "zset-max-listpack-value",
+        /// Maximum size of a sparse HyperLogLog.
+        pub hll_sparse_bytes: u64 = "hll-sparse-max-bytes",
+        /// Maximum size of a stream node; 0 for no limit.
+        pub stream_node_bytes: u64 = "stream-node-max-bytes",
+        /// Maximum entries per stream node; 0 for no limit.
+        pub stream_node_entries: u64 = "stream-node-max-entries",
+        /// Seconds for which a stream remembers a message, to detect duplicates.
+        pub stream_idmp_duration_s: u32 = "stream-idmp-duration",
+        /// Maximum messages per producer that a stream remembers, to detect duplicates.
+        pub stream_idmp_max_count: u32 = "stream-idmp-maxsize",
+    }
 }
 
-/// The `lazyfree-*` settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LazyFree {
-    /// Whether lazy freeing is requested for evicted keys (`lazyfree-lazy-eviction`).
-    pub eviction: bool,
-    /// Whether lazy freeing is requested for expired keys (`lazyfree-lazy-expire`).
-    pub expire: bool,
-    /// Whether lazy freeing is requested for implicit deletions (`lazyfree-lazy-server-del`).
-    pub server_del: bool,
-    /// Whether lazy freeing is requested for DEL (`lazyfree-lazy-user-del`).
-    pub user_del: bool,
-    /// Whether flush commands default to ASYNC (`lazyfree-lazy-user-flush`).
-    pub user_flush: bool,
+settings! {
+    /// The `lazyfree-*` settings.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct LazyFree from config {
+        /// Whether lazy freeing is requested for evicted keys.
+        pub eviction: bool = "lazyfree-lazy-eviction",
+        /// Whether lazy freeing is requested for expired keys.
+        pub expire: bool = "lazyfree-lazy-expire",
+        /// Whether lazy freeing is requested for implicit deletions.
+        pub server_del: bool = "lazyfree-lazy-server-del",
+        /// Whether lazy freeing is requested for DEL.
+        pub user_del: bool = "lazyfree-lazy-user-del",
+        /// Whether flush commands default to ASYNC.
+        pub user_flush: bool = "lazyfree-lazy-user-flush",
+    }
 }
 
 /// Settings of a command log: slow, large request or large reply.
@@ -307,240 +287,262 @@ pub struct CommandLog {
     pub entries_max: u64,
 }
 
-/// All directives that the server reads while it runs.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Settings {
-    /// TCP port to listen on (`port`); 0 for none.
-    pub port: u16,
-    /// Addresses to listen on (`bind`), as written, `-` prefixes included.
-    pub bind: Vec<String>,
-    /// Path of the Unix socket to listen on (`unixsocket`).
-    pub unixsocket: Option<PathBuf>,
-    /// Permissions of the Unix socket (`unixsocketperm`); 0 keeps the default.
-    pub unixsocket_mode: u32,
-    /// Name of the Unix socket's group (`unixsocketgroup`); empty keeps the default.
-    pub unixsocket_group: String,
-    /// Idle time before a client is disconnected (`timeout`), in seconds; 0 for never.
-    pub timeout_s: u64,
-    /// Idle time before TCP keepalive probes are sent (`tcp-keepalive`), in seconds; 0 for never.
-    pub tcp_keepalive_s: u64,
-    /// Length of the kernel's accept queue (`tcp-backlog`).
-    pub tcp_backlog: u32,
-    /// Maximum number of connected clients (`maxclients`).
-    pub maxclients: u32,
-    /// Maximum connections accepted per iteration (`max-new-connections-per-cycle`).
-    pub accepts_per_turn: usize,
-    /// The TLS settings (`tls-*`).
-    pub tls: TlsSettings,
-    /// The cluster settings (`cluster-*`).
-    pub cluster: ClusterSettings,
-    /// Password of the user `default` (`requirepass`); empty for none.
-    pub requirepass: Vec<u8>,
-    /// Path of the ACL file (`aclfile`).
-    pub aclfile: Option<PathBuf>,
-    /// `acl-pubsub-default`: new users may use all channels.
-    pub acl_all_channels: bool,
-    /// Maximum entries in the ACL log (`acllog-max-len`).
-    pub acl_log_max: usize,
-    /// Whether a server without a password refuses remote clients (`protected-mode`).
-    pub protected_mode: bool,
-    /// Number of databases (`databases`).
-    pub databases: u32,
-    /// Number of event loops (`io-threads`).
-    pub io_threads: usize,
-    /// Whether to always log the startup banner (`always-show-logo`).
-    pub always_show_logo: bool,
-    /// Maximum length of a bulk string in a request (`proto-max-bulk-len`), in bytes.
-    pub proto_max_bulk_len: u64,
-    /// Maximum unprocessed input per client (`client-query-buffer-limit`), in bytes.
-    pub query_buffer_limit: u64,
-    /// `client-output-buffer-limit` of normal clients, replicas and subscribers, by the `CLASS_`
-    /// constants.
-    pub output_limits: [OutputLimit; 3],
-    /// The server's memory limit (`maxmemory`), in bytes; 0 for no limit.
-    pub maxmemory: u64,
-    /// Memory limit for all clients together (`maxmemory-clients`).
-    pub maxmemory_clients: Share,
-    /// The policy for choosing keys to evict (`maxmemory-policy`).
-    pub maxmemory_policy: EvictionPolicy,
-    /// The server version whose behavior is emulated (`compat`).
-    pub compat: Compat,
-    /// Keys sampled per eviction (`maxmemory-samples`).
-    pub maxmemory_samples: u32,
-    /// Effort spent on eviction before a command proceeds (`maxmemory-eviction-tenacity`), 0
-    /// to 100.
-    pub eviction_tenacity: u32,
-    /// Damping factor of the logarithmic LFU counter (`lfu-log-factor`).
-    pub lfu_log_factor: u32,
-    /// Decay period of the LFU counter (`lfu-decay-time`), in minutes.
-    pub lfu_decay_minutes: u32,
-    /// Effort spent on active expiry (`active-expire-effort`), 1 to 10.
-    pub active_expire_effort: u32,
-    /// Maintenance ticks per second (`hz`), 1 to 500.
-    pub hz: u32,
-    /// The lazy freeing settings (`lazyfree-*`).
-    pub lazyfree: LazyFree,
-    /// Size thresholds of the compact encodings (`*-max-listpack-*` and similar).
-    pub encodings: EncodingLimits,
-    /// The settings of search and time series.
-    pub modules: ochre_base::module_settings::ModuleSettings,
-    /// Settings of the slow log (`slowlog-*`).
-    pub slowlog: CommandLog,
-    /// Settings of the large-request log (`commandlog-*request*`).
-    pub large_requests: CommandLog,
-    /// Settings of the large-reply log (`commandlog-*reply*`).
-    pub large_replies: CommandLog,
-    /// Latency at which an event is recorded (`latency-monitor-threshold`), in milliseconds; 0 for
-    /// never.
-    pub latency_monitor_threshold_ms: u64,
-    /// Whether per-command latency tracking is enabled (`latency-tracking`).
-    pub latency_tracking: bool,
-    /// Latency percentiles shown in INFO (`latency-tracking-info-percentiles`).
-    pub latency_percentiles: Vec<f64>,
-    /// Script run time after which clients get `BUSY` (`busy-reply-threshold`), in milliseconds; 0
-    /// for never.
-    pub busy_reply_threshold_ms: u64,
-    /// The budget of one command (`command-memory-limit`), in bytes; 0 for the default.
-    pub command_memory_limit: u64,
-    /// Memory limit of a Lua interpreter (`script-memory-limit`), in bytes; 0 for the default.
-    pub script_memory_limit: u64,
-    /// Maximum execution steps per script (`script-instruction-limit`); 0 for no limit.
-    pub script_instruction_limit: u64,
-    /// The verbosity of the server log (`loglevel`).
-    pub log_level: LogLevel,
-    /// Path of the log file (`logfile`); `None` for the standard output.
-    pub logfile: Option<PathBuf>,
-    /// The format of log lines (`log-format`).
-    pub log_format: LogFormat,
-    /// The format of log timestamps (`log-timestamp-format`).
-    pub log_timestamp_format: TimestampFormat,
-    /// Whether the log leaves out the names of keys (`hide-user-data-from-log`).
-    pub log_hides_keys: bool,
-    /// Whether log lines are sent to syslog (`syslog-enabled`).
-    pub syslog_enabled: bool,
-    /// The program name in syslog messages (`syslog-ident`).
-    pub syslog_ident: String,
-    /// The syslog facility (`syslog-facility`), as the number that syslog takes.
-    pub syslog_facility: i32,
-    /// Whether the server runs as a daemon (`daemonize`).
-    pub daemonize: bool,
-    /// The service manager to notify (`supervised`).
-    pub supervised: Supervised,
-    /// Whether a panic logs a full crash report (`crash-log-enabled`).
-    pub crash_log: bool,
-    /// Whether jemalloc's background threads run (`jemalloc-bg-thread`).
-    pub allocator_thread: bool,
-    /// Whether transparent huge pages may be used (`huge-pages`).
-    pub huge_pages: bool,
-    /// The settings of active defragmentation (`activedefrag`, `active-defrag-*`).
-    pub defrag: DefragSettings,
-    /// Whether import mode, which suspends expiry, is enabled (`import-mode`).
-    pub import_mode: bool,
-    /// The OOM killer score adjustment (`oom-score-adj`, `oom-score-adj-values`).
-    pub oom_score: OomScore,
-    /// Local address for outbound connections (`bind-source-addr`).
-    pub bind_source: Option<String>,
-    /// Path of the PID file (`pidfile`).
-    pub pidfile: Option<PathBuf>,
-    /// The directory for data files (`dir`).
-    pub dir: PathBuf,
-    /// Name of the RDB file (`dbfilename`), in `dir`.
-    pub dbfilename: PathBuf,
-    /// The clients that may use MODULE (`enable-module-command`).
-    pub module_command: Guard,
-    /// The clients that may use DEBUG (`enable-debug-command`).
-    pub debug_command: Guard,
-    /// Maximum wait for lagging replicas at shutdown (`shutdown-timeout`), in seconds.
-    pub shutdown_timeout_s: u64,
-    /// Shutdown options for SIGINT (`shutdown-on-sigint`).
-    pub shutdown_on_sigint: ShutdownFlags,
-    /// Shutdown options for SIGTERM (`shutdown-on-sigterm`).
-    pub shutdown_on_sigterm: ShutdownFlags,
-    /// The conditions that trigger an automatic snapshot (`save`).
-    pub save_points: Vec<SavePoint>,
-    /// Whether strings in RDB files are compressed (`rdbcompression`).
-    pub rdb_compression: bool,
-    /// Whether RDB files use a checksum (`rdbchecksum`).
-    pub rdb_checksum: bool,
-    /// Whether replicas keep their data from a primary that has lost it (`restart-protection`).
-    pub restart_protection: bool,
-    /// Whether to delete RDB files that serve only replication (`rdb-del-sync-files`).
-    pub rdb_del_sync_files: bool,
-    /// Whether to try loading unknown RDB versions (`rdb-version-check relaxed`).
-    pub rdb_relaxed: bool,
-    /// Whether keys of unknown module types are left out of a load (`unknown-module-data skip`).
-    pub skips_unknown_modules: bool,
-    /// The answer to a failed command of the primary or the AOF (`propagation-error-behavior`).
-    pub propagation_error: PropagationError,
-    /// Arguments kept of a logged command (`slowlog-entry-max-argc`).
-    pub slowlog_args_max: usize,
-    /// Bytes kept of each argument (`slowlog-entry-max-string-len`).
-    pub slowlog_arg_bytes_max: usize,
-    /// Whether RDB files are fsynced incrementally (`rdb-save-incremental-fsync`).
-    pub rdb_incremental_fsync: bool,
-    /// Whether writes are refused after a failed save (`stop-writes-on-bgsave-error`).
-    pub stop_writes_on_save_error: bool,
-    /// The format of saved files (`save-format`); `None` to derive it from `compat`.
-    pub save_format: Option<Compat>,
-    /// The server's availability zone (`availability-zone`); empty for none.
-    pub availability_zone: String,
-    /// The backup and restore settings (`backup-*`, `restore-url`).
-    pub backup: BackupSettings,
-    /// The settings of the metrics and the console (`metrics-*`, `console-*`).
-    pub web: WebSettings,
-    /// The settings of the replica role (`replica-*`, `masterauth`, `masteruser`).
-    pub replica: ReplicaSettings,
-    /// Timeout of replication links (`repl-timeout`), in milliseconds.
-    pub repl_timeout_ms: i64,
-    /// `repl-backlog-ttl` in milliseconds; 0 keeps the backlog forever.
-    pub backlog_ttl_ms: i64,
-    /// The inverse of `repl-disable-tcp-nodelay`.
-    pub repl_no_delay: bool,
-    /// Whether snapshots are streamed to replicas without a file (`repl-diskless-sync`).
-    pub diskless_sync: bool,
-    /// Wait for more replicas before a diskless sync (`repl-diskless-sync-delay`), in milliseconds.
-    pub diskless_sync_delay_ms: i64,
-    /// Replica count that ends the sync delay early (`repl-diskless-sync-max-replicas`); 0 to
-    /// disable.
-    pub diskless_sync_max_replicas: usize,
-    /// Healthy replicas required for writes (`min-replicas-to-write`); 0 to disable.
-    pub min_replicas: u64,
-    /// Interval between PINGs to replicas (`repl-ping-replica-period`), in milliseconds.
-    pub replica_ping_ms: i64,
-    /// Maximum lag of a replica that counts as healthy (`min-replicas-max-lag`), in milliseconds.
-    pub min_replicas_lag_ms: i64,
-    /// Size of the replication backlog, in bytes (`repl-backlog-size`).
-    pub backlog_bytes: u64,
-    /// Whether the AOF is enabled (`appendonly`).
-    pub append_only: bool,
-    /// The fsync policy of the AOF (`appendfsync`).
-    pub append_sync: AppendSync,
-    /// Name of the AOF directory (`appenddirname`), in `dir`.
-    pub append_folder: PathBuf,
-    /// Common prefix of the AOF file names (`appendfilename`).
-    pub append_name: String,
-    /// Whether superseded AOF files are kept (`aof-disable-auto-gc`).
-    pub aof_keeps_history: bool,
-    /// Whether the AOF records timestamp annotations (`aof-timestamp-enabled`).
-    pub aof_timestamps: bool,
-    /// Whether the base file of the AOF is a snapshot, and not commands (`aof-use-rdb-preamble`).
-    pub aof_has_snapshot: bool,
-    /// Test delay per loaded key (`key-load-delay`), in microseconds; -N means one microsecond per
-    /// N keys.
-    pub key_load_delay: i64,
-    /// Test delay per saved key (`rdb-key-save-delay`), in microseconds; -N means one microsecond
-    /// per N keys.
-    pub key_save_delay: i64,
-    /// Whether an AOF with a truncated tail may be loaded (`aof-load-truncated`).
-    pub aof_load_truncated: bool,
-    /// AOF growth that triggers a rewrite (`auto-aof-rewrite-percentage`); 0 to disable.
-    pub aof_rewrite_percentage: u64,
-    /// Minimum AOF size for an automatic rewrite (`auto-aof-rewrite-min-size`), in bytes.
-    pub aof_rewrite_min_bytes: u64,
-    /// Maximum keys tracked for client-side caching (`tracking-table-max-keys`); 0 for no limit.
-    pub tracking_table_max_keys: u64,
-    /// The enabled classes of keyspace notifications (`notify-keyspace-events`).
-    pub notify_events: EventClasses,
+settings! {
+    /// All directives that the server reads while it runs.
+    #[derive(Debug, Clone, PartialEq)]
+    pub struct Settings from config {
+        /// TCP port to listen on; 0 for none.
+        pub port: u16 = "port",
+        /// Addresses to listen on, as written, `-` prefixes included.
+        pub bind: Vec<String> = "bind",
+        /// Path of the Unix socket to listen on.
+        pub unixsocket: Option<PathBuf> = "unixsocket",
+        /// Permissions of the Unix socket; 0 keeps the default.
+        pub unixsocket_mode: u32 = "unixsocketperm",
+        /// Name of the Unix socket's group; empty keeps the default.
+        pub unixsocket_group: String = "unixsocketgroup",
+        /// Idle time before a client is disconnected, in seconds; 0 for never.
+        pub timeout_s: u64 = "timeout",
+        /// Idle time before TCP keepalive probes are sent, in seconds; 0 for never.
+        pub tcp_keepalive_s: u64 = "tcp-keepalive",
+        /// Length of the kernel's accept queue.
+        pub tcp_backlog: u32 = "tcp-backlog",
+        /// Maximum number of connected clients.
+        pub maxclients: u32 = "maxclients",
+        /// Maximum connections accepted per iteration.
+        pub accepts_per_turn: usize = "max-new-connections-per-cycle",
+        /// The TLS settings (`tls-*`).
+        pub tls: TlsSettings = { TlsSettings::of(config) },
+        /// The cluster settings (`cluster-*`).
+        pub cluster: ClusterSettings = { ClusterSettings::of(config) },
+        /// Password of the user `default`; empty for none.
+        pub requirepass: Vec<u8> = "requirepass",
+        /// Path of the ACL file.
+        pub aclfile: Option<PathBuf> = "aclfile",
+        /// `acl-pubsub-default`: new users may use all channels.
+        pub acl_all_channels: bool = { get!(config, "acl-pubsub-default", i64) == 1 },
+        /// Maximum entries in the ACL log.
+        pub acl_log_max: usize = "acllog-max-len",
+        /// Whether a server without a password refuses remote clients.
+        pub protected_mode: bool = "protected-mode",
+        /// Number of databases.
+        pub databases: u32 = "databases",
+        /// Number of event loops.
+        pub io_threads: usize = "io-threads",
+        /// Whether to always log the startup banner.
+        pub always_show_logo: bool = "always-show-logo",
+        /// Maximum length of a bulk string in a request, in bytes.
+        pub proto_max_bulk_len: u64 = "proto-max-bulk-len",
+        /// Maximum unprocessed input per client, in bytes.
+        pub query_buffer_limit: u64 = "client-query-buffer-limit",
+        /// `client-output-buffer-limit` of normal clients, replicas and subscribers, by the `CLASS_`
+        /// constants.
+        pub output_limits: [OutputLimit; 3] = "client-output-buffer-limit",
+        /// The server's memory limit, in bytes; 0 for no limit.
+        pub maxmemory: u64 = "maxmemory",
+        /// Memory limit for all clients together.
+        pub maxmemory_clients: Share = "maxmemory-clients",
+        /// The policy for choosing keys to evict.
+        pub maxmemory_policy: EvictionPolicy = "maxmemory-policy",
+        /// The server version whose behavior is emulated.
+        pub compat: Compat = "compat",
+        /// Keys sampled per eviction.
+        pub maxmemory_samples: u32 = "maxmemory-samples",
+        /// Effort spent on eviction before a command proceeds, 0
+        /// to 100.
+        pub eviction_tenacity: u32 = "maxmemory-eviction-tenacity",
+        /// Damping factor of the logarithmic LFU counter.
+        pub lfu_log_factor: u32 = "lfu-log-factor",
+        /// Decay period of the LFU counter, in minutes.
+        pub lfu_decay_minutes: u32 = "lfu-decay-time",
+        /// Effort spent on active expiry, 1 to 10.
+        pub active_expire_effort: u32 = "active-expire-effort",
+        /// Maintenance ticks per second, 1 to 500.
+        pub hz: u32 = "hz",
+        /// The lazy freeing settings (`lazyfree-*`).
+        pub lazyfree: LazyFree = { LazyFree::of(config) },
+        /// Size thresholds of the compact encodings (`*-max-listpack-*` and similar).
+        pub encodings: EncodingLimits = { EncodingLimits::of(config) },
+        /// The settings of search and time series.
+        pub modules: ochre_base::module_settings::ModuleSettings = {
+            crate::table::modules::settings(config)
+        },
+        /// Settings of the slow log (`slowlog-*`).
+        pub slowlog: CommandLog = {
+            CommandLog::new(
+                get!(config, "slowlog-log-slower-than"),
+                get!(config, "slowlog-max-len"),
+            )
+        },
+        /// Settings of the large-request log (`commandlog-*request*`).
+        pub large_requests: CommandLog = {
+            CommandLog::new(
+                get!(config, "commandlog-request-larger-than"),
+                get!(config, "commandlog-large-request-max-len"),
+            )
+        },
+        /// Settings of the large-reply log (`commandlog-*reply*`).
+        pub large_replies: CommandLog = {
+            CommandLog::new(
+                get!(config, "commandlog-reply-larger-than"),
+                get!(config, "commandlog-large-reply-max-len"),
+            )
+        },
+        /// Latency at which an event is recorded (`latency-monitor-threshold`), in milliseconds; 0 for
+        /// never.
+        pub latency_monitor_threshold_ms: u64 = {
+            // The value must fit in nanoseconds.
+            get!(config, "latency-monitor-threshold", u64).min(u64::MAX / 1_000_000)
+        },
+        /// Whether per-command latency tracking is enabled.
+        pub latency_tracking: bool = "latency-tracking",
+        /// Latency percentiles shown in INFO.
+        pub latency_percentiles: Vec<f64> = "latency-tracking-info-percentiles",
+        /// Script run time after which clients get `BUSY`, in milliseconds; 0
+        /// for never.
+        pub busy_reply_threshold_ms: u64 = "busy-reply-threshold",
+        /// The memory limit of one command, in bytes; 0 for the default.
+        pub command_memory_limit: u64 = "command-memory-limit",
+        /// Memory limit of a Lua interpreter, in bytes; 0 for the default.
+        pub script_memory_limit: u64 = "script-memory-limit",
+        /// Maximum execution steps per script; 0 for no limit.
+        pub script_instruction_limit: u64 = "script-instruction-limit",
+        /// The verbosity of the server log.
+        pub log_level: LogLevel = "loglevel",
+        /// Path of the log file; `None` for the standard output.
+        pub logfile: Option<PathBuf> = "logfile",
+        /// The format of log lines.
+        pub log_format: LogFormat = "log-format",
+        /// The format of log timestamps.
+        pub log_timestamp_format: TimestampFormat = "log-timestamp-format",
+        /// Whether the log leaves out the names of keys.
+        pub log_hides_keys: bool = "hide-user-data-from-log",
+        /// Whether log lines are sent to syslog.
+        pub syslog_enabled: bool = "syslog-enabled",
+        /// The program name in syslog messages.
+        pub syslog_ident: String = "syslog-ident",
+        /// The syslog facility, as the number that syslog takes.
+        pub syslog_facility: i32 = "syslog-facility",
+        /// Whether the server runs as a daemon.
+        pub daemonize: bool = "daemonize",
+        /// The service manager to notify.
+        pub supervised: Supervised = "supervised",
+        /// Whether a panic logs a full crash report.
+        pub crash_log: bool = "crash-log-enabled",
+        /// Whether jemalloc's background threads run.
+        pub allocator_thread: bool = "jemalloc-bg-thread",
+        /// Whether transparent huge pages may be used.
+        pub huge_pages: bool = "huge-pages",
+        /// The settings of active defragmentation (`activedefrag`, `active-defrag-*`).
+        pub defrag: DefragSettings = { DefragSettings::of(config) },
+        /// Whether import mode, which suspends expiry, is enabled.
+        pub import_mode: bool = "import-mode",
+        /// The OOM killer score adjustment (`oom-score-adj`, `oom-score-adj-values`).
+        pub oom_score: OomScore = { OomScore::of(config) },
+        /// Local address for outbound connections.
+        pub bind_source: Option<String> = "bind-source-addr",
+        /// Path of the PID file.
+        pub pidfile: Option<PathBuf> = "pidfile",
+        /// The directory for data files.
+        pub dir: PathBuf = "dir",
+        /// Name of the RDB file (`dbfilename`), in `dir`.
+        pub dbfilename: PathBuf = { in_dir(config, get!(config, "dbfilename")) },
+        /// The clients that may use MODULE.
+        pub module_command: Guard = "enable-module-command",
+        /// The clients that may use DEBUG.
+        pub debug_command: Guard = "enable-debug-command",
+        /// Maximum wait for lagging replicas at shutdown, in seconds.
+        pub shutdown_timeout_s: u64 = "shutdown-timeout",
+        /// Shutdown options for SIGINT.
+        pub shutdown_on_sigint: ShutdownFlags = "shutdown-on-sigint",
+        /// Shutdown options for SIGTERM.
+        pub shutdown_on_sigterm: ShutdownFlags = "shutdown-on-sigterm",
+        /// The conditions that trigger an automatic snapshot.
+        pub save_points: Vec<SavePoint> = "save",
+        /// Whether strings in RDB files are compressed.
+        pub rdb_compression: bool = "rdbcompression",
+        /// Whether RDB files use a checksum.
+        pub rdb_checksum: bool = "rdbchecksum",
+        /// Whether replicas keep their data when their primary restarts without it.
+        pub restart_protection: bool = "restart-protection",
+        /// Whether to delete RDB files that serve only replication.
+        pub rdb_del_sync_files: bool = "rdb-del-sync-files",
+        /// Whether to try loading unknown RDB versions (`rdb-version-check relaxed`).
+        pub rdb_relaxed: bool = { get!(config, "rdb-version-check", i64) == 1 },
+        /// Whether keys of unknown module types are left out of a load (`unknown-module-data skip`).
+        pub skips_unknown_modules: bool = { get!(config, "unknown-module-data", i64) == 1 },
+        /// The reaction when a command from the primary or the AOF fails.
+        pub propagation_error: PropagationError = "propagation-error-behavior",
+        /// Maximum number of arguments in a slow log entry.
+        pub slowlog_args_max: usize = "slowlog-entry-max-argc",
+        /// Maximum bytes of each argument in a slow log entry.
+        pub slowlog_arg_bytes_max: usize = "slowlog-entry-max-string-len",
+        /// Whether RDB files are fsynced incrementally.
+        pub rdb_incremental_fsync: bool = "rdb-save-incremental-fsync",
+        /// Whether writes are refused after a failed save.
+        pub stop_writes_on_save_error: bool = "stop-writes-on-bgsave-error",
+        /// The format of saved files (`save-format`); `None` to derive it from `compat`.
+        pub save_format: Option<Compat> = { backup::save_format(config) },
+        /// The server's availability zone; empty for none.
+        pub availability_zone: String = "availability-zone",
+        /// The backup and restore settings (`backup-*`, `restore-url`).
+        pub backup: BackupSettings = { BackupSettings::of(config) },
+        /// The settings of the metrics and the console (`metrics-*`, `console-*`).
+        pub web: WebSettings = { WebSettings::of(config) },
+        /// The settings of the replica role (`replica-*`, `masterauth`, `masteruser`).
+        pub replica: ReplicaSettings = { ReplicaSettings::of(config) },
+        /// Timeout of replication links (`repl-timeout`), in milliseconds.
+        pub repl_timeout_ms: i64 = { get!(config, "repl-timeout", i64) * 1000 },
+        /// `repl-backlog-ttl` in milliseconds; 0 keeps the backlog forever.
+        pub backlog_ttl_ms: i64 = { get!(config, "repl-backlog-ttl", i64).saturating_mul(1000) },
+        /// The inverse of `repl-disable-tcp-nodelay`.
+        pub repl_no_delay: bool = { !get!(config, "repl-disable-tcp-nodelay", bool) },
+        /// Whether snapshots are streamed to replicas without a file.
+        pub diskless_sync: bool = "repl-diskless-sync",
+        /// Wait for more replicas before a diskless sync (`repl-diskless-sync-delay`), in milliseconds.
+        pub diskless_sync_delay_ms: i64 = { get!(config, "repl-diskless-sync-delay", i64) * 1000 },
+        /// Replica count that ends the sync delay early; 0 to
+        /// disable.
+        pub diskless_sync_max_replicas: usize = "repl-diskless-sync-max-replicas",
+        /// Healthy replicas required for writes; 0 to disable.
+        pub min_replicas: u64 = "min-replicas-to-write",
+        /// Interval between PINGs to replicas (`repl-ping-replica-period`), in milliseconds.
+        pub replica_ping_ms: i64 = { get!(config, "repl-ping-replica-period", i64) * 1000 },
+        /// Maximum lag of a replica that counts as healthy (`min-replicas-max-lag`), in milliseconds.
+        pub min_replicas_lag_ms: i64 = { get!(config, "min-replicas-max-lag", i64) * 1000 },
+        /// Size of the replication backlog, in bytes.
+        pub backlog_bytes: u64 = "repl-backlog-size",
+        /// Whether the AOF is enabled.
+        pub append_only: bool = "appendonly",
+        /// The fsync policy of the AOF.
+        pub append_sync: AppendSync = "appendfsync",
+        /// Name of the AOF directory (`appenddirname`), in `dir`.
+        pub append_folder: PathBuf = { in_dir(config, get!(config, "appenddirname")) },
+        /// Common prefix of the AOF file names.
+        pub append_name: String = "appendfilename",
+        /// Whether superseded AOF files are kept.
+        pub aof_keeps_history: bool = "aof-disable-auto-gc",
+        /// Whether the AOF records timestamp annotations.
+        pub aof_timestamps: bool = "aof-timestamp-enabled",
+        /// Whether the base file of the AOF is a snapshot, and not commands.
+        pub aof_has_snapshot: bool = "aof-use-rdb-preamble",
+        /// Test delay per loaded key, in microseconds; -N means one microsecond per
+        /// N keys.
+        pub key_load_delay: i64 = "key-load-delay",
+        /// Test delay per saved key, in microseconds; -N means one microsecond
+        /// per N keys.
+        pub key_save_delay: i64 = "rdb-key-save-delay",
+        /// Whether an AOF with a truncated tail may be loaded.
+        pub aof_load_truncated: bool = "aof-load-truncated",
+        /// AOF growth that triggers a rewrite; 0 to disable.
+        pub aof_rewrite_percentage: u64 = "auto-aof-rewrite-percentage",
+        /// Minimum AOF size for an automatic rewrite, in bytes.
+        pub aof_rewrite_min_bytes: u64 = "auto-aof-rewrite-min-size",
+        /// Maximum keys tracked for client-side caching; 0 for no limit.
+        pub tracking_table_max_keys: u64 = "tracking-table-max-keys",
+        /// The enabled classes of keyspace notifications.
+        pub notify_events: EventClasses = "notify-keyspace-events",
+    }
 }
 
 /// Minimum effective `maxmemory-clients`, as in Redis, so that the server stays reachable.
@@ -565,102 +567,29 @@ impl Settings {
     }
 }
 
-/// Typed accessors for configuration values. A type mismatch is a bug, which any test that builds
-/// the settings detects.
-struct View<'a>(&'a Config);
-
-impl View<'_> {
-    /// Reads a non-negative integer directive.
-    fn number(&self, id: Id) -> u64 {
-        self.0.int(id).unsigned_abs()
-    }
-
-    fn words(&self, id: Id) -> Vec<String> {
-        match self.0.value(id) {
-            Value::List(items) => items.iter().map(|item| text_of(item)).collect(),
-            other => mismatch(id, other),
-        }
-    }
-
-    fn oom_score(&self) -> OomScore {
-        let (mode, values) = const { (id("oom-score-adj"), id("oom-score-adj-values")) };
-        let Value::OomScores([primary, replica, _]) = *self.0.value(values) else {
-            mismatch(values, self.0.value(values))
-        };
-        OomScore { mode: OomMode::of(self.0.int(mode)), primary, replica }
-    }
-
-    fn path(&self, id: Id) -> Option<PathBuf> {
-        let text = self.0.text(id);
-        (!text.is_empty()).then(|| PathBuf::from(text_of(text)))
-    }
-
-    fn share(&self, id: Id) -> Share {
-        match self.0.value(id) {
-            Value::Share(share) => *share,
-            other => mismatch(id, other),
-        }
-    }
-
-    fn output_limits(&self, id: Id) -> [OutputLimit; 3] {
-        match self.0.value(id) {
-            Value::OutputLimits(limits) => *limits,
-            other => mismatch(id, other),
-        }
-    }
-
-    fn percentiles(&self, id: Id) -> Vec<f64> {
-        match self.0.value(id) {
-            Value::Percentiles(values) => values.clone(),
-            other => mismatch(id, other),
-        }
-    }
-
-    fn events(&self, id: Id) -> EventClasses {
-        match self.0.value(id) {
-            Value::Events(classes) => *classes,
-            other => mismatch(id, other),
-        }
-    }
-
-    fn command_log(&self, threshold: Id, length: Id) -> CommandLog {
-        let threshold = u64::try_from(self.0.int(threshold)).ok();
-        CommandLog { threshold, entries_max: self.number(length) }
-    }
-
-    fn lazyfree(&self) -> LazyFree {
-        LazyFree {
-            eviction: self.0.boolean(const { id("lazyfree-lazy-eviction") }),
-            expire: self.0.boolean(const { id("lazyfree-lazy-expire") }),
-            server_del: self.0.boolean(const { id("lazyfree-lazy-server-del") }),
-            user_del: self.0.boolean(const { id("lazyfree-lazy-user-del") }),
-            user_flush: self.0.boolean(const { id("lazyfree-lazy-user-flush") }),
-        }
-    }
-
-    fn encodings(&self) -> EncodingLimits {
-        EncodingLimits {
-            hash_entries: self.number(const { id("hash-max-listpack-entries") }),
-            hash_value_bytes: self.0.bytes(const { id("hash-max-listpack-value") }),
-            list_size: self.0.int(const { id("list-max-listpack-size") }),
-            list_compress_depth: self.number(const { id("list-compress-depth") }),
-            intset_entries: self.number(const { id("set-max-intset-entries") }),
-            set_entries: self.number(const { id("set-max-listpack-entries") }),
-            set_value_bytes: self.number(const { id("set-max-listpack-value") }),
-            zset_entries: self.number(const { id("zset-max-listpack-entries") }),
-            zset_value_bytes: self.0.bytes(const { id("zset-max-listpack-value") }),
-            hll_sparse_bytes: self.0.bytes(const { id("hll-sparse-max-bytes") }),
-            stream_node_bytes: self.0.bytes(const { id("stream-node-max-bytes") }),
-            stream_node_entries: self.number(const { id("stream-node-max-entries") }),
-            stream_idmp_duration_s: self.number(const { id("stream-idmp-duration") }) as u32,
-            stream_idmp_max_count: self.number(const { id("stream-idmp-maxsize") }) as u32,
-        }
+impl FromValue for ShutdownFlags {
+    fn from_value(value: &Value) -> Option<Self> {
+        i64::from_value(value).map(Self)
     }
 }
 
-/// Converts bytes to a string, replacing invalid UTF-8.
-fn text_of(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+impl OomScore {
+    fn of(config: &Config) -> Self {
+        let [primary, replica, _] = get!(config, "oom-score-adj-values", [i64; 3]);
+        Self { mode: get!(config, "oom-score-adj"), primary, replica }
+    }
+}
+
+impl CommandLog {
+    /// A negative threshold switches the log off.
+    fn new(threshold: i64, entries_max: u64) -> Self {
+        Self { threshold: threshold.try_into().ok(), entries_max }
+    }
+}
+
+/// The path of `name` in the data directory.
+fn in_dir(config: &Config, name: PathBuf) -> PathBuf {
+    get!(config, "dir", PathBuf).join(name)
 }
 
 #[cfg(test)]

@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schedules() {
+    fn a_schedule_is_a_keyword_or_a_number_of_seconds() {
         for (word, expected) in [
             ("hourly", Some(Schedule::Hourly)),
             ("Daily", Some(Schedule::Daily)),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn event_classes_as_the_peer_shows_them() {
+    fn event_classes_are_shown_as_in_redis() {
         for (given, shown) in [
             ("", ""),
             ("KEA", "AKE"),
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_shown_shortly() {
+    fn percentiles_are_shown_in_their_shortest_form() {
         for (value, text) in [
             (50.0, "50"),
             (99.99, "99.99"),
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn title_templates() {
+    fn title_templates_accept_only_known_placeholders() {
         assert!(is_title_template(b"{title} x {port}"));
         assert!(is_title_template(b"plain"));
         assert!(!is_title_template(b"{foo}"));

@@ -5,7 +5,7 @@
 //! [`Settings`](crate::snapshot::Settings), made from it after every change.
 
 use crate::directive::Status;
-use crate::special::{Refusal, SavePoint};
+use crate::special::Refusal;
 use crate::table::{Id, id};
 use crate::value::Value;
 use std::path::{Path, PathBuf};
@@ -132,14 +132,6 @@ impl Config {
             Status::Later(part) => {
                 Err(format!("only the default is supported yet: {part} would be needed").into())
             }
-        }
-    }
-
-    /// Returns the value of a save-point directive.
-    pub fn save_points(&self, id: Id) -> Vec<SavePoint> {
-        match self.value(id) {
-            Value::Save(points) => points.clone(),
-            _ => Vec::new(),
         }
     }
 

@@ -342,7 +342,8 @@ fn word_of(choices: &'static [(&'static str, i64)], value: i64) -> &'static str 
 
 fn bit_words(choices: &[(&str, i64)], value: i64) -> String {
     // A word that stands for several bits takes the place of the later words for them.
-    let (mut left, mut set) = (value, Vec::new());
+    let mut left = value;
+    let mut set = Vec::new();
     for (name, bits) in choices {
         if left & bits == *bits && (*bits != 0 || value == 0) {
             set.push(*name);
@@ -365,7 +366,8 @@ fn show_memory(bytes: u64) -> String {
 /// The line of one class of `client-output-buffer-limit`.
 fn output_limit_line(name: &str, class: usize, limit: &OutputLimit) -> Vec<u8> {
     let class = if class_of(b"replica") == Some(class) { "replica" } else { CLASS_NAMES[class] };
-    let (hard, soft) = (show_memory(limit.hard_bytes), show_memory(limit.soft_bytes));
+    let hard = show_memory(limit.hard_bytes);
+    let soft = show_memory(limit.soft_bytes);
     format!("{name} {class} {hard} {soft} {}", limit.soft_seconds).into_bytes()
 }
 

@@ -65,7 +65,8 @@ fn annotated() -> String {
     .to_owned();
     for row in TABLE.iter().filter(|row| matches!(row.status, Status::Live) && !row.hidden) {
         let default = if row.default.is_empty() { "\"\"" } else { row.default };
-        let (doc, value) = (row.doc.replace('`', ""), value(row.kind).replace('`', ""));
+        let doc = row.doc.replace('`', "");
+        let value = value(row.kind).replace('`', "");
         out += &format!("\n## {doc}\n## Value: {value}.\n# {} {default}\n", row.name);
     }
     out

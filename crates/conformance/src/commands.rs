@@ -19,7 +19,7 @@
 
 use ochre_base::rng::Rng;
 
-/// A generator of commands for one family.
+/// A generator of random commands for one data type.
 #[derive(Debug)]
 pub struct Commands<'a> {
     rng: Rng,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn same_seed_same_commands() {
+    fn the_same_seed_gives_the_same_commands() {
         let text = "ZADD {k} [NX|XX] {s}{m}+\nSADD {k} {m}+";
         let take = |seed| {
             let mut commands = Commands::new(text, seed);

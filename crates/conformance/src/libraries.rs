@@ -34,7 +34,7 @@ fn install_once(dir: &Path, pinned: &Path, install: impl FnOnce()) {
     }
 }
 
-/// Returns the standard output.
+/// Runs a program and returns its standard output.
 fn run(command: &mut Command) -> String {
     let what = format!("{command:?}");
     match command.output() {
@@ -51,7 +51,8 @@ fn run(command: &mut Command) -> String {
 
 /// Returns the `bin` directory of a Python environment, installing `requirements` if needed.
 pub fn python_programs(name: &str, requirements: &str) -> PathBuf {
-    let (dir, pinned) = (installed(name), scripts().join(requirements));
+    let dir = installed(name);
+    let pinned = scripts().join(requirements);
     install_once(&dir, &pinned, || {
         run(Command::new("python3").args(["-m", "venv"]).arg(dir.join("venv")));
         let pip = dir.join("venv/bin/pip");
@@ -81,9 +82,15 @@ pub fn node_with(script: &str, ports: &[u16]) {
     node(script, &Vec::from_iter(ports.iter().map(u16::to_string)));
 }
 
-/// Runs a Node.js script with any arguments.
-pub fn node(script: &str, args: &[String]) {
-    let (dir, pinned) = (installed("node"), scripts().join("package-lock.json"));
+/// Checks the JavaScript of the directory `project` against its types in JSDoc.
+pub fn check_types(project: &Path) {
+    run(Command::new(node_packages().join("node_modules/.bin/tsc")).arg("--project").arg(project));
+}
+
+/// Returns the directory with `node_modules`, installing the packages if needed.
+fn node_packages() -> PathBuf {
+    let dir = installed("node");
+    let pinned = scripts().join("package-lock.json");
     install_once(&dir, &pinned, || {
         for file in ["package.json", "package-lock.json"] {
             fs::copy(scripts().join(file), dir.join(file)).unwrap();
@@ -96,6 +103,12 @@ pub fn node(script: &str, args: &[String]) {
             .args(options)
             .current_dir(&dir));
     });
+    dir
+}
+
+/// Runs a Node.js script with any arguments.
+pub fn node(script: &str, args: &[String]) {
+    let dir = node_packages();
     // Modules are looked up beside the script.
     let script = scripts().join(script);
     let copy = dir.join(script.file_name().unwrap());

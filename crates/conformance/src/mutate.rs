@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_differ_and_replay() {
+    fn mutated_streams_differ_and_a_seed_repeats_them() {
         let take = |seed| {
             let mut rng = Rng::new(seed);
             (0..200).map(|_| stream(&mut rng)).collect::<Vec<_>>()

@@ -23,7 +23,8 @@ const LIFE_MS: i64 = 12 * 60 * MINUTE_MS;
 const CHANGES_MS: i64 = 10 * MINUTE_MS;
 const SESSIONS_MAX: usize = 256;
 const FAILURES_MAX: u32 = 10;
-/// Addresses whose failed logins are counted. While all places are taken, other addresses wait too.
+/// Maximum number of addresses whose failed logins are counted. While the table is full, all other
+/// addresses must wait too.
 const ADDRESSES_MAX: usize = 4096;
 
 /// The host of `host:port`, `[ip]:port` or `host`.
@@ -41,9 +42,10 @@ fn ip_of(host: &str) -> Option<IpAddr> {
 pub fn check_host<'a>(request: &Request<'a>, listed: &str) -> Result<&'a str, Response> {
     let host = without_port(request.header("host").unwrap_or_default());
     let mut names = listed.split_ascii_whitespace().chain(["localhost"]);
-    match ip_of(host).is_some() || names.any(|name| name.eq_ignore_ascii_case(host)) {
-        true => Ok(host),
-        false => Err(Response::text(403, "This host name is not in the directive console-hosts.")),
+    if ip_of(host).is_some() || names.any(|name| name.eq_ignore_ascii_case(host)) {
+        Ok(host)
+    } else {
+        Err(Response::text(403, "This host name is not in the directive console-hosts."))
     }
 }
 
@@ -61,9 +63,10 @@ pub fn is_forwarded(request: &Request<'_>) -> bool {
 pub fn check_origin(request: &Request<'_>) -> Result<(), Response> {
     let origin = request.header("origin").and_then(|it| it.split_once("://")).map(|(_, rest)| rest);
     let is_same = origin.is_some() && origin == request.header("host");
-    match request.method == "POST" && is_same && request.has("ochre-console") {
-        true => Ok(()),
-        false => Err(Response::text(403, "The request does not come from the console's page.")),
+    if request.method == "POST" && is_same && request.has("ochre-console") {
+        Ok(())
+    } else {
+        Err(Response::text(403, "The request does not come from the console's page."))
     }
 }
 
@@ -77,14 +80,15 @@ pub struct Cookie {
 impl Cookie {
     /// The cookie of the console on `port`.
     pub fn new(port: u16, has_tls: bool) -> Self {
-        let attributes = match has_tls {
-            true => "Path=/; HttpOnly; SameSite=Strict; Secure",
-            false => "Path=/; HttpOnly; SameSite=Strict",
+        let attributes = if has_tls {
+            "Path=/; HttpOnly; SameSite=Strict; Secure"
+        } else {
+            "Path=/; HttpOnly; SameSite=Strict"
         };
         Self { name: format!("ochre-{port}"), attributes }
     }
 
-    /// The token that a request carries: the cookie's half, then the half in the page's header.
+    /// The request's session token: the first half comes from the cookie, the second from a header.
     pub fn token(&self, request: &Request<'_>) -> Option<String> {
         let mut pairs =
             request.header("cookie")?.split(';').filter_map(|it| it.trim().split_once('='));
@@ -126,7 +130,7 @@ impl<U> Session<U> {
         self.changes_until_ms = now_ms + if allowed { CHANGES_MS } else { 0 };
     }
 
-    /// The rest of that time.
+    /// The remaining time in which the session may make changes, in milliseconds.
     pub fn changes_left_ms(&self, now_ms: i64) -> i64 {
         (self.changes_until_ms - now_ms).max(0)
     }
@@ -143,7 +147,7 @@ impl<U> Default for Sessions<U> {
 }
 
 impl<U> Sessions<U> {
-    /// Begins a session and returns its token. Another session may end for it.
+    /// Begins a session and returns its token. May evict another session to make room.
     pub fn begin(&mut self, user: U, user_name: &[u8], random: [u8; 32], now_ms: i64) -> String {
         if self.0.len() >= SESSIONS_MAX {
             self.make_room();
@@ -160,7 +164,7 @@ impl<U> Sessions<U> {
         token
     }
 
-    /// Ends the longest idle session of the user who has the most.
+    /// Evicts the longest-idle session of the user with the most sessions.
     fn make_room(&mut self) {
         let mut counts: HashMap<&[u8], usize> = HashMap::new();
         for session in self.0.values() {
@@ -172,7 +176,8 @@ impl<U> Sessions<U> {
         }
     }
 
-    /// The session of a token. It ends here if it is too old, or if its user is not current.
+    /// Looks up the session of a token. Ends the session instead if it has expired or its user has
+    /// changed.
     pub fn find(
         &mut self,
         token: &str,
@@ -204,9 +209,10 @@ impl Attempts {
     pub fn check(&mut self, addr: &str, now_ms: i64) -> Result<(), Response> {
         self.0.retain(|_, (since_ms, _)| now_ms - *since_ms < MINUTE_MS);
         let failures = self.0.get(without_port(addr)).map(|(_, failures)| *failures);
-        match failures.map_or(self.0.len() < ADDRESSES_MAX, |failures| failures < FAILURES_MAX) {
-            true => Ok(()),
-            false => Err(Response::text(429, "Too many logins have failed. Wait for a minute.")),
+        if failures.map_or(self.0.len() < ADDRESSES_MAX, |failures| failures < FAILURES_MAX) {
+            Ok(())
+        } else {
+            Err(Response::text(429, "Too many logins have failed. Wait for a minute."))
         }
     }
 

@@ -6,7 +6,8 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// The most bytes of a request's head. Browsers send the cookies of all ports of a host.
+/// Maximum size of the request line and headers, in bytes. Browsers send the cookies of all ports
+/// of a host.
 const HEAD_MAX: usize = 32 << 10;
 const HEADERS_MAX: usize = 64;
 
@@ -39,7 +40,10 @@ impl<'a> Request<'a> {
     /// The value of a header; `None` if it is missing, given twice, or no text.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         let mut found = self.headers.iter().filter(|header| header.name.eq_ignore_ascii_case(name));
-        let only = found.next().filter(|_| found.next().is_none())?;
+        let only = found.next()?;
+        if found.next().is_some() {
+            return None;
+        }
         std::str::from_utf8(only.value).ok()
     }
 
@@ -71,7 +75,8 @@ pub fn parse(input: &[u8], body_max: usize) -> Parsed<'_> {
         Ok(httparse::Status::Partial) => return invalid(431, "The headers are too large."),
         Err(_) => return invalid(400, "This port speaks HTTP/1.1."),
     };
-    let (method, target) = (head.method.unwrap_or_default(), head.path.unwrap_or_default());
+    let method = head.method.unwrap_or_default();
+    let target = head.path.unwrap_or_default();
     let path = target.split('?').next().unwrap_or_default();
     let request = Request { method, path, headers: head.headers.to_vec(), body: &[] };
     let length = match request.header("content-length").map(str::parse::<usize>) {
@@ -128,7 +133,9 @@ impl Response {
 
     /// The bytes to send.
     pub fn encode(&self) -> Vec<u8> {
-        let (status, kind, length) = (self.status, self.content_type, self.body.len());
+        let status = self.status;
+        let kind = self.content_type;
+        let length = self.body.len();
         let word = if status == 200 { "OK" } else { "Error" };
         let mut head = format!(
             "HTTP/1.1 {status} {word}\r\n{ALWAYS}Content-Type: {kind}\r\nContent-Length: {length}\r\n"
@@ -140,7 +147,7 @@ impl Response {
         [head.as_bytes(), b"\r\n", if self.omits_body { &[] } else { &self.body }].concat()
     }
 
-    /// The head of a response of RESP replies, which ends with the connection.
+    /// The HTTP headers for a stream of RESP replies. The body ends when the connection closes.
     pub fn open_ended_head() -> Vec<u8> {
         format!("HTTP/1.1 200 OK\r\n{ALWAYS}Content-Type: {RESP}\r\n\r\n").into_bytes()
     }

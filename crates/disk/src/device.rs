@@ -11,7 +11,7 @@ use ochre_os::process::Local;
 
 use crate::system::SystemDisk;
 
-/// The names of a file system.
+/// A file system: the operations on paths and directories.
 pub trait Disk: Send + Sync {
     /// Opens a file, positioned at its start.
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn Handle>>;

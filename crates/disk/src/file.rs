@@ -44,6 +44,7 @@ impl File {
 
     /// Opens an existing file for appending and truncating.
     pub fn open_log(path: &Path) -> io::Result<Self> {
+        // Opening for appending would create a missing file.
         disk().metadata(path)?;
         Self::with(path, Access::Append)
     }

@@ -11,8 +11,8 @@ pub fn metadata(path: &Path) -> io::Result<Metadata> {
     disk().metadata(path)
 }
 
-/// Whether a file may exist. Only "not found" is a no: after any other error, opening the file
-/// reports it. Otherwise the server would start empty, and overwrite the file later.
+/// Whether a file may exist: false only for "not found". Other errors surface when the file is
+/// opened, so that the server does not start empty and overwrite it later.
 pub fn may_exist(path: &Path) -> bool {
     !metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }

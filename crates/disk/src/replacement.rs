@@ -112,6 +112,7 @@ pub fn replace_private(path: &Path, content: &[u8]) -> io::Result<()> {
 /// Keeps a file under the unused name `to`. It is copied if the file system has no hard links.
 pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     match link(from, to) {
+        // The link has made the name durable. The content may still be only in the page cache.
         Ok(()) => File::adopt(to, u64::MAX),
         Err(_) => Temporary::beside(to)?.store(File::open(from)?, to),
     }

@@ -11,7 +11,8 @@ use crate::state::config::RuntimeConfig;
 use crate::state::registry::Row;
 use crate::worker::Worker;
 
-/// The handler of a session command. It gets the arguments, name first, and the resolved row.
+/// The handler of a session command. It gets the arguments, name first, and the command table
+/// entry.
 pub type SessionFn = fn(&mut Context<'_>, &[&[u8]], &Row) -> Result;
 
 /// The context of one command.

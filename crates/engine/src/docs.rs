@@ -37,7 +37,7 @@ enum Kind {
     Block(Vec<Argument>),
 }
 
-/// Parses a row's syntax.
+/// Parses the syntax string of a command spec.
 pub(crate) fn parse(syntax: &str) -> Vec<Argument> {
     let words: Vec<&str> = tokens(syntax);
     let mut at = 0;
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_the_usual_notation() {
+    fn the_usual_syntax_notation_is_parsed() {
         let check = |syntax: &str, expected: &str| assert_eq!(show(&parse(syntax)), expected);
         check("key", "key<key>");
         check("key [key ...]", "key<key>+");
@@ -396,7 +396,7 @@ mod tests {
 
     /// Every row's syntax parses to something that names its arguments.
     #[test]
-    fn every_row_parses() {
+    fn the_syntax_of_every_command_parses() {
         let table = crate::commands::table::standard();
         for row in table.rows() {
             let parsed = parse(row.spec.syntax);

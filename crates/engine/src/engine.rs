@@ -42,7 +42,7 @@ use crate::state::shutdown::Shutdown;
 use crate::state::snapshots::{self, SnapshotStatus};
 use crate::state::tracking::TrackingTables;
 
-/// The removal of a spent waiter or watch from its shard.
+/// A deferred removal of a finished waiter or key watch from its shard.
 type Tidy = Box<dyn Fn(&mut Shard) + Send>;
 
 /// The three command logs.
@@ -81,12 +81,12 @@ struct Meter {
     rates: Rates,
 }
 
-/// The time for which a condition has held.
+/// A stopwatch for the periods (spells) in which a condition holds.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Spells {
-    /// Start of the current spell, in steady milliseconds.
+    /// Time since which the condition has been true, in steady milliseconds.
     since_ms: Option<i64>,
-    /// Length of all earlier spells, in milliseconds.
+    /// Total length of the earlier periods in which the condition was true, in milliseconds.
     ended_ms: i64,
 }
 
@@ -100,7 +100,7 @@ impl Spells {
         }
     }
 
-    /// The length of the current spell and of all spells, in milliseconds.
+    /// Milliseconds for which the condition has been true: in the current period, and in total.
     pub fn lengths_ms(self, now_ms: i64) -> (i64, i64) {
         let current_ms = self.since_ms.map_or(0, |since_ms| (now_ms - since_ms).max(0));
         (current_ms, self.ended_ms + current_ms)
@@ -121,9 +121,10 @@ pub struct Engine {
     pub mailboxes: Vec<Mailbox>,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
-    /// The last counts of each shard. Each mutex is a leaf.
+    /// The last known key counts of each shard. No other lock is taken while one of these is held.
     pub(crate) key_counts: Vec<Mutex<KeyCounts>>,
-    /// The percentiles that INFO showed last, with the calls, time and settings that they are of.
+    /// Each command's cached latency percentiles for INFO, with the call count, time and settings
+    /// at their computation.
     pub(crate) percentiles: Mutex<BTreeMap<RowId, ([u64; 3], Value)>>,
     /// The configuration's values, for CONFIG.
     pub config: Mutex<Config>,
@@ -133,7 +134,7 @@ pub struct Engine {
     pub(crate) latency: Mutex<LatencyMonitor>,
     /// The recorder, the event list and the mass deletions.
     pub past: Past,
-    /// The latest walks of MEMORY PREFIXES, one for each database.
+    /// The latest key scans of MEMORY PREFIXES, one for each database.
     pub(crate) walks: Mutex<Vec<Arc<PrefixWalk>>>,
     meter: Mutex<Meter>,
     /// The time for which memory has been above `maxmemory`, sampled by the maintenance.
@@ -146,15 +147,16 @@ pub struct Engine {
     pub acl: crate::state::acl::Acl,
     /// The cached scripts and function libraries.
     pub scripts: crate::state::scripts::ScriptEngine,
-    /// The families' state outside the keys, such as search indexes.
+    /// The data types' state outside the keyspace, such as search indexes.
     pub services: Services,
-    /// Removals of spent waiters and watches whose shards were busy, by key hash.
+    /// Removals of finished waiters and key watches, deferred because their shards were busy. Each
+    /// has its key's hash.
     leftovers: Mutex<Vec<(u64, Tidy)>>,
     /// Number of blocked clients.
     pub blocked: AtomicU32,
     /// Whether DEBUG SLOW-COMMANDS makes all commands count as slow.
     pub(crate) all_are_slow: AtomicBool,
-    /// The most memory that the process can get, in bytes.
+    /// Maximum memory available to the process, in bytes.
     memory_max: usize,
     /// Number of times that a watchdog took over an event loop during a slow command.
     pub handovers: AtomicU64,
@@ -311,7 +313,8 @@ impl Engine {
         }
     }
 
-    /// Removes a spent waiter or watch from the shard of `hash`: now, or later if the shard is busy.
+    /// Removes a finished waiter or key watch from the shard of `hash`: now, or later if the shard
+    /// is busy.
     pub(crate) fn tidy_shard(&self, hash: u64, remove: impl Fn(&mut Shard) + Send + 'static) {
         if self.shards.visit_soon(self.shards.of(hash), &remove).is_err() {
             self.leftovers.lock().push((hash, Box::new(remove)));
@@ -412,12 +415,12 @@ impl Engine {
         self.stats[usize::from(event_loop)].lock()
     }
 
-    /// The sum of all loops' counters, with those of single commands.
+    /// The sum of all event loops' counters, including per-command statistics.
     pub fn all_stats(&self) -> LoopStats {
         self.sum_stats(self.registry.rows().len())
     }
 
-    /// The sum of all loops' counters, without the statistics of single commands.
+    /// The sum of all event loops' counters, without per-command statistics.
     pub fn counters(&self) -> LoopStats {
         self.sum_stats(0)
     }
@@ -425,7 +428,9 @@ impl Engine {
     /// The sum of all loops' precise histograms of one command.
     pub(crate) fn histogram(&self, row: &Row) -> Option<Histogram> {
         let mut sum = None;
-        self.stats.iter().for_each(|stats| stats.lock().add_histogram(row.id.into(), &mut sum));
+        for stats in &self.stats {
+            stats.lock().add_histogram(row.id.into(), &mut sum);
+        }
         sum
     }
 
@@ -505,7 +510,8 @@ impl Engine {
         self.pauses.at(now_ms)
     }
 
-    /// Starts or ends a hold on writes. Returns the version of the barrier after which no write runs.
+    /// Pauses or resumes writes on behalf of `holder`. Returns the version of the barrier after
+    /// which no write runs.
     pub(crate) fn hold_writes(&self, holder: Holder, on: bool) -> u64 {
         self.pauses.hold_writes(holder, on);
         self.shards.raise_version()

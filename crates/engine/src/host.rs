@@ -1,6 +1,7 @@
 //! The services that the engine needs from the process: files, sockets, threads and the clock.
 //! The server crate implements them.
 
+use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,6 +9,8 @@ use std::sync::Arc;
 use ochre_acl::User;
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
+use ochre_command::ReplyError;
+use ochre_config::get_set::SetError;
 use ochre_config::{Id, Settings};
 use ochre_observe::deletions::{Deletion, Hold};
 use ochre_resp::parse::Value;
@@ -30,7 +33,7 @@ pub trait Host: Send + Sync {
 
     /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.
-    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)>;
+    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError>;
 
     /// Durably replaces a file's content with the result of `rewrite`: temporary file, fsync,
     /// rename.
@@ -46,10 +49,10 @@ pub trait Host: Send + Sync {
     fn memory_facts(&self) -> MemoryFacts;
 
     /// Saves a snapshot to the configured file on the calling thread.
-    fn save(&self, engine: &'static Engine, claim: Claim) -> Result<(), String>;
+    fn save(&self, engine: &'static Engine, claim: Claim) -> io::Result<()>;
 
-    /// Saves a snapshot on a background thread. The cut is now, or with `holds_locks` after the
-    /// caller releases its locks.
+    /// Saves a snapshot on a background thread. It contains the data as of now or, with
+    /// `holds_locks`, as of after the caller releases its locks.
     fn save_in_background(
         &self,
         engine: &'static Engine,
@@ -62,7 +65,7 @@ pub trait Host: Send + Sync {
     fn save_before_end(&self, engine: &'static Engine, how: LastSave) -> bool;
 
     /// Loads the configured snapshot over the existing data: DEBUG RELOAD.
-    fn reload(&self, engine: &'static Engine) -> Result<(), String>;
+    fn reload(&self, engine: &'static Engine) -> Result<(), LoadFailed>;
 
     /// Takes a snapshot for a replica on a background thread, after the configured delay, and posts
     /// it to the client's event loop.
@@ -80,7 +83,7 @@ pub trait Host: Send + Sync {
     fn rewrite_aof(&self, engine: &'static Engine, claim: Claim) -> io::Result<()>;
 
     /// Reads the append-only file again: DEBUG LOADAOF.
-    fn reload_aof(&self, engine: &'static Engine) -> Result<(), String>;
+    fn reload_aof(&self, engine: &'static Engine) -> Result<(), LoadFailed>;
 
     /// The state of the AOF.
     fn aof_facts(&self, engine: &Engine) -> AofFacts;
@@ -92,18 +95,18 @@ pub trait Host: Send + Sync {
     /// deletion's shard locks.
     fn hold_files(&self, settings: &Settings, deletion: &Deletion) -> Option<Hold>;
 
-    /// Removes the files that are held for a deletion.
+    /// Removes the files that were kept to undo a mass deletion.
     fn release_files(&self, hold: &Hold);
 
-    /// Starts the job of a deletion on a background thread. It runs its commands as `user`, for the
-    /// client `asker`.
+    /// Starts the restore or preview of a mass deletion on a background thread. It runs its
+    /// commands as `user`, for the client `asker`.
     fn undo(
         &self,
         engine: &'static Engine,
         deletion: Deletion,
         user: Arc<User>,
         asker: &ClientInfo,
-    ) -> Result<(), String>;
+    ) -> Result<(), ReplyError>;
 
     /// Sends the keys of a MIGRATE round to its target, on a background thread, which then calls
     /// [`crate::commands::migrate::finish`].
@@ -115,9 +118,9 @@ pub trait Host: Send + Sync {
     /// Runs blocking work on a new thread with this name.
     fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
-    /// Sends a command to another cluster node and waits for the reply. The error describes a
-    /// connection failure or holds the node's error reply.
-    fn ask_node(&self, engine: &Engine, node: &NodeId, command: &[&str]) -> Result<Value, String>;
+    /// Sends a command to another cluster node and waits for the reply.
+    fn ask_node(&self, engine: &Engine, node: &NodeId, command: &[&str])
+    -> Result<Value, AskError>;
 
     /// Number of cached connections to MIGRATE targets.
     fn migrate_connections(&self) -> usize;
@@ -142,14 +145,36 @@ pub trait Host: Send + Sync {
     fn fail(&self, why: &str);
 }
 
+/// Loading a file has failed. The cause is in the log.
+#[derive(Debug, Clone, Copy)]
+pub struct LoadFailed;
+
+/// The reason that a command for another cluster node has no result.
+#[derive(Debug)]
+pub enum AskError {
+    /// The node has answered with an error.
+    Refused(ReplyError),
+    /// Connecting, logging in or waiting for the reply has failed.
+    Link(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl fmt::Display for AskError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(reply) => write!(f, "Error reply from the node: {reply}"),
+            Self::Link(error) => error.fmt(f),
+        }
+    }
+}
+
 /// The state of the AOF, for INFO.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AofFacts {
     /// The AOF is being appended to.
     pub is_on: bool,
-    /// Size of all its files.
+    /// Total size of the AOF's files, in bytes.
     pub bytes: u64,
-    /// Their size after the last rewrite.
+    /// Size of the AOF after the last rewrite, in bytes.
     pub base_bytes: u64,
     /// Bytes of the log that are not written yet.
     pub unwritten_bytes: u64,
@@ -176,7 +201,7 @@ pub struct Facts {
     pub supervised: String,
     /// Memory of the machine in bytes.
     pub system_memory: usize,
-    /// The most memory that the machine, the control group and the resource limits allow, in bytes.
+    /// Maximum memory that the machine, the control group and the resource limits allow, in bytes.
     pub memory_max: Option<usize>,
     /// Memory in use just after startup, in bytes.
     pub startup_memory: usize,

@@ -44,7 +44,7 @@ pub struct Multi {
 /// A queued command.
 #[derive(Debug)]
 pub struct Queued {
-    /// The command's row.
+    /// The command's index in the command table.
     pub row: RowId,
     /// The command's arguments.
     pub args: Vec<Vec<u8>>,
@@ -57,7 +57,7 @@ pub enum Wait {
     Blocked(Blocked),
     /// A pause holds the command back.
     Paused,
-    /// The command holds a ticket.
+    /// The command waits in the admission queue.
     Turn,
     /// The client's output is held back until all commands older than this version have ended.
     Barrier(u64),
@@ -78,11 +78,12 @@ pub struct Blocked {
     pub next_step: Option<Box<dyn NextStep>>,
     /// Start of the wait, in monotonic nanoseconds.
     pub since_ns: u64,
-    /// Pushes that arrived after the wait was claimed. They follow the reply.
+    /// Push messages that arrived while the client was being unblocked. They are sent after the
+    /// reply.
     pub later_pushes: Vec<Push>,
     /// The role version under which the client blocked. A demotion ends the wait.
     pub role_version: u64,
-    /// The row of the blocking command.
+    /// The blocking command's index in the command table.
     pub row: RowId,
 }
 
@@ -98,7 +99,7 @@ pub trait NextStep: std::fmt::Debug + Send {
     /// Continues the command. `acknowledged` is the error if the wait has failed.
     fn resume(&self, cx: &mut Context<'_>, row: &Row, acknowledged: ochre_command::Result);
 
-    /// Undoes the command's beginning, because its client has gone.
+    /// Undoes what the command did before its wait, because its client has disconnected.
     fn abandon(&self, engine: &Engine);
 }
 
@@ -139,9 +140,10 @@ pub struct ReplicaSays {
     pub eof: bool,
     /// The lineage of the replica's data. Only Ochre sends it.
     pub lineage: Option<Box<Lineage>>,
-    /// The replica would wait for a failover if it is ahead.
+    /// If the replica is ahead of this primary, it waits for a failover.
     pub holds_out: bool,
-    /// The result of comparing that lineage, for the reply to PSYNC.
+    /// The result of comparing the replica's replication history with this server's, for the reply
+    /// to PSYNC.
     pub relation: Option<Relation>,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
@@ -224,17 +226,18 @@ pub struct Session {
     pub pause_awaits: Option<u64>,
     /// The blocked command, kept for the command logs; `None` if no log needs it.
     pub waiting_call: Option<WaitingCall>,
-    /// The usage that no slot has got yet; `None` without slot statistics.
+    /// The running call's usage, not yet added to its slot; `None` without slot statistics.
     pub(crate) open_call: Option<Box<OpenCall>>,
-    /// The place of the client's next command in the queue. It is kept between attempts.
+    /// The place of the client's next command in the admission queue. It is kept between attempts.
     pub(crate) ticket: Option<Ticket>,
     /// The last command was slow, so the next one may be, too.
     pub(crate) was_slow: bool,
-    /// Time at which the ticket was taken, in ticks.
+    /// Time at which the command joined the admission queue, in monotonic nanoseconds.
     pub(crate) waiting_since_ns: u64,
-    /// The time for which the current command has waited with a ticket, in microseconds.
+    /// Time that the current command has spent in the admission queue, in microseconds.
     pub(crate) waited_us: u64,
-    /// The client's connection, for a writer that is about to serve it.
+    /// The client's connection, so that a writer can check for a disconnect before it serves the
+    /// blocked client.
     pub peer: Option<Arc<dyn Peer>>,
     /// The reasons to stop this client's long reads. The first such read creates it.
     pub(crate) watch: Option<Arc<dyn ochre_base::token::Watch>>,
@@ -271,7 +274,8 @@ pub struct Session {
     /// Number of watched keys that `watched_bytes` covers.
     watches_measured: usize,
     watched_bytes: usize,
-    /// The session's lists and names. As the last field, it is dropped after them.
+    /// Excludes the session's lists and names from `maxmemory`. As the last field, it is dropped
+    /// after them.
     size: Uncounted,
 }
 

@@ -39,10 +39,10 @@ pub struct Worker {
     stale_at_ns: u64,
     /// The handle with which this thread's commands are admitted.
     pub runner: Runner<'static>,
-    /// The gate's verdict on memory for the current command, script or transaction: memory is above
-    /// `maxmemory`, and eviction has not helped.
+    /// Memory was above `maxmemory`, even after eviction, when the current command, script or
+    /// transaction was checked.
     pub(crate) is_out_of_memory: bool,
-    /// The current command has changed what others may do.
+    /// The current command has changed what other clients may do.
     pub(crate) needs_barrier: bool,
     /// A script was ended half done because the server stops. Nothing more is committed.
     pub(crate) is_abandoned: bool,
@@ -55,12 +55,12 @@ pub struct Worker {
     pub(crate) field_round: FieldRound,
     /// The queue for freeing large values in the background.
     pub bin: LazyFree,
-    /// Calls that are not yet in the shared statistics: row and nanoseconds.
+    /// Calls that are not yet in the shared statistics: command index and nanoseconds.
     pub calls: Vec<(RowId, u64)>,
     /// Number of `calls` already added to their clients' statistics.
     pub calls_attributed: usize,
-    /// Error replies of the batch in progress: the row, and whether it was refused before it ran.
-    pub errors: Vec<(Option<RowId>, bool, String)>,
+    /// Error replies that are not yet in the shared statistics.
+    pub errors: Vec<FailedCall>,
     /// Whether this server is a replica, as last seen by this worker.
     pub follows: bool,
     /// The role version at which `follows` was read.
@@ -69,7 +69,7 @@ pub struct Worker {
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
     pub source: Source,
-    /// The reason the current command was put back, if it was.
+    /// The reason why the current command must be retried, if any.
     pub(crate) put_back: Option<PutBack>,
     /// The monotonic time at which the worker must give up exclusive mode, in microseconds.
     pub(crate) turn_ends_us: u64,
@@ -77,21 +77,23 @@ pub struct Worker {
     pub(crate) all_are_slow: bool,
     /// This worker's cached view of the cluster.
     pub(crate) cluster_view: Option<Arc<View>>,
-    /// Outcome of commands that must be obeyed.
+    /// Outcome of the commands from the primary or a file.
     pub(crate) obeyed: Obeyed,
     /// Whether the current commands come from an import source (CLIENT IMPORT-SOURCE).
     pub imports: bool,
-    /// The worker serves an event loop. That flushes the counts itself, before it sends replies.
+    /// The worker belongs to an event loop, which flushes the worker's statistics before it sends
+    /// replies.
     pub has_event_loop: bool,
     /// Positions of the current batch's arguments in the input. Kept to reuse the allocation.
     pub(crate) arg_ranges: Vec<ArgRange>,
 }
 
-/// Maximum length of a value created by an obeyed command. Equals the protocol limit, because the
-/// limit configured at the original write is unknown.
+/// Maximum length of a value created by a replicated or replayed command. Equals the protocol
+/// limit, because the limit configured at the original write is unknown.
 const STRING_MAX: usize = u32::MAX as usize;
 
-/// Calls or errors that a script may buffer, and for which a worker keeps room.
+/// Maximum number of call or error records that a script buffers. A worker keeps this much
+/// capacity.
 pub(crate) const COUNTS_KEPT: usize = 4096;
 
 /// The source of the commands that a worker runs.
@@ -106,7 +108,7 @@ pub enum Source {
     File,
 }
 
-/// Outcome of the obeyed commands of one call.
+/// Outcome of a sequence of commands from the primary or a file.
 #[derive(Debug, Default)]
 pub(crate) struct Obeyed {
     /// Number of commands that ran.
@@ -115,6 +117,17 @@ pub(crate) struct Obeyed {
     pub(crate) refusal: Option<String>,
     /// The error of the last command, if it failed.
     pub(crate) error: Option<String>,
+}
+
+/// A call that was answered with an error, for the statistics.
+#[derive(Debug)]
+pub struct FailedCall {
+    /// The command; `None` for an unknown command or a protocol error.
+    pub(crate) row: Option<RowId>,
+    /// The command was refused before it ran.
+    pub(crate) rejected: bool,
+    /// The error code; empty if the error was counted for a command inside a script.
+    pub(crate) code: String,
 }
 
 /// A command that was not admitted. It has had no effect.
@@ -189,11 +202,13 @@ impl Worker {
 
     /// Updates the cached time and configuration at the start of an iteration.
     pub fn begin_iteration(&mut self, engine: &Engine, now: Now) {
-        (self.now, self.stale_at_ns) = (now, now.stale_at_ns());
+        self.now = now;
+        self.stale_at_ns = now.stale_at_ns();
         self.refresh(engine);
     }
 
-    /// Enters under the gate's current version, and picks up all changes that it stands for.
+    /// Marks the worker as active under the gate's current version, and picks up all state changes
+    /// up to that version.
     #[inline]
     pub fn enter(&mut self, engine: &Engine) {
         if !self.runner.is_current() {
@@ -266,6 +281,7 @@ impl Worker {
         let may_import =
             || self.runtime.settings.import_mode || self.runtime.settings.cluster.enabled;
         let sees_all = self.must_obey() || (self.imports && may_import());
+        // At time 0 no key has expired. The source of these commands deletes keys itself.
         if sees_all { 0 } else { self.now.unix_ms }
     }
 
@@ -291,7 +307,7 @@ impl Worker {
         for (row, time_ns) in self.calls.drain(..) {
             stats.record(row.into(), time_ns, self.runtime.settings.latency_tracking);
         }
-        for (row, rejected, code) in self.errors.drain(..) {
+        for FailedCall { row, rejected, code } in self.errors.drain(..) {
             if !code.is_empty() {
                 let is_script = |id| engine.registry.row(id).spec.group == Group::Scripting;
                 stats.record_error(&code, row.is_some_and(is_script));
@@ -319,7 +335,8 @@ impl Worker {
     pub fn count_served(&mut self, row: RowId, reply: &[u8], is_rejected: bool) {
         let Some((b'-', text)) = reply.split_first() else { return };
         let code = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
-        self.errors.push((Some(row), is_rejected, String::from_utf8_lossy(code).into_owned()));
+        let code = String::from_utf8_lossy(code).into_owned();
+        self.errors.push(FailedCall { row: Some(row), rejected: is_rejected, code });
     }
 
     /// The current LRU or LFU access clock.

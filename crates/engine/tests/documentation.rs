@@ -30,7 +30,8 @@ fn the_list_of_commands_is_up_to_date() {
 fn document() -> String {
     let registry = ochre_engine::commands::table::standard();
     let mut families: Vec<(&str, Vec<String>)> = Vec::new();
-    let (mut have, mut all) = (0, 0);
+    let mut have = 0;
+    let mut all = 0;
     for line in PEERS.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split(',').collect();
         let [family, name, redis, redis88, valkey, since_redis, since_valkey] = fields[..] else {

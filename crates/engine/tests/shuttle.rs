@@ -53,7 +53,8 @@ fn every_message_arrives() {
                     })
                 })
                 .collect();
-            let (mut seen, mut taken) = (Vec::new(), Vec::new());
+            let mut seen = Vec::new();
+            let mut taken = Vec::new();
             while seen.len() < 2 * EACH as usize {
                 if mailbox.may_sleep() {
                     bell.wait();

@@ -41,7 +41,8 @@ pub(crate) fn write_entry(reply: &mut Reply<'_>, entry: Entry<'_>) {
     }
 }
 
-/// Reports a change of so many elements, and the deletion of `key` if the collection became empty.
+/// Reports the number of changed elements, and the deletion of `key` if the collection became
+/// empty.
 #[inline]
 pub(crate) fn changed(
     data: &mut Data<'_>,
@@ -195,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cursors() {
+    fn a_cursor_must_be_an_unsigned_64_bit_number() {
         assert_eq!(scan_cursor(b"0"), Ok(0));
         assert_eq!(scan_cursor(b"007"), Ok(7));
         assert_eq!(scan_cursor(b"+5"), Ok(5));
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn samples() {
+    fn a_negative_sample_count_allows_repeats_up_to_a_limit() {
         assert_eq!(Sample::parse(b"5"), Ok(Sample::Distinct(5)));
         assert_eq!(Sample::parse(b"-5"), Ok(Sample::Repeating(5)));
         assert_eq!(Sample::parse(b"-9223372036854775808"), Err(NOT_NEGATABLE));

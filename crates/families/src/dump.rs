@@ -105,7 +105,8 @@ fn integer(bytes: &[u8]) -> i64 {
 pub enum Form {
     /// The format of this server's files.
     Own,
-    /// The most compatible format of the other family, for a server that rejected [`Form::Own`].
+    /// The most compatible format of the other product (Redis or Valkey), for a server that
+    /// rejected [`Form::Own`].
     Other,
 }
 
@@ -129,7 +130,7 @@ fn oldest(env: &Env<'_>) -> Dialect {
     Dialect::choose(Readers { named: None, ..env.readers() }, Content::default())
 }
 
-/// The commands that give another server this key, whichever family it belongs to.
+/// The commands that recreate this key on another server, whether Redis or Valkey.
 ///
 /// No payload with field TTLs is read by both families, so HPEXPIREAT follows the RESTORE. So does a
 /// stream's deduplication state.
@@ -141,7 +142,8 @@ pub fn rebuild(
 ) -> Vec<Vec<Vec<u8>>> {
     let payload = dump_without_field_expiry(value, &oldest(env).compress(env.compress));
     let until = expiry.unwrap_or(0).to_string().into_bytes();
-    let (replace, absolute) = (b"REPLACE".to_vec(), b"ABSTTL".to_vec());
+    let replace = b"REPLACE".to_vec();
+    let absolute = b"ABSTTL".to_vec();
     let mut commands =
         vec![vec![b"RESTORE".into(), name.into(), until, payload, replace, absolute]];
     match value {
@@ -151,15 +153,19 @@ pub fn rebuild(
                 let Some(at) = field.expire_at_ms else { continue };
                 by_time.entry(at).or_default().push(field.name.to_vec());
             }
-            commands.extend(by_time.into_iter().map(|(at, fields)| {
-                let [at, count] = [at, fields.len() as u64].map(|n| n.to_string().into_bytes());
-                [vec![b"HPEXPIREAT".into(), name.into(), at, b"FIELDS".into(), count], fields]
-                    .concat()
-            }));
+            for (at, fields) in by_time {
+                let at = at.to_string().into_bytes();
+                let count = fields.len().to_string().into_bytes();
+                let mut command =
+                    vec![b"HPEXPIREAT".into(), name.into(), at, b"FIELDS".into(), count];
+                command.extend(fields);
+                commands.push(command);
+            }
         }
         ValueRef::Stream(stream) => {
-            let seen = stream.idempotence().into_iter();
-            commands.extend(seen.flat_map(|seen| crate::stream::effects::idempotence(name, seen)));
+            if let Some(seen) = stream.idempotence() {
+                commands.extend(crate::stream::effects::idempotence(name, seen));
+            }
         }
         _ => {}
     }
@@ -201,7 +207,7 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
 struct Options {
     replace: bool,
     absolute: bool,
-    /// The hidden option of a recovery: refuse a key that has been written since it began.
+    /// An internal option for RECOVER: refuse a key that has been written since the recovery began.
     unwritten: bool,
     idle_s: Option<u64>,
     frequency: Option<u8>,
@@ -243,7 +249,8 @@ impl Options {
 
 fn restore(ctx: &mut Ctx<'_>) -> Result {
     let given = Options::parse(ctx.args)?;
-    let (key, now_ms) = (ctx.key(1), ctx.now().unix_ms);
+    let key = ctx.key(1);
+    let now_ms = ctx.now().unix_ms;
     let is_there = ctx.data.find(key).is_some();
     if (given.unwritten && is_written(ctx)?) || (is_there && !given.replace) {
         return Err(BUSY_KEY);
@@ -253,9 +260,10 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         return Err(BAD_TTL);
     }
     let server = ctx.data.env.server;
-    let restore = match server.skips_checksums() {
-        true => ochre_rdb::dump::restore_unchecked,
-        false => ochre_rdb::restore,
+    let restore = if server.skips_checksums() {
+        ochre_rdb::dump::restore_unchecked
+    } else {
+        ochre_rdb::restore
     };
     let payload = ctx.args[3];
     let value = token::stoppable(|| restore(payload, ctx.data.env.limits))?.map_err(|error| {
@@ -279,6 +287,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.ok();
         return Ok(());
     }
+    // A relative TTL would restart at replay, and UNWRITTEN is valid only in a recovery.
     let is_replayable = (ttl == 0 || given.absolute) && !given.unwritten;
     if ctx.data.env.log.is_on() && !(is_replayable && is_portable(payload, &value, ctx.data.env)) {
         log(ctx, &value, expiry, given);
@@ -291,7 +300,9 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.db_mut(key).set_access(entry_ref, access);
     }
     ctx.data.changed(key, Class::Generic, "restore");
-    if let (true, Some(written)) = (given.unwritten, &ctx.data.locked.shard(key.hash).written) {
+    if given.unwritten
+        && let Some(written) = &ctx.data.locked.shard(key.hash).written
+    {
         written.forget(ctx.data.db, key.name);
     }
     ctx.reply.ok();
@@ -328,9 +339,13 @@ fn log(ctx: &mut Ctx<'_>, value: &LoadedValue, expiry: Option<Millis>, given: Op
     };
     let mut commands = rebuild(ctx.args[1], value, expiry, ctx.data.env);
     for (word, number) in [("IDLETIME", given.idle_s), ("FREQ", given.frequency.map(u64::from))] {
-        commands[0].extend(number.iter().flat_map(|n| [word.into(), n.to_string().into_bytes()]));
+        if let Some(number) = number {
+            commands[0].extend([word.into(), number.to_string().into_bytes()]);
+        }
     }
-    commands.iter().for_each(|words| ctx.data.effect(words.iter()));
+    for words in &commands {
+        ctx.data.effect(words.iter());
+    }
 }
 
 #[cfg(test)]

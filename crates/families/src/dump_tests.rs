@@ -48,7 +48,7 @@ fn fill(bench: &mut Bench) -> Vec<String> {
 }
 
 #[test]
-fn every_form_comes_back() {
+fn every_encoding_survives_dump_and_restore() {
     let mut bench = Bench::new();
     for key in fill(&mut bench) {
         let payload = dump(&mut bench, &key);
@@ -56,8 +56,8 @@ fn every_form_comes_back() {
         assert_eq!(reply, "+OK|", "{key}");
         assert_eq!(dump(&mut bench, "copy"), payload, "{key}");
         for ask in ["TYPE", "OBJECT ENCODING"] {
-            let (ours, theirs) =
-                (bench.run(&format!("{ask} copy")), bench.run(&format!("{ask} {key}")));
+            let ours = bench.run(&format!("{ask} copy"));
+            let theirs = bench.run(&format!("{ask} {key}"));
             assert_eq!(ours, theirs, "{ask} {key}");
         }
     }
@@ -65,7 +65,7 @@ fn every_form_comes_back() {
 }
 
 #[test]
-fn options_and_errors() {
+fn restore_applies_its_options_and_refuses_bad_ones() {
     let mut bench = Bench::new();
     bench.run("SET s v");
     let payload = dump(&mut bench, "s");
@@ -108,7 +108,7 @@ fn options_and_errors() {
 }
 
 #[test]
-fn is_logged_with_its_moment() {
+fn restore_is_logged_with_an_absolute_expiry() {
     let mut bench = Bench::new();
     bench.run("SET s v");
     let payload = dump(&mut bench, "s");

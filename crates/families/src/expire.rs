@@ -109,15 +109,17 @@ impl Conditions {
     fn parse(words: &[&[u8]]) -> Result<Self> {
         let mut given = Self::default();
         for word in words {
-            match () {
-                () if is(word, "nx") => given.nx = true,
-                () if is(word, "xx") => given.xx = true,
-                () if is(word, "gt") => given.gt = true,
-                () if is(word, "lt") => given.lt = true,
-                () => {
-                    let word = String::from_utf8_lossy(word);
-                    return Err(ReplyError::new(format!("ERR Unsupported option {word}")));
-                }
+            if is(word, "nx") {
+                given.nx = true;
+            } else if is(word, "xx") {
+                given.xx = true;
+            } else if is(word, "gt") {
+                given.gt = true;
+            } else if is(word, "lt") {
+                given.lt = true;
+            } else {
+                let word = String::from_utf8_lossy(word);
+                return Err(ReplyError::new(format!("ERR Unsupported option {word}")));
             }
         }
         if given.nx && (given.xx || given.gt || given.lt) {
@@ -187,6 +189,7 @@ pub(crate) fn note_past(data: &mut Data<'_>, key: Key<'_>) {
 
 fn ttl(ctx: &mut Ctx<'_>) -> Result {
     let now = ctx.now().unix_ms;
+    // Round to the nearest second, as Redis does.
     reply_expiry(ctx, |at| ((at - now).max(0) + 500) / 1000)
 }
 
@@ -232,7 +235,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn each_way_to_set_and_read_an_expiry() {
+    fn expiries_are_set_and_read_in_every_unit() {
         let mut bench = Bench::new();
         bench.now_ms = 5_000_000;
         bench.run("SET k v");
@@ -264,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions() {
+    fn expire_obeys_nx_xx_gt_and_lt() {
         let mut bench = Bench::new();
         bench.run("SET k v");
         for (options, reply) in [
@@ -284,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_deletes() {
+    fn an_expiry_in_the_past_deletes_the_key() {
         let mut bench = Bench::new();
         bench.run("SET k v");
         assert_eq!(bench.run("EXPIRE k -1 GT"), ":0|");
@@ -296,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_key_is_deleted_by_a_look() {
+    fn a_lookup_deletes_an_expired_key() {
         let mut bench = Bench::new();
         bench.run("ZADD z 1 a");
         bench.run("PEXPIRE z 5");
@@ -306,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn bad_times_and_options_are_refused() {
         let mut bench = Bench::new();
         bench.run("SET k v");
         for (line, error) in [

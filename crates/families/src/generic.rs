@@ -3,14 +3,13 @@
 //! A key's shard follows from its name alone, so that the same name in another database is under
 //! the same lock: MOVE and COPY act there by switching the database for a moment.
 
-use ochre_base::clock::Millis;
 use ochre_base::token;
 use ochre_command::args::{Cursor, int_within};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Databases, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
-use ochre_keyspace::db::{Detached, NewValue};
+use ochre_keyspace::db::{NewValue, TakenValue};
 use ochre_keyspace::shard::DbIndex;
 
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
@@ -122,7 +121,9 @@ fn touch(ctx: &mut Ctx<'_>) -> Result {
     count(ctx, |data, key| {
         let found = data.look(key);
         // TOUCH counts as an access even after CLIENT NO-TOUCH.
-        if let Some(entry_ref) = found.filter(|_| data.env.no_touch) {
+        if let Some(entry_ref) = found
+            && data.env.no_touch
+        {
             data.touch(key, entry_ref);
         }
         found.is_some()
@@ -172,7 +173,8 @@ enum Overwrite {
 /// Renames argument 1 to argument 2 and returns whether it succeeded. Renaming a key to itself
 /// succeeds only if overwriting is allowed.
 fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
-    let (source, target) = (ctx.key(1), ctx.key(2));
+    let source = ctx.key(1);
+    let target = ctx.key(2);
     if ctx.data.find(source).is_none() {
         return Err(outcome::NO_SUCH_KEY);
     }
@@ -188,29 +190,21 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     ctx.data.changed(target, Class::Generic, "rename_to");
     if let Some(kind) = ctx.data.db_of(target).module_value(target).map(|it| it.module_type()) {
         let owners = ctx.data.env.server.modules().iter().filter(|it| it.types.contains(&kind));
-        owners
-            .filter_map(|it| it.renamed)
-            .for_each(|renamed| renamed(&mut ctx.data, source, target));
+        for renamed in owners.filter_map(|it| it.renamed) {
+            renamed(&mut ctx.data, source, target);
+        }
     }
     Ok(true)
 }
 
-/// A value removed from its key, to be stored under another.
-struct Taken {
-    value: Detached,
-    expiry: Option<Millis>,
-    access: u32,
-}
-
 /// Removes a key and returns its value.
-fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<Taken> {
+fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<TakenValue> {
     let entry_ref = data.find(key)?;
-    let (value, expiry, access) = data.db_mut(key).detach(entry_ref);
-    Some(Taken { value, expiry, access })
+    Some(data.db_mut(key).detach(entry_ref))
 }
 
 /// Stores a value under `key`, replacing any existing value.
-fn give(data: &mut Data<'_>, key: Key<'_>, taken: Taken) {
+fn give(data: &mut Data<'_>, key: Key<'_>, taken: TakenValue) {
     let entry_ref = data.find(key);
     let value = NewValue::Detached(taken.value);
     let old = data.db_mut(key).put(key, entry_ref, value, taken.expiry, taken.access);
@@ -235,7 +229,8 @@ fn in_db<R>(ctx: &mut Ctx<'_>, db: DbIndex, act: impl FnOnce(&mut Data<'_>) -> R
 }
 
 fn copy(ctx: &mut Ctx<'_>) -> Result {
-    let (mut db, mut replace) = (ctx.db(), false);
+    let mut db = ctx.db();
+    let mut replace = false;
     let mut cursor = Cursor::new(ctx.args, 3);
     while cursor.left() > 0 {
         if cursor.take("replace") {
@@ -246,13 +241,21 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
             return Err(outcome::SYNTAX);
         }
     }
-    let (source, target) = (ctx.key(1), ctx.key(2));
+    let source = ctx.key(1);
+    let target = ctx.key(2);
     if db == ctx.db() && source.name == target.name {
         return Err(SAME_PLACE);
     }
-    let copied = ctx.data.look(source).is_some()
-        && (!in_db(ctx, db, |data| data.find(target).is_some()) || replace)
-        && copy_to(ctx, source, db, target)?;
+    if ctx.data.look(source).is_none() {
+        ctx.reply.integer(0);
+        return Ok(());
+    }
+    let target_exists = in_db(ctx, db, |data| data.find(target).is_some());
+    if target_exists && !replace {
+        ctx.reply.integer(0);
+        return Ok(());
+    }
+    let copied = copy_to(ctx, source, db, target)?;
     ctx.reply.integer(i64::from(copied));
     Ok(())
 }
@@ -265,7 +268,7 @@ fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> 
     let expiry = ctx.data.expiry_at(source, entry_ref);
     let access = ctx.data.env.clock.fresh();
     in_db(ctx, db, |data| {
-        let taken = Taken { value, expiry, access };
+        let taken = TakenValue { value, expiry, access };
         give(data, target, taken);
         data.changed(target, Class::Generic, "copy_to");
     });
@@ -278,8 +281,8 @@ fn move_key(ctx: &mut Ctx<'_>) -> Result {
         return Err(SAME_PLACE);
     }
     let key = ctx.key(1);
-    let free = ctx.data.find(key).is_some() && !in_db(ctx, db, |data| data.find(key).is_some());
-    let taken = if free { take(&mut ctx.data, key) } else { None };
+    let can_move = ctx.data.find(key).is_some() && !in_db(ctx, db, |data| data.find(key).is_some());
+    let taken = if can_move { take(&mut ctx.data, key) } else { None };
     let moved = taken.is_some();
     if let Some(taken) = taken {
         ctx.data.changed(key, Class::Generic, "move_from");
@@ -297,7 +300,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn del_counts_what_was_there() {
+    fn del_counts_only_existing_keys() {
         let mut bench = Bench::new();
         bench.run("MSET a 1 b 2");
         bench.run("ZADD z 1 a");
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn exists_touch_and_type() {
+    fn exists_touch_and_type_report_existing_keys() {
         let mut bench = Bench::new();
         bench.run("SET s v");
         bench.run("ZADD z 1 a");
@@ -348,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn rename_over_an_expired_key() {
+    fn renamenx_replaces_an_expired_key() {
         let mut bench = Bench::new();
         for n in 0..20 {
             bench.run(&format!("SET target{n} v PX 5"));
@@ -365,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_separate() {
+    fn a_copy_is_independent_of_its_source() {
         let mut bench = Bench::new();
         bench.run("ZADD z 1 a");
         bench.run("PEXPIRE z 500");
@@ -387,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_and_move_errors() {
+    fn copy_and_move_refuse_bad_arguments() {
         let mut bench = Bench::new();
         bench.run("SET s v");
         let range = "value is out of range, value must between -2147483648 and 2147483647";

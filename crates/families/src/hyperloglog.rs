@@ -118,7 +118,8 @@ fn store(data: &mut Data<'_>, key: Key<'_>, entry_ref: Option<EntryRef>, mut byt
 
 // HOT PATH: a dense sketch is changed in place, without an allocation.
 fn pfadd(ctx: &mut Ctx<'_>) -> Result {
-    let (key, elements) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let elements = &ctx.args[2..];
     let entry_ref = ctx.data.find(key);
     // Save points count the new key and each raised register.
     let changes = match entry_ref {
@@ -199,7 +200,8 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(count as i64);
         return Ok(());
     }
-    let (count, len) = (sketch::count(bytes).map_err(corrupt)?, bytes.len());
+    let count = sketch::count(bytes).map_err(corrupt)?;
+    let len = bytes.len();
     let entry_ref = ctx.data.find(key);
     lend_bytes(&mut ctx.data, key, entry_ref, len, |bytes| sketch::set_cached(bytes, count))?;
     ctx.data.changed(key, Class::String, "pfcount");
@@ -297,11 +299,13 @@ fn to_dense(ctx: &mut Ctx<'_>, key: Key<'_>, entry_ref: EntryRef, bytes: &[u8]) 
     Ok(true)
 }
 
-/// Estimates must be within four standard errors, and both forms must agree.
+/// Implements PFSELFTEST: estimates must be within four standard errors, and the sparse and dense
+/// encodings must agree.
 fn pfselftest(ctx: &mut Ctx<'_>) -> Result {
     const ELEMENTS: u64 = 100_000;
     let failed = |what: &str, n: u64| ReplyError::new(format!("ERR TESTFAILED {what} at {n}"));
-    let (mut any, mut dense) = (sketch::empty(), sketch::empty());
+    let mut any = sketch::empty();
+    let mut dense = sketch::empty();
     sketch::make_dense(&mut dense).map_err(corrupt)?;
     for n in 1..=ELEMENTS {
         let element = n.to_le_bytes();
@@ -313,6 +317,7 @@ fn pfselftest(ctx: &mut Ctx<'_>) -> Result {
             if sketch::count(&dense) != Ok(count) {
                 return Err(failed("dense and sparse disagree", n));
             }
+            // The standard error with 16384 registers is 1.04 / sqrt(16384) = 0.81 %.
             if count.abs_diff(n) as f64 > (4.0 * 0.0081 * n as f64).ceil() {
                 return Err(failed("the error is too large", n));
             }
@@ -327,7 +332,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn adding_and_counting() {
+    fn pfcount_counts_distinct_added_elements() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("PFADD h"), ":1|");
         assert_eq!(bench.run("PFADD h"), ":0|");
@@ -345,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cached_count_follows_changes() {
+    fn the_cached_count_is_updated_after_changes() {
         let mut bench = Bench::new();
         for n in 0..3000 {
             bench.run(&format!("PFADD h e{n}"));
@@ -360,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn merging() {
+    fn pfmerge_stores_the_union_and_keeps_the_ttl() {
         let mut bench = Bench::new();
         bench.run("PFADD a 1 2 3");
         bench.run("PFADD b 3 4 5");
@@ -379,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn values_that_are_not_valid_sketches_are_refused() {
         let mut bench = Bench::new();
         bench.run("MSET s foo n 12");
         bench.run("RPUSH l a");
@@ -401,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn inside() {
+    fn pfdebug_shows_the_internal_encoding() {
         let mut bench = Bench::new();
         bench.run("PFADD h a b c");
         let runs = "Z:8436 v:1,1 Z:4274 v:2,1 Z:3068 v:1,1 Z:603";

@@ -84,12 +84,12 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 /// A filter that hides expired keys, and keys of cluster slots that are moving between nodes.
 #[derive(Clone, Copy)]
-struct Shown<'a> {
+struct Visibility<'a> {
     now: Millis,
     hidden: Option<&'a SlotSet>,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> Visibility<'a> {
     fn new(ctx: &Ctx<'a>) -> Self {
         Self { now: ctx.expiry_now(), hidden: ctx.data.env.hidden }
     }
@@ -104,7 +104,8 @@ impl<'a> Shown<'a> {
 }
 
 fn dbsize(ctx: &mut Ctx<'_>) -> Result {
-    let (db, hidden) = (ctx.db(), ctx.data.env.hidden);
+    let db = ctx.db();
+    let hidden = ctx.data.env.hidden;
     let len = |shard: &Shard| shard.view(db).len_without(hidden);
     let sum: usize = ctx.data.locked.each().map(len).sum();
     ctx.reply.integer(sum as i64);
@@ -112,7 +113,9 @@ fn dbsize(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn keys(ctx: &mut Ctx<'_>) -> Result {
-    let (pattern, db, shown) = (ctx.args[1], ctx.db(), Shown::new(ctx));
+    let pattern = ctx.args[1];
+    let db = ctx.db();
+    let shown = Visibility::new(ctx);
     let all = is_match_all(pattern);
     let mark = ctx.reply.deferred();
     let mut count = 0;
@@ -138,7 +141,9 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
 /// Implements SCAN, which iterates over the shards in order.
 fn scan(ctx: &mut Ctx<'_>) -> Result {
     let cursor: u64 = ochre_base::num::parse_u64(ctx.args[1]).ok_or(BAD_CURSOR)?;
-    let (mut pattern, mut count, mut wanted) = (None, 10, None);
+    let mut pattern = None;
+    let mut count = 10;
+    let mut wanted = None;
     let mut options = Cursor::new(ctx.args, 2);
     while let Some(word) = options.take_next() {
         if is(word, "match") && options.left() > 0 {
@@ -159,12 +164,15 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             return Err(SYNTAX);
         }
     }
-    let (db, shown) = (ctx.db(), Shown::new(ctx));
+    let db = ctx.db();
+    let shown = Visibility::new(ctx);
     let mut expired: Vec<Vec<u8>> = Vec::new();
     let shards = ctx.data.env.shards.count() as u64;
-    let (mut shard, mut inner) = (cursor % SHARD_SPAN, cursor / SHARD_SPAN * CURSOR_STEP);
+    let mut shard = cursor % SHARD_SPAN;
+    let mut inner = cursor / SHARD_SPAN * CURSOR_STEP;
     let mut names: Vec<Vec<u8>> = Vec::new();
-    let (mut seen, mut steps) = (0, 0);
+    let mut seen = 0;
+    let mut steps = 0;
     let count = count as u64;
     let is_enough = |seen: u64, steps: u64| seen >= count || steps >= count.saturating_mul(10);
     while shard < shards && !is_enough(seen, steps) {
@@ -191,7 +199,9 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
         // Defer deletions until the scan leaves the shard; a shrinking table would return keys
         // twice.
         if (inner == 0 || is_enough(seen, steps)) && !expired.is_empty() {
-            expired.drain(..).for_each(|name| ctx.data.drop_expired(name));
+            for name in expired.drain(..) {
+                ctx.data.drop_expired(name);
+            }
         }
         if inner == 0 {
             shard += 1;
@@ -225,22 +235,17 @@ const RANDOM_TRIES: usize = 100;
 /// RANDOMKEY skips and deletes expired keys. If nearly all are expired, it returns the first live
 /// one. A replica cannot delete them, so like Redis it eventually returns an expired key.
 fn randomkey(ctx: &mut Ctx<'_>) -> Result {
-    let (db, shown) = (ctx.db(), Shown::new(ctx));
+    let db = ctx.db();
+    let shown = Visibility::new(ctx);
     let len = |shard: &mut Shard| shard.db(db).len_without(shown.hidden);
     let sizes: Vec<usize> =
         ctx.data.env.shards.ids().map(|id| ctx.data.with_shard(id, len)).collect();
     let total: usize = sizes.iter().sum();
-    let mut last = None;
+    let mut last_expired = None;
     for _ in 0..RANDOM_TRIES {
-        let mut at = ctx.data.work.rng.below(total.max(1) as u64) as usize;
-        let Some(id) = sizes.iter().position(|&size| {
-            let here = at < size;
-            at = at.wrapping_sub(if here { 0 } else { size });
-            here
-        }) else {
-            break;
-        };
-        let id = id as ShardId;
+        // A shard is chosen in proportion to its number of keys.
+        let index = ctx.data.work.rng.below(total.max(1) as u64) as usize;
+        let Some(id) = shard_of_nth_key(&sizes, index) else { break };
         let mut rng = ctx.data.work.rng.clone();
         let sample = ctx.data.with_shard(id, |shard| {
             let db = shard.db(db);
@@ -255,7 +260,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
             }
             Some((name, false)) => {
                 ctx.data.drop_expired(name.clone());
-                last = Some(name);
+                last_expired = Some(name);
             }
             None => {}
         }
@@ -267,11 +272,23 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
             Some(key.name.to_vec())
         })
     });
-    match found.or_else(|| last.filter(|_| ctx.data.env.keeps_expired)) {
+    let fallback = if ctx.data.env.keeps_expired { last_expired } else { None };
+    match found.or(fallback) {
         Some(name) => ctx.reply.bulk(&name),
         None => ctx.reply.null(),
     }
     Ok(())
+}
+
+/// The shard that holds key number `index`, given the number of keys in each shard.
+fn shard_of_nth_key(sizes: &[usize], mut index: usize) -> Option<ShardId> {
+    for (id, &size) in sizes.iter().enumerate() {
+        if index < size {
+            return Some(id as ShardId);
+        }
+        index -= size;
+    }
+    None
 }
 
 /// Whether a flush frees memory in the background. Defaults to `lazyfree-lazy-user-flush`.
@@ -298,7 +315,8 @@ fn flushall(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
-    let (now, db) = (ctx.now().unix_ms, ctx.db());
+    let now = ctx.now().unix_ms;
+    let db = ctx.db();
     let mut removed = 0;
     let mut tables = Vec::new();
     let mut awaited = Vec::new();
@@ -312,19 +330,22 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
             // Blocked consumer group readers get an error for their deleted key.
             let readers = shard
                 .waiters()
-                .filter(|(db, _, waiter)| *db == index && waiter.command.wants == Type::Stream);
-            awaited.extend(readers.map(|(db, name, _)| (db, name.to_vec())));
+                .filter(|key| key.db == index && key.waiter.command.wants == Type::Stream);
+            awaited.extend(readers.map(|key| (key.db, key.name.to_vec())));
             let (table, keys) = shard.take_db(index);
             removed += keys as u64;
             tables.push(table);
         }
     }
     if reach == Flush::All || db == 0 {
-        ctx.data.env.server.services().iter().for_each(|service| service.clear());
+        for service in ctx.data.env.server.services() {
+            service.clear();
+        }
     }
     ctx.data.work.ready.append(&mut awaited);
     ctx.data.work.pushes().flushed = true;
     ctx.data.work.deleted.add_flush(db, reach, removed);
+    // A synchronous flush frees each table here, by dropping it.
     for table in tables {
         if lazy {
             ctx.data.env.bin.free_db(table);
@@ -351,7 +372,8 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
             Err(DB_OUT_OF_RANGE)
         }
     };
-    let (a, b) = (index(a)?, index(b)?);
+    let a = index(a)?;
+    let b = index(b)?;
     if a != b {
         let mut ready = Vec::new();
         let now = ctx.now().unix_ms;
@@ -359,12 +381,14 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
             shard.mark_db_changed(a, Some(shard.db(b)), now);
             shard.mark_db_changed(b, Some(shard.db(a)), now);
             shard.swap_dbs(a, b);
-            let awaited = shard.waiters().filter(|(db, _, _)| *db == a || *db == b);
+            let awaited = shard.waiters().filter(|key| key.db == a || key.db == b);
             // A key that disappears also unblocks consumer group readers.
-            ready.extend(awaited.map(|(db, name, _)| (db, name.to_vec())));
+            ready.extend(awaited.map(|key| (key.db, key.name.to_vec())));
         }
         if a == 0 || b == 0 {
-            ctx.data.env.server.services().iter().for_each(|service| service.rebuild());
+            for service in ctx.data.env.server.services() {
+                service.rebuild();
+            }
         }
         ctx.data.work.ready.append(&mut ready);
         ctx.data.work.counts.dirty += 1;
@@ -390,7 +414,9 @@ mod tests {
         let mut bench = Bench::new();
         fill(&mut bench, 1000);
         for count in [1, 10, 5000] {
-            let (mut seen, mut cursor, mut calls) = (BTreeSet::new(), "0".to_owned(), 0);
+            let mut seen = BTreeSet::new();
+            let mut cursor = "0".to_owned();
+            let mut calls = 0;
             loop {
                 let reply = bench.run(&format!("SCAN {cursor} COUNT {count}"));
                 let mut parts = reply.split('|');
@@ -411,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn flush_and_swap() {
+    fn flushes_empty_databases_and_swapdb_exchanges_them() {
         let mut bench = Bench::new();
         fill(&mut bench, 100);
         assert_eq!(bench.run("DBSIZE"), ":100|");

@@ -56,7 +56,7 @@ fn unknown(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// Looks up the key at argument 2. Replies with null if it is absent.
-fn place(ctx: &mut Ctx<'_>) -> Option<EntryRef> {
+fn find_or_reply_null(ctx: &mut Ctx<'_>) -> Option<EntryRef> {
     let key = ctx.key(2);
     let entry_ref = ctx.data.probe(key);
     if entry_ref.is_none() {
@@ -66,14 +66,14 @@ fn place(ctx: &mut Ctx<'_>) -> Option<EntryRef> {
 }
 
 fn encoding(ctx: &mut Ctx<'_>) -> Result {
-    let Some(entry_ref) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = find_or_reply_null(ctx) else { return Ok(()) };
     let db = ctx.data.db_of(ctx.key(2));
     let name = encoding_name(&db.stored(&db.entry(entry_ref)), ctx.data.env.compat);
     ctx.reply.bulk(name);
     Ok(())
 }
 
-/// The logical encoding of a value, by Redis' names. Redis 7.0 has one form of a list only.
+/// The name that OBJECT ENCODING reports for a value. For Redis 7.0, every list is a `quicklist`.
 pub fn encoding_name(stored: &Stored<'_>, compat: Compat) -> &'static str {
     match *stored {
         Stored::Inline(Kind::List, _) | Stored::Object(Value::List(_))
@@ -101,7 +101,7 @@ fn freq(ctx: &mut Ctx<'_>) -> Result {
          that when switching between policies at runtime LRU and LFU data will take some time to \
          adjust.",
     );
-    let Some(entry_ref) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = find_or_reply_null(ctx) else { return Ok(()) };
     let clock = ctx.data.env.clock;
     if !clock.lfu {
         return Err(NOT_LFU);
@@ -116,7 +116,7 @@ fn idletime(ctx: &mut Ctx<'_>) -> Result {
         "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
          switching between policies at runtime LRU and LFU data will take some time to adjust.",
     );
-    let Some(entry_ref) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = find_or_reply_null(ctx) else { return Ok(()) };
     let clock = ctx.data.env.clock;
     if clock.lfu {
         return Err(LFU);
@@ -130,7 +130,7 @@ fn idletime(ctx: &mut Ctx<'_>) -> Result {
 /// shared, as in Redis and Valkey.
 fn refcount(ctx: &mut Ctx<'_>) -> Result {
     const SHARED: std::ops::Range<i64> = 0..10_000;
-    let Some(entry_ref) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = find_or_reply_null(ctx) else { return Ok(()) };
     let text = ctx.data.text_at(ctx.key(2), entry_ref);
     let shared = matches!(text, Ok(Text::Int(n)) if SHARED.contains(&n));
     ctx.reply.integer(if shared { i64::from(i32::MAX) } else { 1 });
@@ -166,9 +166,10 @@ mod tests {
     use ochre_resp::Protocol;
 
     #[test]
-    fn encodings_of_strings_and_sorted_sets() {
+    fn object_reports_the_encodings_of_strings_and_sorted_sets() {
         let mut bench = Bench::new();
-        let (short, long) = ("x".repeat(44), "x".repeat(45));
+        let short = "x".repeat(44);
+        let long = "x".repeat(45);
         for (value, name) in [("12", "int"), (&*short, "embstr"), (&*long, "raw")] {
             bench.run(&format!("SET k {value}"));
             let reply = format!("${}|{name}|", name.len());
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_subcommands() {
+    fn object_subcommands_report_metadata_or_an_error() {
         let mut bench = Bench::new();
         bench.run("SET k v");
         assert_eq!(bench.run("OBJECT REFCOUNT k"), ":1|");

@@ -243,7 +243,9 @@ fn sorted(reply: &str) -> String {
 }
 
 fn replay(log: &mut [u8], into: &mut Bench) {
-    let (mut parser, mut args, mut at) = (Parser::new(), Args::new(), 0);
+    let mut parser = Parser::new();
+    let mut args = Args::new();
+    let mut at = 0;
     while at < log.len() {
         let Parsed::Complete { consumed } =
             parser.next(&mut log[at..], &Limits::default(), &mut args)
@@ -282,9 +284,11 @@ fn replaying_the_log_gives_the_same_state() {
             live.now_ms += rng.below(60) as i64;
         }
         let mut other = Bench::new();
-        (other.now_ms, other.replays) = (start, true);
+        other.now_ms = start;
+        other.replays = true;
         replay(&mut live.log_bytes(), &mut other);
-        (other.now_ms, other.replays) = (live.now_ms, false);
+        other.now_ms = live.now_ms;
+        other.replays = false;
         assert_eq!(state(&mut live), state(&mut other), "seed {seed}");
     }
 }

@@ -12,7 +12,7 @@ use ochre_types::zset::Order;
 
 use crate::stream::effects::idempotence;
 
-/// The most elements in one command, as in Redis.
+/// Maximum number of elements in one command, as in Redis.
 const BATCH: usize = 64;
 
 type Word = Vec<u8>;
@@ -73,14 +73,16 @@ pub fn commands(
     if let ValueRef::Stream(stream) = value
         && let Some(seen) = stream.idempotence()
     {
-        idempotence(key, seen).iter().for_each(|command| emit(command));
+        for command in &idempotence(key, seen) {
+            emit(command);
+        }
     }
     if let Some(at) = expiry {
         emit(&[word("PEXPIREAT"), key.into(), word(at)]);
     }
 }
 
-/// Emits commands that begin with the two words of `command`, until all elements are in one.
+/// Emits `elements` in commands of at most [`BATCH`]. `command` holds the name and the key.
 fn batches<const N: usize>(
     mut command: Vec<Word>,
     elements: impl Iterator<Item = [Word; N]>,
@@ -94,7 +96,7 @@ fn batches<const N: usize>(
     }
 }
 
-/// Whether XCLAIM can create each pending entry.
+/// Whether plain commands can rebuild the stream, that is, XCLAIM can create each pending entry.
 fn has_commands(stream: &Stream) -> bool {
     let mut pending =
         stream.groups().flat_map(|(_, group)| group.pending_in(StreamId::MIN..=StreamId::MAX));

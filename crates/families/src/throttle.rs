@@ -140,7 +140,7 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     let outcome = bucket.take(quantity, now, full_at)?;
     if let Some(full_at) = outcome.full_at.filter(|full_at| quantity > 0 && *full_at > now) {
         let mut room = [0; I64_TEXT_MAX];
-        let expiry = up(full_at, NANOS_PER_MILLI);
+        let expiry = div_round_up(full_at, NANOS_PER_MILLI);
         store(ctx, key, format_i64(full_at, &mut room), Some(expiry), false);
     }
 
@@ -148,13 +148,13 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     ctx.reply.integer(i64::from(outcome.full_at.is_none()));
     ctx.reply.integer(bucket.size);
     ctx.reply.integer(outcome.left);
-    ctx.reply.integer(outcome.retry_after.map_or(-1, |time| up(time, NANOS_PER_SECOND)));
-    ctx.reply.integer(up(outcome.reset_after, NANOS_PER_SECOND));
+    ctx.reply.integer(outcome.retry_after.map_or(-1, |time| div_round_up(time, NANOS_PER_SECOND)));
+    ctx.reply.integer(div_round_up(outcome.reset_after, NANOS_PER_SECOND));
     Ok(())
 }
 
 /// Divides a non-negative time by `unit`, rounding up.
-const fn up(time: i64, unit: i64) -> i64 {
+const fn div_round_up(time: i64, unit: i64) -> i64 {
     time / unit + (time % unit != 0) as i64
 }
 
@@ -164,7 +164,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn the_example_of_the_documentation() {
+    fn throttle_matches_the_documented_example() {
         let mut bench = Bench::new();
         // 30 a minute with a burst of 15: a token each two seconds.
         assert_eq!(bench.run("CL.THROTTLE user 15 30 60 1"), "*5|:0|:16|:15|:-1|:2|");
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn empties_and_fills_again() {
+    fn a_bucket_empties_and_fills_again() {
         let mut bench = Bench::new();
         for left in [2, 1, 0] {
             let reset = 3 * (3 - left);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn asks_without_taking() {
+    fn a_quantity_of_zero_takes_no_token() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("CL.THROTTLE k 4 1 1 0"), "*5|:0|:5|:5|:-1|:0|");
         assert_eq!(bench.run("EXISTS k"), ":0|");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn no_burst_and_high_rates() {
+    fn throttle_handles_zero_burst_and_high_rates() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("CL.THROTTLE k 0 1 10"), "*5|:0|:1|:0|:-1|:10|");
         assert_eq!(bench.run("CL.THROTTLE k 0 1 10"), "*5|:1|:1|:0|:10|:10|");
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("ZADD z 1 a");
         bench.run("SET t abc");
@@ -255,10 +255,12 @@ mod tests {
 
     /// GCRA gives the same results as a reference bucket that counts tokens.
     #[test]
-    fn agrees_with_counted_tokens() {
+    fn gcra_agrees_with_a_token_bucket() {
         let bucket = Bucket::new(4, 1, 1).unwrap();
         let second = 1_000_000_000;
-        let (mut tokens, mut full_at, mut seed) = (5, 0, 12_345_u64);
+        let mut tokens = 5;
+        let mut full_at = 0;
+        let mut seed = 12_345_u64;
         for now in (1..2000).map(|n| n * second) {
             tokens = (tokens + 1).min(5);
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -69,6 +69,7 @@ impl Json {
     pub(crate) fn apply(&mut self, edits: Edits<'_>) {
         let mut edits = edits.outermost();
         let bytes = Arc::make_mut(&mut self.0);
+        // The headers change first, while the offsets in the edits are still valid.
         edits.sort_by_key(|edit| edit.parent);
         let inner = edits.partition_point(|edit| edit.parent.is_none());
         if inner < edits.len() {
@@ -82,9 +83,12 @@ impl Json {
             bytes.reserve_exact(len - bytes.len() + len / 8);
         }
         if growth == 0 && edits.iter().all(|edit| edit.growth() == 0) {
-            edits.iter().for_each(|edit| bytes[edit.range.clone()].copy_from_slice(&edit.bytes));
+            for edit in &edits {
+                bytes[edit.range.clone()].copy_from_slice(&edit.bytes);
+            }
         } else if let Some(from) = edits.first().map(|edit| edit.range.start) {
-            let (old, mut done) = (bytes[from..].to_vec(), 0);
+            let old = bytes[from..].to_vec();
+            let mut done = 0;
             bytes.truncate(from);
             for edit in &edits {
                 bytes.extend_from_slice(&old[done..edit.range.start - from]);
@@ -99,8 +103,8 @@ impl Json {
     }
 }
 
-/// Gives the container at `at`, and those within, the headers that they need after the edits. All
-/// edits lie within it, and are sorted by their container.
+/// Updates the headers of the container at `at` and of its nested containers for `edits`. The edits
+/// must lie within that container, sorted by their parent.
 fn update_headers(bytes: &mut [u8], at: usize, edits: &[Edit<'_>]) {
     let container = Node::at_offset(bytes, at);
     let (Kind::Array(count) | Kind::Object(count)) = container.kind() else { return };
@@ -111,15 +115,18 @@ fn update_headers(bytes: &mut [u8], at: usize, edits: &[Edit<'_>]) {
         if deeper.is_empty() {
             break;
         }
-        let within;
-        (within, deeper) =
-            deeper.split_at(deeper.partition_point(|it| it.parent < Some(child.end())));
-        inner.extend((!within.is_empty()).then_some((child.at(), within)));
+        let count = deeper.partition_point(|edit| edit.parent < Some(child.end()));
+        if count > 0 {
+            inner.push((child.at(), &deeper[..count]));
+            deeper = &deeper[count..];
+        }
     }
     let size = size.saturating_add_signed(edits.iter().map(Edit::growth).sum());
     let count = count.saturating_add_signed(own.iter().map(|edit| edit.children).sum());
     node::set_header(bytes, at, size, count);
-    inner.into_iter().for_each(|(at, within)| update_headers(bytes, at, within));
+    for (at, within) in inner {
+        update_headers(bytes, at, within);
+    }
 }
 
 /// The replacement of a range of bytes.
@@ -133,14 +140,23 @@ struct Edit<'a> {
     children: isize,
 }
 
+/// The sort key that puts edits in the order of the new document.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct EditOrder {
+    start: usize,
+    /// The edit's container, in reverse order: at equal offsets, an inner container ends before the
+    /// outer one.
+    parent: Reverse<Option<usize>>,
+    end: usize,
+}
+
 impl Edit<'_> {
     fn growth(&self) -> isize {
         self.bytes.len() as isize - self.range.len() as isize
     }
 
-    /// The order in the new document. An inner container ends before the outer one does.
-    fn order(&self) -> (usize, Reverse<Option<usize>>, usize) {
-        (self.range.start, Reverse(self.parent), self.range.end)
+    fn order(&self) -> EditOrder {
+        EditOrder { start: self.range.start, parent: Reverse(self.parent), end: self.range.end }
     }
 }
 
@@ -168,7 +184,8 @@ impl<'a> Edits<'a> {
         self.edits.is_empty()
     }
 
-    /// Fails unless a value of this height fits into `depth` containers.
+    /// Fails if a value with `height` levels of nesting, placed at `depth`, would exceed the
+    /// nesting limit.
     pub(crate) fn check_depth(depth: usize, height: usize) -> Result {
         if depth + height > DEPTH_MAX { Err(TOO_DEEP) } else { Ok(()) }
     }
@@ -189,12 +206,14 @@ impl<'a> Edits<'a> {
         self.push(Edit { parent: old.parent(), range, bytes: new.into(), children: 0 })
     }
 
-    /// Replaces the bytes of some children of a container, which then has `children` more.
+    /// Replaces the bytes of some children of a container. `children` is the change in their
+    /// number.
     pub(crate) fn splice(
         &mut self,
         container: usize,
         range: Range<usize>,
-        (bytes, children): (impl Into<Cow<'a, [u8]>>, isize),
+        bytes: impl Into<Cow<'a, [u8]>>,
+        children: isize,
     ) -> Result {
         self.push(Edit { parent: Some(container), range, bytes: bytes.into(), children })
     }
@@ -202,7 +221,7 @@ impl<'a> Edits<'a> {
     /// Removes a value from its container. The root stays.
     pub(crate) fn remove(&mut self, old: Node<'_>) -> Result {
         let Some(container) = old.parent() else { return Ok(()) };
-        self.splice(container, old.start()..old.end(), (&[][..], -1))
+        self.splice(container, old.start()..old.end(), &[][..], -1)
     }
 
     /// The number of edits that will have an effect.

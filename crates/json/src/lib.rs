@@ -22,7 +22,7 @@ mod tests;
 pub use document::Json;
 use ochre_command::module::Module;
 
-/// The registration of this family.
+/// The registration of the JSON module.
 pub static MODULE: Module = Module {
     listed: Some(("ReJSON", 80_800)),
     types: &[&document::TYPE],

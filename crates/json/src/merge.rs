@@ -10,10 +10,13 @@ pub(crate) fn merge(out: &mut Vec<u8>, target: Option<Node<'_>>, patch: Node<'_>
     }
     let target = target.filter(|target| matches!(target.kind(), Kind::Object(_)));
     let changes = patch.sorted_members();
-    let place = |name: &[u8]| changes.binary_search_by_key(&name, |change| change.name()).ok();
+    let find_change =
+        |name: &[u8]| changes.binary_search_by_key(&name, |change| change.name()).ok();
     let mut is_applied = vec![false; changes.len()];
-    let (at, mut count) = (node::open(out, node::OBJECT), 0);
+    let at = node::open(out, node::OBJECT);
+    let mut count = 0;
     let mut put = |name, old: Option<Node<'_>>, change: Option<Node<'_>>| {
+        // A null in the patch deletes the member.
         if change.is_none_or(|change| change.kind() != Kind::Null) {
             count += 1;
             node::put_string(out, name);
@@ -24,11 +27,14 @@ pub(crate) fn merge(out: &mut Vec<u8>, target: Option<Node<'_>>, patch: Node<'_>
         }
     };
     for old in target.into_iter().flat_map(Node::children) {
-        let index = place(old.name()).inspect(|index| is_applied[*index] = true);
+        let index = find_change(old.name());
+        if let Some(index) = index {
+            is_applied[index] = true;
+        }
         put(old.name(), Some(old), index.map(|index| changes[index]));
     }
     for change in patch.children() {
-        if place(change.name()).is_some_and(|index| !is_applied[index]) {
+        if find_change(change.name()).is_some_and(|index| !is_applied[index]) {
             put(change.name(), None, Some(change));
         }
     }

@@ -45,7 +45,7 @@ const SHORT_STRING: u8 = 0x80;
 const POWERS: [f64; 16] =
     [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
 
-/// A JSON number. An integer and a float of the same size are different values.
+/// A JSON number. An integer and a numerically equal float are different values.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Number {
     /// An integer.
@@ -66,7 +66,7 @@ impl Number {
         }
     }
 
-    /// Orders numbers by size.
+    /// Compares two numbers by value.
     pub(crate) fn compare(self, other: Self) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(a), Self::Int(b)) => Some(a.cmp(&b)),
@@ -95,6 +95,7 @@ fn put(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
 }
 
 fn put_integer(out: &mut Vec<u8>, first_tag: u8, n: i64) {
+    // The fewest bytes that hold the number with its sign bit.
     let width = (64 - (n ^ (n >> 63)).leading_zeros()) as usize / 8 + 1;
     put(out, first_tag + width as u8 - 1, &n.to_le_bytes()[..width]);
 }
@@ -178,13 +179,13 @@ impl Kind<'_> {
 #[derive(Debug, Clone, Copy)]
 pub struct Node<'a> {
     document: &'a [u8],
-    /// Offset of its member's name in an object; otherwise equal to `at`.
+    /// Offset of the member's name if the value is in an object; otherwise equal to `at`.
     start: u32,
-    /// Offset of its tag.
+    /// Offset of the value's type tag.
     at: u32,
-    /// Offset of its container; 0 for the root.
+    /// Offset of the enclosing container; 0 for the root.
     parent: u32,
-    /// Number of containers around it.
+    /// Number of containers around the value.
     depth: u8,
 }
 
@@ -255,6 +256,7 @@ impl<'a> Node<'a> {
             let digits = &self.bytes()[1..];
             let unsigned = digits.iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
             let unused = 64 - 8 * digits.len();
+            // The arithmetic shift extends the sign.
             ((unsigned << unused) as i64) >> unused
         };
         Kind::Number(match self.document[self.at()] {
@@ -282,15 +284,18 @@ impl<'a> Node<'a> {
 
     /// The elements of an array or the members of an object; none for other values.
     pub fn children(self) -> impl Iterator<Item = Node<'a>> + Clone {
-        let (document, tag) = (self.document, self.document[self.at()]);
-        let (mut start, end) = (self.at() + HEADER, self.end());
+        let document = self.document;
+        let tag = self.document[self.at()];
+        let mut start = self.at() + HEADER;
+        let end = self.end();
         let is_container = matches!(tag, ARRAY | OBJECT);
         std::iter::from_fn(move || {
             if !is_container || start >= end {
                 return None;
             }
             let at = if tag == OBJECT { Self::at_offset(document, start).end() } else { start };
-            let (parent, depth) = (self.at, self.depth + 1);
+            let parent = self.at;
+            let depth = self.depth + 1;
             let child = Self { document, start: start as u32, at: at as u32, parent, depth };
             start = child.end();
             Some(child)

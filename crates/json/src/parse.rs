@@ -8,7 +8,7 @@ use serde_core::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess,
 use crate::document::{BYTES_MAX, TOO_LARGE};
 use crate::node::{self, Kind, Node, Number};
 
-/// Members up to which duplicates are searched pair by pair.
+/// Maximum number of object members for which duplicate names are searched pairwise.
 const FEW_MEMBERS: usize = 12;
 
 /// Packs the first value of `text`. The error is the parser's text, without an error code.
@@ -67,7 +67,8 @@ impl<'de> Visitor<'de> for Packer<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
-        let (at, mut count) = (node::open(self.0, node::ARRAY), 0);
+        let at = node::open(self.0, node::ARRAY);
+        let mut count = 0;
         while elements.next_element_seed(Packer(self.0))?.is_some() {
             if self.0.len() > BYTES_MAX {
                 return Err(A::Error::custom(TOO_LARGE));
@@ -79,7 +80,8 @@ impl<'de> Visitor<'de> for Packer<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        let (at, mut count) = (node::open(self.0, node::OBJECT), 0);
+        let at = node::open(self.0, node::OBJECT);
+        let mut count = 0;
         while members.next_key_seed(Packer(self.0))?.is_some() {
             members.next_value_seed(Packer(self.0))?;
             count += 1;
@@ -99,7 +101,8 @@ impl<'de> Visitor<'de> for Packer<'_> {
 /// Packs an object anew if it repeats a name. The last value takes the first one's place.
 fn without_duplicates(object: Node<'_>) -> Option<Vec<u8>> {
     if matches!(object.kind(), Kind::Object(..=FEW_MEMBERS)) {
-        let (mut names, mut count) = ([&[][..]; FEW_MEMBERS], 0);
+        let mut names = [&[][..]; FEW_MEMBERS];
+        let mut count = 0;
         for member in object.children() {
             names[count] = member.name();
             count += 1;

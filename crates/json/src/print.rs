@@ -30,7 +30,7 @@ pub(crate) struct Style<'a> {
     pub(crate) space: &'a [u8],
 }
 
-/// Collects text. It ends early if the read has stopped.
+/// Builds JSON text. Ends early if the command is interrupted.
 pub(crate) struct Printer<'a> {
     out: Vec<u8>,
     style: Style<'a>,
@@ -88,9 +88,10 @@ impl<'a> Printer<'a> {
             if !token::goes_on(1) {
                 break;
             }
-            if !std::mem::take(&mut is_empty) {
+            if !is_empty {
                 self.out.push(b',');
             }
+            is_empty = false;
             self.line();
             print(self, item);
         }

@@ -43,7 +43,9 @@ fn check(json: &Json, expected: &Value) {
 fn edit(json: &mut Json, path: &str, change: impl Fn(node::Node<'_>, &mut Edits<'static>)) {
     let mut edits = Edits::new(json, usize::MAX);
     let nodes = Path::parse(path.as_bytes()).unwrap().select(json.root()).unwrap();
-    nodes.into_iter().for_each(|node| change(node, &mut edits));
+    for node in nodes {
+        change(node, &mut edits);
+    }
     json.apply(edits);
 }
 
@@ -74,17 +76,18 @@ fn patched(target: &mut Value, patch: &Value) {
 
 proptest! {
     #[test]
-    fn values_come_back_exactly(value in values()) {
+    fn values_round_trip_exactly(value in values()) {
         check(&pack(&value), &value);
     }
 
     #[test]
     fn nested_edits_agree_with_the_model(mut value in values(), new in values()) {
-        let (mut json, packed) = (pack(&value), pack(&new).root().bytes().to_vec());
+        let mut json = pack(&value);
+        let packed = pack(&new).root().bytes().to_vec();
         let shared = (json.clone(), value.clone());
         edit(&mut json, "$..*", |array, edits| {
             if let Kind::Array(_) = array.kind() {
-                edits.splice(array.at(), array.end()..array.end(), (packed.clone(), 1)).unwrap();
+                edits.splice(array.at(), array.end()..array.end(), packed.clone(), 1).unwrap();
             }
         });
         below(&mut value, &|it| it.as_array_mut().into_iter().for_each(|it| it.push(new.clone())));
@@ -108,7 +111,8 @@ proptest! {
 
     #[test]
     fn merging_follows_the_rfc(mut value in values(), patch in values()) {
-        let (mut json, packed) = (pack(&value), pack(&patch));
+        let mut json = pack(&value);
+        let packed = pack(&patch);
         edit(&mut json, "$", |root, edits| {
             let mut merged = Vec::new();
             merge::merge(&mut merged, Some(root), packed.root());
@@ -119,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn no_path_panics(value in values(), picks in prop::collection::vec(0..24_usize, 0..14)) {
+    fn arbitrary_paths_cause_no_panic(value in values(), picks in prop::collection::vec(0..24_usize, 0..14)) {
         let pieces = Vec::from_iter(r#"$ . .. [ ] ? ( ) @ a * ' " \ -1 : , == =~ && || 9e99 é <"#.split(' '));
         let text = String::from_iter(picks.iter().map(|at| pieces[*at]));
         if let Ok(path) = Path::parse(text.as_bytes()) {
@@ -129,7 +133,7 @@ proptest! {
 }
 
 #[test]
-fn the_last_of_two_members_takes_the_first_place() {
+fn a_repeated_member_has_its_last_value_and_its_first_position() {
     let json = Json::parse(br#"{"a":1,"b":2,"a":[3]}"#).unwrap();
     assert_eq!(print::text(json.root()), br#"{"a":[3],"b":2}"#);
 }
@@ -144,7 +148,7 @@ fn numbers_take_few_bytes() {
 }
 
 #[test]
-fn a_short_path_cannot_visit_without_end() {
+fn a_path_that_visits_too_many_nodes_fails() {
     let json = Json::parse(format!("{}{}", "[".repeat(127), "]".repeat(127)).as_bytes()).unwrap();
     let path = Path::parse(b"$..*..*..*..*..*..*").unwrap();
     assert!(path.select(json.root()).is_err());

@@ -41,10 +41,11 @@ use crate::lock::{Locked, ShardId, Shards};
 use crate::sync::Ordering::{Relaxed, SeqCst};
 use crate::sync::{self, AtomicU64, AtomicUsize, Mutex, lock};
 
-/// Bits of a slot's word. The other bits count its changes, and so identify one run.
+/// The bit of a runner's state word for shared mode. The bits beyond the flags count state changes,
+/// and so identify one run.
 const SHARED: u64 = 1;
 const EXCLUSIVE: u64 = 1 << 1;
-/// The command is slow, or a ticket waits for it. The end of the run wakes the queue.
+/// The command is slow, or another command waits for it. Its end wakes the waiting commands.
 const SLOW: u64 = 1 << 2;
 /// The slow command keeps shards locked.
 const KEEPS_LOCKS: u64 = 1 << 3;
@@ -55,16 +56,18 @@ const RUN_SHIFT: u32 = 5;
 /// Slow commands that may run before further scripts and slow commands wait. Each takes a thread.
 pub const SLOW_MAX: usize = 16;
 
-/// Bits of the exclusive flag.
+/// The bit of the exclusive flag that is set while a thread holds the flag.
 const HELD: u64 = 1;
-/// A ticket waits for the flag.
+/// A queued command waits for the exclusive flag.
 const AWAITED: u64 = 1 << 1;
 /// No command is admitted any more: see [`Shards::close`].
 const CLOSED: u64 = 1 << 2;
 
-/// Spins on the flag, or on a shared runner, before a command stops waiting. A few microseconds.
+/// Spin iterations while waiting for the exclusive flag, or for a command in shared mode. They take
+/// a few microseconds.
 const SPINS: u32 = if cfg!(feature = "shuttle") { 1 } else { 300 };
-/// Short sleeps after which a shared runner counts as slow. It may only have lost its processor.
+/// Number of short sleeps after which an awaited command in shared mode counts as slow. Until then,
+/// its thread may only be preempted.
 const NAPS: u32 = if cfg!(feature = "shuttle") { 1 } else { 20 };
 
 /// Something that a command must wait for.
@@ -74,21 +77,21 @@ pub enum Obstacle {
     Shard(ShardId),
     /// A slow command runs: it has detached a needed key, or it keeps an exclusive command out.
     Command {
-        /// Index of the runner's slot.
+        /// Index of the state slot of the thread that runs the command.
         slot: u32,
-        /// The slot's run.
+        /// The number that identifies this run among those of the same thread.
         run: u64,
     },
-    /// Another runner is exclusive.
+    /// Another thread is in exclusive mode.
     Exclusive,
-    /// The older ticket with this number goes first.
+    /// An older waiting command, with this ticket number, goes first.
     Ticket(u64),
 }
 
 /// The reason why a command was not admitted. It holds no lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// The version has changed, so the command must pass the gate again.
+    /// The gate's version has changed, so the command must be checked again.
     Outdated,
     /// The command must wait.
     Wait(Obstacle),
@@ -110,17 +113,23 @@ struct Padded(AtomicU64);
 pub(crate) struct Admission {
     version: Padded,
     exclusive: Padded,
-    /// Number of slots with [`ANNOUNCED`].
+    /// Number of running commands with the [`ANNOUNCED`] bit.
     slow: AtomicUsize,
-    /// A slot that no [`Runner`] refers to is free.
+    /// The runners' shared states. A slot that no [`Runner`] refers to is free.
     slots: Mutex<Vec<Arc<Slot>>>,
     pub(crate) queue: Arc<Queue>,
 }
 
 impl Default for Admission {
     fn default() -> Self {
-        let (exclusive, slow, slots, queue) = Default::default();
-        Self { version: Padded(AtomicU64::new(1)), exclusive, slow, slots, queue }
+        Self {
+            // Version 0 in a slot means that its runner is outside.
+            version: Padded(AtomicU64::new(1)),
+            exclusive: Padded::default(),
+            slow: AtomicUsize::new(0),
+            slots: Mutex::default(),
+            queue: Arc::default(),
+        }
     }
 }
 
@@ -128,11 +137,11 @@ impl Default for Admission {
 #[repr(align(128))]
 #[derive(Debug, Default)]
 struct Slot {
-    /// The run and the mode bits. Other threads only add [`SLOW`].
+    /// The run counter and the mode bits. Other threads only add [`SLOW`].
     word: AtomicU64,
-    /// The version under which the runner entered; 0 while it is outside.
+    /// The gate's version when the runner became active; 0 while it is idle.
     version: AtomicU64,
-    /// The thread on which the runner entered.
+    /// The thread on which the runner became active.
     thread: AtomicUsize,
     index: u32,
 }
@@ -151,15 +160,15 @@ pub struct Runner<'k> {
 }
 
 impl Shards {
-    /// Creates a runner, which is outside.
+    /// Creates a runner. It must [enter](Runner::enter) before it admits a command.
     pub fn runner(&self) -> Runner<'_> {
         let mut slots = lock(&self.admission.slots);
         let free = slots.iter().find(|slot| Arc::strong_count(slot) == 1).cloned();
-        let slot = free.unwrap_or_else(|| {
-            let slot = Arc::new(Slot { index: slots.len() as u32, ..Slot::default() });
-            slots.push(Arc::clone(&slot));
-            slot
-        });
+        if let Some(slot) = free {
+            return Runner { shards: self, slot };
+        }
+        let slot = Arc::new(Slot { index: slots.len() as u32, ..Slot::default() });
+        slots.push(Arc::clone(&slot));
         Runner { shards: self, slot }
     }
 
@@ -170,12 +179,12 @@ impl Shards {
     }
 
     /// A command that was admitted before `version` and still runs; `None` once all have committed.
-    /// The caller's own runner must be outside.
+    /// The caller's own runner must be idle.
     pub fn behind_barrier(&self, version: u64) -> Option<Obstacle> {
         self.behind_barrier_except(version, &[])
     }
 
-    /// Like [`Shards::behind_barrier`], but overlooks the commands that `endless` stands for.
+    /// Like [`Shards::behind_barrier`], but ignores the commands in `endless`.
     pub fn behind_barrier_except(&self, version: u64, endless: &[Obstacle]) -> Option<Obstacle> {
         let is_older = |slot: &Slot, word| {
             (1..version).contains(&slot.version.load(SeqCst))
@@ -187,7 +196,8 @@ impl Shards {
     /// Raises the version, and blocks until all older commands have committed. For threads that own
     /// no event loop.
     pub fn barrier(&self) {
-        let (version, mut ticket) = (self.raise_version(), None);
+        let version = self.raise_version();
+        let mut ticket = None;
         while let Some(obstacle) = self.behind_barrier(version) {
             self.block(&mut ticket, Need::Nothing, obstacle);
         }
@@ -199,6 +209,8 @@ impl Shards {
     /// The calling thread must hold no shard. Its runner is outside afterwards.
     pub fn lock_all(&self) -> Locked<'_> {
         let thread = sync::thread_token();
+        // A thread that runs a command reuses its own slot. With a new one it would wait for
+        // itself.
         let is_own =
             |slot: &Slot, _| slot.version.load(SeqCst) != 0 && slot.thread.load(SeqCst) == thread;
         let runner = match self.find_slot(is_own) {
@@ -218,6 +230,11 @@ impl Shards {
         drop(ticket);
         self.raise_version();
         Locked::of_all(self, runner)
+    }
+
+    /// Whether a runner is in exclusive mode, as under [`Shards::lock_all`]. For assertions.
+    pub fn has_exclusive_runner(&self) -> bool {
+        self.admission.exclusive.0.load(SeqCst) & HELD != 0
     }
 
     /// Admits no command any more. A command calls this under its locks if it ends half done, so
@@ -248,12 +265,12 @@ impl Shards {
         sync::park();
     }
 
-    /// Wakes all tickets, so that their commands pass the gate again.
+    /// Wakes all waiting commands, so that the gate checks them again.
     pub fn wake_all(&self) {
         self.admission.queue.wake_all();
     }
 
-    /// Number of commands that hold a ticket.
+    /// Number of commands in the admission queue.
     pub fn tickets(&self) -> usize {
         self.admission.queue.len()
     }
@@ -274,7 +291,8 @@ impl Shards {
         }
     }
 
-    /// The first slot that passes `test`, with its word. The word is read first.
+    /// The first runner slot that passes `test`, with its state word. The word is read before
+    /// `test` runs.
     fn find_slot(&self, test: impl Fn(&Slot, u64) -> bool) -> Option<(Arc<Slot>, u64)> {
         lock(&self.admission.slots).iter().find_map(|slot| {
             let word = slot.word.load(SeqCst);
@@ -289,17 +307,18 @@ impl<'k> Runner<'k> {
         self.shards
     }
 
-    /// Whether the runner is inside, and the version has not changed since it entered.
+    /// Whether the runner is active, and the gate's version has not changed since `enter`.
     #[inline]
     pub fn is_current(&self) -> bool {
         self.slot.version.load(Relaxed) == self.shards.admission.version.0.load(SeqCst)
     }
 
-    /// Enters under the current version, in session mode. The caller reads the gate's conditions
-    /// afterwards.
+    /// Marks the runner as active under the gate's current version, without excluding any command.
+    /// The caller reads the gate's conditions afterwards.
     pub fn enter(&self) {
         let was_inside = self.slot.version.load(Relaxed) != 0;
         self.slot.thread.store(sync::thread_token(), Relaxed);
+        // The version may rise between the load and the store, so it is checked again.
         while !self.is_current() {
             self.slot.version.swap(self.shards.admission.version.0.load(SeqCst), SeqCst);
         }
@@ -308,7 +327,7 @@ impl<'k> Runner<'k> {
         }
     }
 
-    /// Goes outside, and wakes the commands that waited for this runner. It holds no lock.
+    /// Marks the runner as idle, and wakes the commands that waited for it. It must hold no lock.
     pub fn leave(&self) {
         if self.slot.version.load(Relaxed) != 0 || self.mode() != 0 {
             self.slot.version.store(0, sync::Ordering::Release);
@@ -316,10 +335,11 @@ impl<'k> Runner<'k> {
         }
     }
 
-    /// Goes outside, and queues the command that was refused: see [`Shards::wait`]. The ticket is
+    /// Marks the runner as idle, and queues the refused command: see [`Shards::wait`]. The ticket is
     /// woken at once if the version has changed, because it may have missed [`Shards::wake_all`].
     pub fn wait(&self, ticket: &mut Option<Ticket>, wait: Wait) {
-        let (admission, obstacle) = (&self.shards.admission, wait.obstacle);
+        let admission = &self.shards.admission;
+        let obstacle = wait.obstacle;
         let entered = self.slot.version.load(Relaxed);
         self.leave();
         self.shards.wait(ticket, wait);
@@ -336,8 +356,9 @@ impl<'k> Runner<'k> {
         }
     }
 
-    /// Whether the runner's last command was exclusive and not announced as slow. It keeps the mode
-    /// until it leaves or admits another kind of command, even if others wait.
+    /// Whether the runner is still in exclusive mode after a command that was not announced as
+    /// slow. The mode lasts until the runner becomes idle or admits another kind of command, even
+    /// if other commands wait.
     pub fn is_exclusive(&self) -> bool {
         self.mode() == EXCLUSIVE
     }
@@ -381,9 +402,9 @@ impl<'k> Runner<'k> {
         if self.is_current() { Ok(Locked::widening(self.shards)) } else { Err(Refusal::Outdated) }
     }
 
-    /// Fails with what must go before a slow command on these keys: an older ticket, or one of
-    /// [`SLOW_MAX`] slow commands. A command that may or may not be slow (`is_known` is false) yields
-    /// to urgent tickets only.
+    /// Checks whether a slow command on `keys` may start. Fails with an older waiting command, or
+    /// with a running one if [`SLOW_MAX`] is reached. Without `is_known`, the command may not be
+    /// slow, so only urgent waiting commands count.
     #[inline]
     pub fn yield_to(
         &self,
@@ -404,7 +425,7 @@ impl<'k> Runner<'k> {
     }
 
     /// Announces that the running command is slow, so that no thread spins for it. Returns the
-    /// obstacle that stands for the command.
+    /// handle on which other commands wait for it.
     pub fn announce_slow(&self, keeps_locks: bool) -> Obstacle {
         let bits = SLOW | ANNOUNCED | if keeps_locks { KEEPS_LOCKS } else { 0 };
         let old = self.slot.word.fetch_or(bits, SeqCst);
@@ -414,7 +435,7 @@ impl<'k> Runner<'k> {
         self.slot.obstacle(old)
     }
 
-    /// The obstacle that stands for the running command.
+    /// The handle on which other commands wait for the running command.
     pub fn obstacle(&self) -> Obstacle {
         self.slot.obstacle(self.slot.word.load(Relaxed))
     }
@@ -424,7 +445,7 @@ impl<'k> Runner<'k> {
         self.slot.word.load(Relaxed) & ((1 << RUN_SHIFT) - 1)
     }
 
-    /// Switches to shared mode. A run that others wait for ends first.
+    /// Switches to shared mode. First ends the current run if other commands wait for it.
     #[inline]
     fn share(&self) {
         if self.mode() != SHARED {
@@ -432,7 +453,8 @@ impl<'k> Runner<'k> {
         }
     }
 
-    /// Tests under the locks that no runner is exclusive, and that the gate's verdict still holds.
+    /// Checks under the locks that no thread is in exclusive mode, and that the gate's version is
+    /// unchanged.
     #[inline]
     fn confirm(&self, locked: Locked<'k>) -> Result<Locked<'k>, Refusal> {
         if self.shards.admission.exclusive.0.load(SeqCst) == 0 && self.is_current() {
@@ -442,10 +464,11 @@ impl<'k> Runner<'k> {
         Err(self.step_back())
     }
 
-    /// Makes way for an exclusive runner, and waits briefly for its end.
+    /// Yields to an exclusive command, and waits briefly for its end.
     #[cold]
     fn step_back(&self) -> Refusal {
         self.begin_run(0);
+        // `Outdated` makes the caller try again at once, without a ticket.
         if self.spin_for_flag(HELD | CLOSED) {
             Refusal::Outdated
         } else {
@@ -453,7 +476,8 @@ impl<'k> Runner<'k> {
         }
     }
 
-    /// Whether the bits `blocking` of the flag become clear soon.
+    /// Spins until the `blocking` bits of the exclusive flag are clear. Returns false if that takes
+    /// too long.
     fn spin_for_flag(&self, blocking: u64) -> bool {
         for _ in 0..SPINS {
             match self.shards.admission.exclusive.0.load(SeqCst) {
@@ -466,7 +490,7 @@ impl<'k> Runner<'k> {
         false
     }
 
-    /// Takes the flag, and waits until no other runner is shared.
+    /// Takes the exclusive flag, and waits until no other thread is in shared mode.
     fn become_exclusive(&self, blocking: u64) -> Result<(), Obstacle> {
         let flag = &self.shards.admission.exclusive.0;
         if self.is_exclusive() && flag.load(SeqCst) & CLOSED == 0 {
@@ -485,6 +509,7 @@ impl<'k> Runner<'k> {
             }
         }
         self.begin_run(EXCLUSIVE);
+        // The flag keeps new commands out. Those that were admitted before must end.
         while let Some((slot, word)) = self.shards.find_slot(|_, word| word & SHARED != 0) {
             if !ends_soon(&slot, word) {
                 self.begin_run(0);
@@ -494,13 +519,19 @@ impl<'k> Runner<'k> {
         Ok(())
     }
 
-    /// Ends the slot's run, wakes those who waited for it, and begins a run in `mode`.
+    /// Ends the runner's current run, wakes the commands that waited for it, and begins a run in
+    /// `mode`.
     fn begin_run(&self, mode: u64) {
         let admission = &self.shards.admission;
         let run = (self.slot.word.load(Relaxed) >> RUN_SHIFT) + 1;
         let old = self.slot.word.swap(run << RUN_SHIFT | mode, SeqCst);
-        if old & EXCLUSIVE != 0 && admission.exclusive.0.fetch_and(CLOSED, SeqCst) & AWAITED != 0 {
-            admission.queue.wake(Obstacle::Exclusive);
+        if old & EXCLUSIVE != 0 {
+            // This clears HELD and AWAITED. CLOSED is never cleared.
+            let flag = admission.exclusive.0.fetch_and(CLOSED, SeqCst);
+            debug_assert!(flag & HELD != 0, "an exclusive runner holds the flag");
+            if flag & AWAITED != 0 {
+                admission.queue.wake(Obstacle::Exclusive);
+            }
         }
         if old & ANNOUNCED != 0 {
             admission.slow.fetch_sub(1, Relaxed);

@@ -100,6 +100,17 @@ pub enum Detached {
     Open(Value, Arc<Ticket>),
 }
 
+/// A value removed from its key, with the expiry and access clock that move with it.
+#[derive(Debug)]
+pub struct TakenValue {
+    /// The value in its stored form.
+    pub value: Detached,
+    /// The key's expiry, in Unix milliseconds.
+    pub expiry: Option<Millis>,
+    /// The key's LRU or LFU access clock.
+    pub access: u32,
+}
+
 /// A borrowed value in its stored form.
 #[derive(Clone, Copy, Debug)]
 pub enum Stored<'a> {
@@ -139,11 +150,13 @@ pub struct Db {
     /// Index of hashes with expiring fields.
     field_expiries: FieldExpiries,
     labels: labels::Labels,
-    /// The mark of entries that the last snapshot has captured, or that came after its cut.
+    /// The value of the snapshot bit in entries that the last snapshot has copied, or that were
+    /// created after it began.
     mark: bool,
     /// The snapshot in progress.
     walk: Option<Walk>,
-    /// Keys being captured in parts. They may outlast the snapshot's scan of this database.
+    /// Keys that a snapshot copies incrementally. They may outlast the snapshot's scan of this
+    /// database.
     opens: Option<Box<Opens>>,
 }
 
@@ -278,6 +291,7 @@ impl Db {
                 kind @ (Kind::HashEx | Kind::HashExNamedLarge),
                 bytes,
             )) => {
+                // `put_whole` enters the new key into the index of expiring fields.
                 let value = from_inline(kind, bytes);
                 return self.put_whole(key, slot, value, expiry, access);
             }
@@ -328,7 +342,8 @@ impl Db {
         expiry: Option<Millis>,
         access: u32,
     ) -> Option<Value> {
-        let (kind, mark) = (Kind::Object, self.mark);
+        let kind = Kind::Object;
+        let mark = self.mark;
         let value = &object.to_le_bytes();
         self.write(slot, Parts { kind, access, key: key.name, expiry, value, mark }, key.hash)
     }
@@ -354,7 +369,8 @@ impl Db {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let old = Entry::parse(self.arena.bytes(block));
-        let (old_size, had_expiry) = (old.bytes.len(), old.expiry.is_some());
+        let old_size = old.bytes.len();
+        let had_expiry = old.expiry.is_some();
         let old_object = (old.kind == Kind::Object).then(|| old.object());
         match (had_expiry, parts.expiry) {
             (false, Some(at)) => self.table.add_deadline(slot, deadline(at)),
@@ -363,6 +379,7 @@ impl Db {
             (false, None) => {}
         }
         if Arena::usable(old_size) == Arena::usable(size) {
+            // The new entry has the size class of the old one, so it can keep the block.
             parts.write_over(self.arena.bytes_mut(block));
         } else {
             let fresh = self.arena.alloc(size);
@@ -392,12 +409,15 @@ impl Db {
     }
 
     fn rewrite(&mut self, slot: EntryRef, change: impl FnOnce(&mut Parts<'_>)) {
+        // Key and value are copied, because `write` may overwrite or free their block.
         let mut copy = std::mem::take(&mut self.scratch);
         copy.clear();
         let entry = self.entry(slot);
         copy.extend_from_slice(entry.key);
         copy.extend_from_slice(entry.value);
-        let (kind, access, expiry) = (entry.kind, entry.access, entry.expiry);
+        let kind = entry.kind;
+        let access = entry.access;
+        let expiry = entry.expiry;
         let (key, value) = copy.split_at(entry.key.len());
         let mut parts = Parts { kind, access, key, expiry, value, mark: self.mark };
         change(&mut parts);
@@ -436,6 +456,7 @@ impl Db {
             note_fields(&mut self.field_expiries, entry.key, value);
             return (result, Edited::Kept);
         }
+        debug_assert!(entry.kind != Kind::Object, "an entry names an object that is gone");
         let mut buffer = std::mem::take(&mut self.scratch);
         buffer.clear();
         buffer.extend_from_slice(entry.value);
@@ -468,7 +489,8 @@ impl Db {
             value: bytes,
             mark: self.mark,
         };
-        let (old_size, size) = (entry.bytes.len(), parts.size());
+        let old_size = entry.bytes.len();
+        let size = parts.size();
         if Arena::usable(old_size) == Arena::usable(size) {
             replace_value(self.arena.bytes_mut(block), kind, bytes);
         } else {
@@ -481,7 +503,9 @@ impl Db {
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
         let key = entry.key.to_vec();
-        let (access, expiry, old_size) = (entry.access, entry.expiry, entry.bytes.len());
+        let access = entry.access;
+        let expiry = entry.expiry;
+        let old_size = entry.bytes.len();
         let parts = Parts { kind, access, key: &key, expiry, value: bytes, mark: self.mark };
         let fresh = self.arena.alloc(parts.size());
         parts.write(self.arena.bytes_mut(fresh));
@@ -514,6 +538,7 @@ impl Db {
         }
         let range = entry.bytes.len() - entry.value.len()..entry.bytes.len();
         let bytes = self.arena.bytes_mut(block);
+        // OBJECT ENCODING reports a string that was changed in place as `raw`.
         bytes[0] = bytes[0] & !0x0F | Kind::RawBytes as u8;
         Some(&mut bytes[range])
     }
@@ -523,7 +548,8 @@ impl Db {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
-        let (size, expires) = (entry.bytes.len(), entry.expiry.is_some());
+        let size = entry.bytes.len();
+        let expires = entry.expiry.is_some();
         let object = (entry.kind == Kind::Object).then(|| entry.object());
         if let Some(index) = object {
             self.labels.remove(entry.key, self.objects.get(index));
@@ -541,20 +567,23 @@ impl Db {
 
     /// Removes the key at `slot` and returns its value in stored form, its expiry and its access
     /// clock: for RENAME and MOVE. O(1) for large values.
-    pub fn detach(&mut self, slot: EntryRef) -> (Detached, Option<Millis>, u32) {
+    pub fn detach(&mut self, slot: EntryRef) -> TakenValue {
         self.capture(slot);
         let entry = self.entry(slot);
-        let (kind, expiry, access) = (entry.kind, entry.expiry, entry.access);
+        let kind = entry.kind;
+        let expiry = entry.expiry;
+        let access = entry.access;
         let bytes = entry.value.to_vec();
-        let ticket = (kind == Kind::Object).then(|| entry.object());
-        let ticket = ticket.and_then(|object| self.opens.as_mut()?.remove(object));
+        let object = (kind == Kind::Object).then(|| entry.object());
+        // The ticket is taken first. Otherwise `remove` would keep the value for the snapshot.
+        let ticket = object.and_then(|object| self.opens.as_mut()?.remove(object));
         let detached = match (self.remove(slot), ticket) {
             (Some(value), Some(ticket)) => Detached::Open(value, ticket),
             (Some(value), None) => Detached::Object(value),
             (None, _) => Detached::Inline(kind, bytes),
         };
         self.forget_opens();
-        (detached, expiry, access)
+        TakenValue { value: detached, expiry, access }
     }
 
     /// A copy of the value at `slot`: for COPY. O(value).

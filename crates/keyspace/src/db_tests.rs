@@ -41,10 +41,11 @@ fn check(db: &Db, model: &Model) {
 }
 
 #[test]
-fn strings_follow_the_model() {
+fn strings_agree_with_the_model() {
     for seed in 0..5 {
         let mut rng = Rng::new(seed);
-        let (mut db, mut model) = (Db::default(), Model::new());
+        let mut db = Db::default();
+        let mut model = Model::new();
         let rounds = 8_000;
         let mut cursor = DbCursor::default();
         for round in 0..rounds {
@@ -75,7 +76,7 @@ fn strings_follow_the_model() {
                     assert_eq!(db.entry(slot).access, round as u32 & 0xFF_FFFF);
                 }
                 (5, Some(slot)) => {
-                    let (detached, expiry, access) = db.detach(slot);
+                    let TakenValue { value: detached, expiry, access } = db.detach(slot);
                     let (value, _) = model.remove(&name).unwrap();
                     let other = [&name[..], b"-moved"].concat();
                     let to = db.find(Key::new(&other));
@@ -103,9 +104,12 @@ fn strings_follow_the_model() {
 
 #[test]
 fn defragmentation_keeps_keys_deadlines_and_a_running_scan() {
-    let (mut db, mut model, mut rng) = (Db::default(), Model::new(), Rng::new(1));
+    let mut db = Db::default();
+    let mut model = Model::new();
+    let mut rng = Rng::new(1);
     for n in 0..20_000 {
-        let (name, value) = (format!("k{n}").into_bytes(), random_value(&mut rng));
+        let name = format!("k{n}").into_bytes();
+        let value = random_value(&mut rng);
         let expiry = (n % 3 == 0).then_some(1_600_000_000_000);
         db.put(Key::new(&name), None, NewValue::Text(&value), expiry, 0);
         model.insert(name, (value, expiry));
@@ -117,8 +121,11 @@ fn defragmentation_keeps_keys_deadlines_and_a_running_scan() {
         }
         stays
     });
-    let (free, objects) = (db.free_bytes(), db.objects.heap_bytes());
-    let (mut cursor, mut scan, mut seen) = (DbCursor::default(), Some(0), Vec::new());
+    let free = db.free_bytes();
+    let objects = db.objects.heap_bytes();
+    let mut cursor = DbCursor::default();
+    let mut scan = Some(0);
+    let mut seen = Vec::new();
     while db.defrag(&mut cursor, &mut Defrag::new(None, &|| true)) != Defragged::Done {
         let next = scan.map(|at| db.scan(at, |entry| seen.push(entry.key.to_vec())));
         scan = next.filter(|&at| at != 0);
@@ -166,7 +173,9 @@ fn collections_grow_out_of_their_entry_and_vanish_when_empty() {
 
 #[test]
 fn a_medium_collection_stays_in_its_entry_until_it_is_edited() {
-    let (mut db, key, mut set) = (Db::default(), Key::new(b"set"), Set::new());
+    let mut db = Db::default();
+    let key = Key::new(b"set");
+    let mut set = Set::new();
     set.add(&Limits::default(), &[b'm'; 1000]);
     db.put(key, None, NewValue::Whole(Value::Set(set)), None, 0);
     assert_eq!(db.objects.end(), 0);
@@ -178,7 +187,8 @@ fn a_medium_collection_stays_in_its_entry_until_it_is_edited() {
 /// A small hash keeps reporting "hashtable" when its bytes move.
 #[test]
 fn a_small_value_keeps_its_encoding() {
-    let (mut db, limits) = (Db::default(), Limits::default());
+    let mut db = Db::default();
+    let limits = Limits::default();
     let encoding = |db: &Db, name: &[u8]| {
         let slot = db.find(Key::new(name)).unwrap();
         db.stored(&db.entry(slot)).hash().unwrap().encoding()
@@ -196,7 +206,7 @@ fn a_small_value_keeps_its_encoding() {
         });
         assert_eq!(encoding(&db, b"a"), "hashtable");
         db.put(Key::new(b"copy"), None, NewValue::Detached(db.copy(slot)), None, 0);
-        let (detached, _, _) = db.detach(db.find(Key::new(b"copy")).unwrap());
+        let detached = db.detach(db.find(Key::new(b"copy")).unwrap()).value;
         db.put(Key::new(b"b"), None, NewValue::Detached(detached), None, 0);
         assert_eq!(encoding(&db, b"b"), "hashtable");
         assert_eq!(db.take_due_hash(1 << 41).is_some(), expires);
@@ -229,7 +239,7 @@ fn entries_due_in_a_segment_are_found_in_batches() {
 }
 
 #[test]
-fn an_empty_database_gives_everything_back() {
+fn an_emptied_database_holds_no_memory() {
     let mut db = Db::default();
     for n in 0..1000 {
         let name = format!("key:{n}");

@@ -39,40 +39,55 @@ pub(crate) struct Missing {
     name: Box<[u8]>,
     /// The command that has detached the key.
     owner: Obstacle,
-    /// Database, type and expiry of each occurrence. Empty if the key does not exist yet.
-    places: Places,
+    /// The key's type and expiry in each database that has it. Empty if the key does not exist yet.
+    states: KeyStates,
 }
 
-type Places = SmallVec<[(DbIndex, Type, Option<Millis>); 1]>;
+/// The type and expiry of a key in one database.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct KeyState {
+    db: DbIndex,
+    pub(crate) kind: Type,
+    pub(crate) expiry: Option<Millis>,
+}
+
+/// The states of one name, in all databases that have it.
+type KeyStates = SmallVec<[KeyState; 1]>;
 
 /// Keys by hash, as they were before a script changed them. A script is detached only after it has
 /// run for a while, but KEYS and DBSIZE must see none of its effects.
 #[derive(Debug, Default)]
 pub struct Before {
-    places: Vec<(u64, Places)>,
+    states: Vec<(u64, KeyStates)>,
     /// One of the keys had labels.
     has_labels: bool,
 }
 
 impl Before {
-    /// Notes the state of keys whose shards are locked, in place of all earlier notes.
+    /// Records the state of keys whose shards are locked, replacing all earlier records.
     pub fn note<'a>(&mut self, locked: &Locked<'_>, keys: impl Iterator<Item = Key<'a>>) {
-        self.places.clear();
+        self.states.clear();
         self.has_labels = false;
         for key in keys {
             let shard = locked.shard(key.hash);
-            self.places.push((key.hash, places(shard, key)));
+            self.states.push((key.hash, states_of(shard, key)));
             self.has_labels |= shard.dbs().any(|(_, db)| db.is_labelled(key));
         }
     }
 }
 
-fn places(shard: &Shard, key: Key<'_>) -> Places {
-    let place = |(index, db): (DbIndex, &Db)| {
-        let entry = db.entry(db.find(key)?);
-        Some((index, type_of(&db.stored(&entry)), entry.expiry))
-    };
-    shard.dbs().filter_map(place).collect()
+fn states_of(shard: &Shard, key: Key<'_>) -> KeyStates {
+    let mut states = KeyStates::new();
+    for (index, db) in shard.dbs() {
+        let Some(slot) = db.find(key) else { continue };
+        let entry = db.entry(slot);
+        states.push(KeyState {
+            db: index,
+            kind: type_of(&db.stored(&entry)),
+            expiry: entry.expiry,
+        });
+    }
+    states
 }
 
 /// The changed keys of a private shard, with their databases.
@@ -118,6 +133,8 @@ impl<'k> Locked<'k> {
             runner.announce_slow(self.ids().next().is_some());
             return Err(self);
         }
+        // Snapshots, recoveries and queries look for values in the shard, and would miss a
+        // detached one.
         let keeps_locks = self.is_exclusive()
             || keys.len() > KEYS_MAX
             || self.each().any(|shard| is_captured(shard) || shard.written.is_some())
@@ -127,6 +144,7 @@ impl<'k> Locked<'k> {
         if keeps_locks {
             return Err(self);
         }
+        // A private shard is leaked to give its locks the lifetime `'static`, and is reused.
         let kept = lock(&shards.private).pop();
         let private = kept.unwrap_or_else(|| Box::leak(Box::new(Shards::new(1))));
         let ids = self.ids().collect();
@@ -134,23 +152,25 @@ impl<'k> Locked<'k> {
         private.visit(0, |target| {
             target.begin_changes();
             for key in keys {
+                // A command may name a key twice.
                 if names.iter().any(|name| **name == *key.name) {
                     continue;
                 }
                 let shard = self.shard_mut(key.hash);
-                let now = places(shard, *key);
-                for (index, ..) in &now {
-                    shard.db_mut(*index).move_to(target.db_mut(*index), *key);
+                let now = states_of(shard, *key);
+                for state in &now {
+                    shard.db_mut(state.db).move_to(target.db_mut(state.db), *key);
                 }
+                // Other clients see the key as it was before the script began to write.
                 let noted = before
-                    .and_then(|before| before.places.iter().find(|(hash, _)| *hash == key.hash));
-                let places = noted.map_or(now, |(_, places)| places.clone());
+                    .and_then(|before| before.states.iter().find(|(hash, _)| *hash == key.hash));
+                let states = noted.map_or(now, |(_, states)| states.clone());
                 target.put_readers(key.name, shard.take_readers(key.name));
                 shard.missing.push(Missing {
                     hash: key.hash,
                     name: key.name.into(),
                     owner,
-                    places,
+                    states,
                 });
                 names.push(key.name.into());
             }
@@ -224,24 +244,22 @@ impl Shard {
     }
 
     /// Names of detached keys of a database, with their types and expiries.
-    pub(crate) fn detached(
-        &self,
-        db: DbIndex,
-    ) -> impl Iterator<Item = (&[u8], Type, Option<Millis>)> {
+    pub(crate) fn detached(&self, db: DbIndex) -> impl Iterator<Item = (&[u8], KeyState)> {
         self.missing.iter().flat_map(move |missing| {
-            let here = missing.places.iter().filter(move |(index, ..)| *index == db);
-            here.map(|&(_, kind, expiry)| (&*missing.name, kind, expiry))
+            let here = missing.states.iter().filter(move |state| state.db == db);
+            here.map(|state| (&*missing.name, *state))
         })
     }
 
-    /// Whether a key has labels, or may be in a follower's index. After a script has written, the
-    /// key's present type does not tell.
+    /// Whether queries may find a key, by its labels or through a search index. After a script has
+    /// written, the key's current type cannot decide this.
     fn is_queried(&self, key: Key<'_>, has_written: bool) -> bool {
         self.dbs().any(|(index, db)| {
             let kind = || Some(type_of(&db.stored(&db.entry(db.find(key)?))));
             let is_followed = self.follower.as_ref().is_some_and(|it| it.follows(index, key.name));
-            is_followed && (has_written || matches!(kind(), Some(Type::Hash | Type::Module(_))))
-                || db.is_labelled(key)
+            let may_be_indexed = is_followed
+                && (has_written || matches!(kind(), Some(Type::Hash | Type::Module(_))));
+            may_be_indexed || db.is_labelled(key)
         })
     }
 
@@ -267,8 +285,15 @@ impl Db {
     /// values.
     fn move_to(&mut self, to: &mut Self, key: Key<'_>) {
         if let Some(slot) = self.find(key) {
-            let (value, expiry, access) = self.detach(slot);
-            to.put(key, None, crate::db::NewValue::Detached(value), expiry, access);
+            debug_assert!(to.find(key).is_none(), "a key was created while it was detached");
+            let taken = self.detach(slot);
+            to.put(
+                key,
+                None,
+                crate::db::NewValue::Detached(taken.value),
+                taken.expiry,
+                taken.access,
+            );
         }
     }
 }
@@ -304,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_leave_and_come_back_in_all_databases() {
+    fn keys_are_detached_and_attached_in_all_databases() {
         let shards = Shards::new(64);
         let long = "x".repeat(5000);
         let mut locked = lock_of(&shards, &["a", "b"]);
@@ -316,7 +341,7 @@ mod tests {
         assert!(seen.missing(&keys).is_some());
         assert_eq!(get(&seen, 0, "a"), None);
         let shown: Vec<_> = seen.shard(keys[0].hash).detached(3).collect();
-        assert_eq!(shown, [(&b"a"[..], Type::String, Some(77))]);
+        assert_eq!(shown, [(&b"a"[..], KeyState { db: 3, kind: Type::String, expiry: Some(77) })]);
         drop(seen);
 
         let mut private = detached.lock();
@@ -331,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_changes_often_is_noted_once() {
+    fn a_key_that_changes_often_is_recorded_once() {
         let shards = Shards::new(64);
         let keys = [Key::new(b"a"), Key::new(b"b")];
         let detached = lock_of(&shards, &["a", "b"]).detach(&keys, &shards.runner(), None).unwrap();

@@ -115,7 +115,8 @@ fn read_len(bytes: &[u8], at: &mut usize) -> usize {
     if first < 0x80 {
         return usize::from(first);
     }
-    let (mut len, mut shift) = (usize::from(first & 0x7F), 7);
+    let mut len = usize::from(first & 0x7F);
+    let mut shift = 7;
     loop {
         let byte = bytes[*at];
         *at += 1;
@@ -238,7 +239,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) expiry: Option<Millis>,
     pub(crate) value: &'a [u8],
-    /// The snapshot mark.
+    /// The bit that shows whether a snapshot has copied the entry.
     pub(crate) mark: bool,
 }
 
@@ -313,13 +314,13 @@ pub(crate) fn replace_value(bytes: &mut [u8], kind: Kind, value: &[u8]) {
     set_mark(bytes, mark);
 }
 
-/// The snapshot mark of the entry at `bytes`.
+/// Reads the bit that shows whether a snapshot has copied the entry at `bytes`.
 #[inline]
 pub(crate) fn mark_of(bytes: &[u8]) -> bool {
     bytes[0] & MARK != 0
 }
 
-/// Sets the snapshot mark of the entry at `bytes`.
+/// Sets the bit that shows whether a snapshot has copied the entry at `bytes`.
 #[inline]
 pub(crate) fn set_mark(bytes: &mut [u8], mark: bool) {
     bytes[0] = bytes[0] & !MARK | u8::from(mark) << 6;
@@ -374,7 +375,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parses_what_it_wrote(
+        fn a_written_entry_parses_to_the_same_parts(
             kind in kinds(),
             access in 0u32..1 << 24,
             key in proptest::collection::vec(any::<u8>(), 0..400),

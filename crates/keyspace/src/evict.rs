@@ -104,6 +104,7 @@ impl AccessClock {
         }
         let counter = self.frequency(old);
         let above = counter.saturating_sub(LFU_INIT);
+        // The higher the counter, the less likely an increment. This makes it logarithmic.
         let grows = counter < 255 && rng.below(u64::from(above * self.log_factor) + 1) == 0;
         self.minutes() << 8 | (counter + u32::from(grows))
     }
@@ -202,12 +203,14 @@ impl Evictor {
         // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
         // misses in sparse shards.
         for attempt in 0..3 {
-            refusal =
-                self.fill(runner.shards(), order, attempt, keeps).map(Refusal::Wait).or(refusal);
+            if let Some(busy) = self.fill(runner.shards(), order, attempt, keeps) {
+                refusal = Some(Refusal::Wait(busy));
+            }
             while let Some(Candidate { score: sampled, db, name }) = self.pool.pop() {
                 let key = Key::new(&name);
                 let locked = match runner.lock_keys(&[key]) {
                     Ok(locked) => locked,
+                    // These refusals would meet every other candidate too.
                     Err(all @ (Refusal::Outdated | Refusal::Wait(Obstacle::Exclusive))) => {
                         return Err(all);
                     }
@@ -240,7 +243,8 @@ impl Evictor {
     ) -> Option<Obstacle> {
         let Self { pool, rng } = self;
         let start = rng.below(shards.count() as u64) as usize;
-        let (mut seen, mut busy) = (0, None);
+        let mut seen = 0;
+        let mut busy = None;
         for step in 0..shards.count() {
             let visited =
                 shards.visit_soon(((start + step) % shards.count()) as ShardId, |shard| {
@@ -362,7 +366,8 @@ mod tests {
         let clock = AccessClock { lfu: policy.is_lfu(), seconds, log_factor: 10, decay_minutes: 1 };
         let order = Order { policy, samples: 5, clock };
         let mut evictor = Evictor::new(1);
-        let (runner, mut gone) = (shards.runner(), Vec::new());
+        let runner = shards.runner();
+        let mut gone = Vec::new();
         runner.enter();
         while let Some(mut victim) = evictor.choose(&runner, &order, &|_| false).unwrap() {
             let key = Key::new(&victim.name);
@@ -374,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_that_qualifies_goes_and_no_other() {
+    fn a_policy_evicts_exactly_the_keys_that_qualify() {
         for policy in [Policy::AllKeysRandom, Policy::AllKeysLru, Policy::AllKeysLfu] {
             assert_eq!(evict_all(policy, 10_000, 300).len(), 300, "{policy:?}");
         }
@@ -389,7 +394,7 @@ mod tests {
 
     /// The first half evicted is mostly the older half.
     #[test]
-    fn lru_and_ttl_prefer_the_old_and_the_soon() {
+    fn lru_evicts_idle_keys_first_and_ttl_those_that_expire_soon() {
         for policy in [Policy::AllKeysLru, Policy::VolatileTtl] {
             let gone = evict_all(policy, 5_000, 4_000);
             let half = &gone[..gone.len() / 2];
@@ -399,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_grow_slowly_and_decay() {
+    fn lfu_counters_grow_slowly_and_decay() {
         let clock = AccessClock { lfu: true, seconds: 600, log_factor: 10, decay_minutes: 1 };
         let mut rng = Rng::new(5);
         let mut access = clock.fresh();

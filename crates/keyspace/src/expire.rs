@@ -25,15 +25,24 @@ pub struct ExpireCycle {
     due: Vec<Vec<u8>>,
 }
 
-/// The engine's part in a cycle.
+/// The shards that one event loop maintains: `owner`, `owner + loops`, and so on.
+#[derive(Debug, Clone, Copy)]
+pub struct LoopShare {
+    /// The index of the event loop.
+    pub owner: usize,
+    /// Number of event loops.
+    pub loops: usize,
+}
+
+/// The callbacks through which an expiry cycle locks shards and deletes keys.
 pub trait Expirer {
-    /// The runner that locks the shards. It has entered.
+    /// The handle that locks the shards. `Runner::enter` has been called on it.
     fn runner(&self) -> &Runner<'static>;
 
-    /// Whether a key must stay although it is due.
+    /// Whether a key must be kept although it has expired.
     fn keeps(&self, name: &[u8]) -> bool;
 
-    /// Deletes keys that are due, and commits that. Their shard is locked.
+    /// Deletes expired keys and commits the deletions. Their shard is locked.
     fn delete(&mut self, locked: &mut Locked<'static>, db: DbIndex, names: &[Vec<u8>]);
 
     /// Whether the run must end.
@@ -50,17 +59,15 @@ pub struct Expired {
 }
 
 impl ExpireCycle {
-    /// Deletes expired keys in shards `owner`, `owner + loops` and so on, resuming where the last
+    /// Deletes expired keys in the shards of one event loop, resuming where the last
     /// run stopped. Ends after a full round, or when time is out.
-    pub fn run(
-        &mut self,
-        (owner, loops): (usize, usize),
-        now: Millis,
-        expirer: &mut dyn Expirer,
-    ) -> Expired {
-        let (mut done, shards) = (Expired::default(), expirer.runner().shards());
-        let own = (shards.count() + loops - 1 - owner) / loops;
-        while self.visited < own {
+    pub fn run(&mut self, share: LoopShare, now: Millis, expirer: &mut dyn Expirer) -> Expired {
+        let LoopShare { owner, loops } = share;
+        let mut done = Expired::default();
+        let shards = expirer.runner().shards();
+        let own_shards = (shards.count() + loops - 1 - owner) / loops;
+        while self.visited < own_shards {
+            // A new cycle, or one that has passed the last shard, starts at the loop's first shard.
             if usize::from(self.shard) % loops != owner || usize::from(self.shard) >= shards.count()
             {
                 self.shard = owner as ShardId;
@@ -79,7 +86,8 @@ impl ExpireCycle {
             }
             self.shard += loops as ShardId;
             self.visited += 1;
-            (self.db, self.segment) = (0, 0);
+            self.db = 0;
+            self.segment = 0;
             if expirer.is_out_of_time() {
                 done.out_of_time = true;
                 return done;
@@ -94,7 +102,8 @@ impl ExpireCycle {
         while shard.numbers().contains(&self.db) {
             let found = shard.db(self.db).table().due_segment(self.segment, now.max(0) as u64);
             let Some(segment) = found else {
-                (self.db, self.segment) = (self.db + 1, 0);
+                self.db += 1;
+                self.segment = 0;
                 continue;
             };
             self.due.clear();
@@ -105,6 +114,7 @@ impl ExpireCycle {
             if has_kept {
                 shard.db_mut(self.db).keep_segment_due(segment, now);
             }
+            // A segment with kept keys is left, or the next batch would find the same keys.
             self.segment = if all || has_kept { segment + 1 } else { segment };
             if found > 0 {
                 return true;
@@ -121,7 +131,7 @@ mod tests {
     use crate::db::{Key, NewValue};
     use crate::lock::Shards;
 
-    /// Deletes keys, and is out of time at every `period`th question.
+    /// A test expirer that deletes keys, and reports a timeout at every `period`th check.
     struct Plain {
         runner: Runner<'static>,
         period: u64,
@@ -160,14 +170,16 @@ mod tests {
     /// A round must end even if it spans several runs. Otherwise, an idle server with many keys
     /// would run the cycle continuously.
     #[test]
-    fn a_round_ends_although_no_run_has_time_for_all_of_it() {
+    fn an_expiry_round_ends_even_if_it_spans_several_runs() {
         let (_, mut plain) = start(4, 1);
         let mut cycle = ExpireCycle::default();
-        assert!((0..5).any(|_| !cycle.run((0, 1), 0, &mut plain).out_of_time));
+        assert!(
+            (0..5).any(|_| !cycle.run(LoopShare { owner: 0, loops: 1 }, 0, &mut plain).out_of_time)
+        );
     }
 
     #[test]
-    fn deletes_exactly_what_is_due() {
+    fn the_cycle_deletes_exactly_the_expired_keys() {
         // Out of time every few steps: the cycle continues where it stopped.
         let (shards, mut plain) = start(64, 5);
         let count = 5000i64;
@@ -183,7 +195,7 @@ mod tests {
         let mut cycles = [ExpireCycle::default(), ExpireCycle::default()];
         for (owner, cycle) in cycles.iter_mut().enumerate() {
             for _ in 0..2000 {
-                cycle.run((owner, 2), now, &mut plain);
+                cycle.run(LoopShare { owner, loops: 2 }, now, &mut plain);
             }
         }
         let expected: Vec<i64> = (0..count).filter(|n| n % 3 == 0 || *n >= count / 2).collect();
@@ -210,10 +222,11 @@ mod tests {
                 let mut locked = shards.lock_set(&[0]);
                 locked.db_mut(0, key).put(key, None, NewValue::Text(b"v"), expiry, 0);
             }
-            let (mut cycle, mut gone) = (ExpireCycle::default(), 0);
+            let mut cycle = ExpireCycle::default();
+            let mut gone = 0;
             for tick in 1..=20 {
                 let now = 1_600_000_000_000 + 200 * tick;
-                gone += cycle.run((0, 1), now, &mut plain).keys;
+                gone += cycle.run(LoopShare { owner: 0, loops: 1 }, now, &mut plain).keys;
             }
             let locked = shards.lock_set(&[0]);
             let left = locked.each().map(|shard| (shard.db(0).len(), shard.db(0).expires()));

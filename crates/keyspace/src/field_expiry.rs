@@ -28,6 +28,7 @@ impl FieldExpiries {
             self.by_time.remove(&(noted, Arc::clone(&name)));
         }
         self.by_time.insert((at_ms, name));
+        debug_assert_eq!(self.by_time.len(), self.by_name.len(), "each hash appears once");
     }
 
     /// Names of all indexed hashes. Some may be deleted or have no field TTL left.
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_stands_once_under_its_earliest_time() {
+    fn a_hash_is_indexed_once_by_its_earliest_deadline() {
         let mut index = FieldExpiries::default();
         index.note(b"a", 50);
         index.note(b"a", 70);

@@ -16,7 +16,7 @@ use crate::db::Db;
 /// thread.
 const EFFORT_MIN: usize = 64;
 
-/// An object queued for lazy freeing, with the declaration of its memory.
+/// An object queued for lazy freeing, whose memory is excluded from `maxmemory`.
 #[derive(Debug)]
 pub struct Garbage {
     object: Object,
@@ -39,7 +39,7 @@ pub struct LazyFree {
 
 /// Number of objects waiting to be freed (`lazyfree_pending_objects` in INFO).
 static PENDING: Local<AtomicU64> = Local::new(AtomicU64::new(0));
-/// The bytes that those objects have declared.
+/// Bytes of the objects waiting to be freed, as far as they are excluded from `maxmemory`.
 static PENDING_BYTES: Local<AtomicUsize> = Local::new(AtomicUsize::new(0));
 static FREED: Local<AtomicU64> = Local::new(AtomicU64::new(0));
 
@@ -60,6 +60,8 @@ impl LazyFree {
     pub fn free(&self, value: Option<Value>) {
         let Some(value) = value else { return };
         if value.free_effort() > EFFORT_MIN {
+            // Once the queue holds more than all data, values count against `maxmemory` again. That
+            // bounds the queue.
             let is_behind = PENDING_BYTES.get().load(Ordering::Relaxed) > memory::counted();
             let bytes = if is_behind { 0 } else { value.heap_bytes() };
             self.send(Object::Value(value), bytes);

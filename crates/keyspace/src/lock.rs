@@ -31,7 +31,8 @@ use crate::sync::{self, AtomicBool, Mutex, MutexGuard, is_taken, lock, lock_walk
 /// The index of a shard.
 pub type ShardId = u16;
 
-/// Spins on a lock before a command takes a ticket. Far longer than a small command holds a lock.
+/// Spin iterations on a shard lock before a command is queued. They take far longer than a small
+/// command holds a lock.
 const SPINS: usize = if cfg!(feature = "shuttle") { 1 } else { 2000 };
 
 /// A shard with its lock. The fields before the shard share the cache line of the lock's word.
@@ -42,7 +43,7 @@ struct Cell {
     /// The time of the last command on the shard, in Unix milliseconds. The lock protects it.
     time_ms: AtomicI64,
     id: ShardId,
-    /// A ticket waits for the lock.
+    /// A queued command waits for the lock.
     is_awaited: AtomicBool,
     shard: Mutex<Shard>,
 }
@@ -69,12 +70,20 @@ impl Cell {
 
     #[cold]
     fn spin_for_lock(&self) -> Option<Guard<'_>> {
-        // If a ticket waits, another thread has spun in vain already.
-        (0..SPINS).take_while(|_| !self.is_awaited.load(Relaxed)).find_map(|_| {
+        for _ in 0..SPINS {
+            // If a ticket waits, another thread has spun in vain already.
+            if self.is_awaited.load(Relaxed) {
+                break;
+            }
             sync::spin();
             // Unlike a try-lock, a load does not steal the cache line from the holder.
-            if is_taken(&self.shard) { None } else { self.try_lock() }
-        })
+            if !is_taken(&self.shard)
+                && let Some(guard) = self.try_lock()
+            {
+                return Some(guard);
+            }
+        }
+        None
     }
 
     #[cold]
@@ -84,7 +93,8 @@ impl Cell {
     }
 }
 
-/// A held lock. Its fields are dropped in order: first the lock is released, then tickets are woken.
+/// A held shard lock. Its fields are dropped in order: first the lock is released, then waiting
+/// commands are woken.
 struct Guard<'k> {
     shard: MutexGuard<'k, Shard>,
     cell: Released<'k>,
@@ -115,7 +125,8 @@ impl Guard<'_> {
 pub struct Shards {
     cells: Box<[Cell]>,
     pub(crate) admission: Admission,
-    /// Private shards that no slow command uses: see [`crate::detach`]. The lock is a leaf.
+    /// A pool of unused private shards for slow commands: see [`crate::detach`]. No other lock is
+    /// taken under this one.
     pub(crate) private: Mutex<Vec<&'static Shards>>,
 }
 
@@ -225,6 +236,7 @@ impl Shards {
         &self,
         ids: impl ExactSizeIterator<Item = ShardId> + Clone,
     ) -> Result<Locked<'_>, Obstacle> {
+        debug_assert!(ids.clone().is_sorted(), "shards are locked in ascending order");
         self.fetch_locks(ids.clone());
         let mut held = Vec::with_capacity(ids.len());
         for id in ids {
@@ -235,6 +247,7 @@ impl Shards {
 
     /// Locks shards whose IDs ascend, and blocks if necessary. For a command that has begun.
     pub(crate) fn lock_set(&self, ids: &[ShardId]) -> Locked<'_> {
+        debug_assert!(ids.is_sorted(), "shards are locked in ascending order");
         Locked::new(self, Held::Set(ids.iter().map(|id| self.cell(*id).lock()).collect()))
     }
 
@@ -274,13 +287,18 @@ impl Shards {
     pub(crate) fn mark_shard_awaited(&self, id: ShardId) -> bool {
         let cell = self.cell(id);
         let spins = if cell.is_awaited.swap(true, SeqCst) { 1 } else { SPINS };
-        (0..spins).all(|_| {
+        // The holder may have tested the mark before its release is visible here, so keep looking.
+        for _ in 0..spins {
             sync::spin();
-            is_taken(&cell.shard)
-        })
+            if !is_taken(&cell.shard) {
+                return false;
+            }
+        }
+        true
     }
 
-    /// Wakes the tickets of shards that are free. Call it a few times a second.
+    /// Wakes the commands that wait for shards which are now unlocked. Call it a few times a
+    /// second.
     pub fn wake_free_shards(&self) {
         if self.admission.queue.len() > 0 {
             let is_missed = |cell: &&Cell| cell.is_awaited.load(SeqCst) && !is_taken(&cell.shard);
@@ -295,7 +313,7 @@ pub struct Locked<'k> {
     held: Held<'k>,
     /// The command is exclusive, so it may lock further shards.
     is_exclusive: bool,
-    /// The runner of [`Shards::lock_all`], which leaves after the locks are released.
+    /// Keeps [`Shards::lock_all`] in exclusive mode until after the locks are released.
     _runner: Option<Box<Runner<'k>>>,
 }
 
@@ -316,7 +334,7 @@ impl<'k> Locked<'k> {
         Self { is_exclusive: true, ..shards.lock_none() }
     }
 
-    /// Locks all shards for an exclusive runner, which leaves when they are released.
+    /// Locks all shards for a runner in exclusive mode. The mode ends when the locks are released.
     pub(crate) fn of_all(shards: &'k Shards, runner: Runner<'k>) -> Self {
         let mut locked = Self { _runner: Some(Box::new(runner)), ..Self::widening(shards) };
         locked.widen_all();
@@ -345,7 +363,7 @@ impl<'k> Locked<'k> {
         self.held.guards().len() == self.shards.count()
     }
 
-    /// Whether no other command runs, so that the set can be widened.
+    /// Whether no other command runs, so that further shards may be locked.
     #[inline]
     pub fn is_exclusive(&self) -> bool {
         self.is_exclusive
@@ -404,12 +422,14 @@ impl<'k> Locked<'k> {
     /// had a later time: then the caller's clock reading is older than the command before it (G2).
     #[inline]
     pub fn stamp(&self, now_ms: Millis) -> bool {
-        self.held.guards().iter().fold(true, |is_fresh, guard| {
+        let mut is_fresh = true;
+        for guard in self.held.guards() {
             let time_ms = &guard.cell.0.time_ms;
             let before_ms = time_ms.load(Relaxed);
             time_ms.store(now_ms, Relaxed);
-            is_fresh & (before_ms <= now_ms)
-        })
+            is_fresh &= before_ms <= now_ms;
+        }
+        is_fresh
     }
 
     /// Like [`Locked::stamp`], but keeps a later time.
@@ -440,6 +460,7 @@ impl<'k> Locked<'k> {
             && let Held::Set(guards) = &mut self.held
         {
             self.shards.fetch_locks(self.shards.ids());
+            // The locks that are held stay held, and the new list ascends like the old one.
             let mut had = std::mem::take(guards).into_iter().peekable();
             let keep_or_lock = |cell: &'k Cell| {
                 had.next_if(|guard| guard.id() == cell.id).unwrap_or_else(|| cell.lock())
@@ -462,7 +483,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_reaches_its_shards_and_no_others() {
+    fn a_lock_set_holds_only_its_own_shards() {
         let shards = Shards::new(64);
         {
             let mut locked = shards.lock_set(&[3, 9, 63]);
@@ -480,12 +501,12 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "whose lock it did not take")]
-    fn an_undeclared_shard_is_a_crash() {
+    fn access_to_a_shard_that_is_not_locked_panics() {
         Shards::new(64).lock_set(&[5]).shard(6);
     }
 
     #[test]
-    fn an_exclusive_set_widens() {
+    fn an_exclusive_command_can_lock_further_shards() {
         let shards = Shards::new(64);
         let mut locked = Locked::widening(&shards);
         assert!([9, 3, 5, 9].into_iter().all(|hash| locked.widen(hash)));
@@ -496,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_finds_a_reading_that_is_older_than_the_last_command() {
+    fn stamp_detects_a_clock_reading_older_than_the_last_command() {
         let shards = Shards::new(64);
         assert!(shards.lock_set(&[1]).stamp(10));
         assert!(!shards.lock_set(&[0, 1]).stamp(9));
@@ -504,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn loops_choose_the_number_of_shards() {
+    fn the_number_of_shards_grows_with_the_event_loops() {
         for (loops, count) in [(1, 64), (2, 512), (8, 512), (9, 1024), (1000, 4096)] {
             assert_eq!(Shards::for_loops(loops).count(), count);
         }

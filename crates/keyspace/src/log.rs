@@ -14,6 +14,9 @@
 //! [`ReplicationLog::append_raw`] adds to it. No SELECT can be inserted for a new reader, so
 //! [`ReplicationLog::begin_reader`] returns the selected database.
 //!
+//! **Locks.** The log does not know the shards. The engine switches its mode in `actions/history`,
+//! which asserts that no command runs, and appends in `request/commit`, which takes the locks.
+//!
 //! **Marks.** The record of a mass deletion carries a number. The AOF learns where that record lies in
 //! its output, and so can tell later which bytes of a file to undo. No mark is in the bytes.
 
@@ -58,9 +61,10 @@ pub struct Effects {
     ends: Vec<(usize, DbIndex)>,
     /// At least one effect is a write; expirations alone need no MULTI.
     done: bool,
-    /// The record changes data. Messages do not.
+    /// Whether the effects change data. Messages such as PUBLISH do not.
     pub changes_data: bool,
-    /// The number with which the record is marked for the AOF.
+    /// The ID of the mass deletion that these effects belong to, so that its bytes can be found in
+    /// the AOF.
     pub mark: Option<u64>,
 }
 
@@ -133,7 +137,7 @@ fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// A marked record: its number, and its range of offsets.
+/// A log record of a mass deletion: the deletion's ID, and the record's range of offsets.
 pub type Mark = (u64, Range<u64>);
 
 #[derive(Debug)]
@@ -157,7 +161,7 @@ struct Window {
     pins: BTreeMap<u64, u64>,
     /// Ranges of offsets that replicas receive and the AOF omits, in ascending order.
     replica_only: VecDeque<Range<u64>>,
-    /// Marked records that the AOF may not have written yet, in ascending order.
+    /// Records of mass deletions that the AOF may not have written yet, in ascending order.
     marks: Vec<Mark>,
     /// The log mirrors a primary's stream.
     follows: bool,
@@ -285,18 +289,21 @@ impl ReplicationLog {
         window.replica_only.clear();
         window.marks.clear();
         window.last_write = None;
-        (window.start, window.end) = (offset, offset);
+        window.start = offset;
+        window.end = offset;
         window.selected = selected;
     }
 
-    /// Fills a log that has just been restarted with the bytes that have preceded its offset.
+    /// Restores the backlog after the log was restarted. `bytes` end at the log's current offset.
     pub fn restore_backlog(&self, bytes: &[u8]) {
         let mut window = lock(&self.window);
         debug_assert_eq!(window.start, window.end);
         let Some(start) = window.end.checked_sub(bytes.len() as u64) else { return };
         window.start = start;
         window.end = start;
-        bytes.chunks(window.chunk_size()).for_each(|chunk| window.write(chunk));
+        for chunk in bytes.chunks(window.chunk_size()) {
+            window.write(chunk);
+        }
         window.trim();
     }
 
@@ -378,8 +385,8 @@ impl ReplicationLog {
     }
 
     /// Returns the end offset and initial database for a new reader. On a primary the database is 0
-    /// and the next record starts with SELECT. On a following log, the reader must select the
-    /// returned database itself. The caller holds all shard locks.
+    /// and the next record starts with SELECT. On a replica, the reader must select the returned
+    /// database itself. No write may run meanwhile.
     pub fn begin_reader(&self) -> (u64, DbIndex) {
         let mut window = lock(&self.window);
         if window.follows {
@@ -396,7 +403,8 @@ impl ReplicationLog {
         if window.follows {
             return window.end;
         }
-        let (wrap, start) = (effects.len() > 1 && effects.done, window.end);
+        let wrap = effects.len() > 1 && effects.done;
+        let start = window.end;
         for (at, (db, bytes)) in effects.iter().enumerate() {
             if window.selected != Some(db) {
                 let mut text = Vec::with_capacity(32);
@@ -443,7 +451,7 @@ impl ReplicationLog {
         lock(&self.window).last_write
     }
 
-    /// The bytes of PINGs and messages since the last call.
+    /// Number of bytes logged for PINGs and messages since the last call.
     pub fn take_idle(&self) -> u64 {
         std::mem::take(&mut lock(&self.window).idle)
     }
@@ -459,7 +467,7 @@ impl ReplicationLog {
     }
 
     /// Appends all bytes from `offset` on to `out`, except the commands that only replicas receive.
-    /// Returns the end offset, and the marked records with their ranges within the appended bytes.
+    /// Returns the end offset, and the ranges of mass deletions within the appended bytes.
     pub fn read_for_aof(
         &self,
         offset: u64,
@@ -468,11 +476,13 @@ impl ReplicationLog {
         let mut window = lock(&self.window);
         window.marks.retain(|(_, record)| record.start >= offset);
         let first = window.replica_only.partition_point(|range| range.start < offset);
-        let (omitted, mut next) = (window.replica_only.range(first..), offset);
+        let omitted = window.replica_only.range(first..);
+        let mut next = offset;
         for omitted in omitted.clone() {
             window.read(next, (omitted.start - next) as usize, out)?;
             next = omitted.end;
         }
+        // A record moves forward in the output by the omitted bytes before it.
         let marks = window.marks.iter().map(|(number, record)| {
             let before = omitted.clone().filter(|range| range.start < record.start);
             let shift = offset + before.map(|range| range.end - range.start).sum::<u64>();
@@ -483,7 +493,8 @@ impl ReplicationLog {
 }
 
 impl Window {
-    /// Notes the kind of the record from `start` to the end.
+    /// Remembers whether the newest record, which begins at `start`, changes data or belongs to a
+    /// mass deletion.
     #[inline]
     fn note(&mut self, effects: &Effects, start: u64) {
         if effects.changes_data {
@@ -502,7 +513,8 @@ impl Window {
             return Err(ReadError::Future);
         }
         // Readers are usually near the end, so search backwards.
-        let (mut first, mut begins) = (self.chunks.len(), self.end);
+        let mut first = self.chunks.len();
+        let mut begins = self.end;
         while begins > offset && first > 0 {
             first -= 1;
             begins -= self.chunks[first].len() as u64;
@@ -527,7 +539,8 @@ impl Window {
     }
 
     fn drop_chunks(&mut self) {
-        (self.chunks, self.held) = (VecDeque::new(), 0);
+        self.chunks = VecDeque::new();
+        self.held = 0;
         self.pinned.set(0);
     }
 
@@ -552,10 +565,12 @@ impl Window {
     }
 
     fn trim(&mut self) {
+        debug_assert!(self.start <= self.end);
         while self.chunks.len() > 1 {
             let first = self.chunks[0].len() as u64;
             let next = self.start + first;
-            if self.end - next < self.limit as u64 || self.pins.values().any(|pin| next > *pin) {
+            let is_in_backlog = self.end - next < self.limit as u64;
+            if is_in_backlog || self.pins.values().any(|pin| next > *pin) {
                 break;
             }
             self.start += first;
@@ -563,6 +578,8 @@ impl Window {
             let gone = self.replica_only.partition_point(|range| range.end <= next);
             self.replica_only.drain(..gone);
         }
+        // Without pins, the log exceeds its limit by up to a chunk at each end. The memory beyond
+        // that is held for readers, and must not cause evictions.
         self.pinned.set(self.held.saturating_sub(self.limit.saturating_add(2 * self.chunk_size())));
     }
 }
@@ -587,7 +604,9 @@ mod tests {
             let marks = Vec::from_iter(wanted.find("cd").map(|at| (7, at as u64..at as u64 + 2)));
             assert_eq!((log.read_for_aof(offset, &mut out), out), (Ok((10, marks)), wanted.into()));
         }
-        (0..3).for_each(|_| log.append_raw(&vec![0; LIMIT_MIN], 0, &Effects::default()));
+        for _ in 0..3 {
+            log.append_raw(&vec![0; LIMIT_MIN], 0, &Effects::default());
+        }
         assert!(lock(&log.window).replica_only.is_empty());
     }
 
@@ -618,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_follows_holds_the_primarys_bytes_only() {
+    fn a_replicas_log_holds_only_the_primarys_bytes() {
         let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         let mut effects = Effects::default();
@@ -643,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_bounded_and_says_what_is_lost() {
+    fn the_backlog_is_bounded_and_reports_lost_offsets() {
         let log = ReplicationLog::new(0);
         log.turn_on();
         let value = vec![b'v'; 1000];
@@ -656,7 +675,8 @@ mod tests {
         assert_eq!(log.read(0, 10, &mut Vec::new()), Err(ReadError::Lost));
         assert_eq!(log.read(log.end() + 1, 10, &mut Vec::new()), Err(ReadError::Future));
         let mut out = Vec::new();
-        let (mut at, end) = (log.start(), log.end());
+        let mut at = log.start();
+        let end = log.end();
         while at < end {
             at = log.read(at, 777, &mut out).unwrap();
         }
@@ -666,7 +686,7 @@ mod tests {
     /// Pinned bytes are freed as soon as they are read, not at the next append. A replica beyond
     /// the backlog limit must get a full resync.
     #[test]
-    fn what_a_reader_has_got_is_not_kept() {
+    fn bytes_before_a_readers_pin_are_dropped() {
         let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         log.pin(1, 0);

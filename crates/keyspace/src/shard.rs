@@ -17,7 +17,7 @@ use ochre_types::value::{Type, Value};
 use crate::db::{Db, Key};
 use crate::detach::{Changed, Changes, Missing};
 use crate::notify::Reader;
-use crate::snapshot::{Next, Place, Shared, Ticket};
+use crate::snapshot::{Next, Shared, Ticket, ValueLocation};
 use crate::written::Written;
 use ochre_base::key_hasher::KeyHasher;
 
@@ -33,13 +33,13 @@ pub trait Peer: std::fmt::Debug + Send + Sync {
     fn has_hung_up(&self) -> bool;
 }
 
-/// Derived data that follows the changes of a shard's keys, such as search indexes. It is called
-/// under the shard's lock, so it takes leaf locks only.
+/// An observer of changes to a shard's keys, such as a search index. It is called under the shard's
+/// lock, so it may take only leaf locks.
 pub trait Follower: std::fmt::Debug + Send + Sync {
-    /// Whether the key is of interest, by its name.
+    /// Whether changes to the key with this name must be reported.
     fn follows(&self, db: DbIndex, name: &[u8]) -> bool;
 
-    /// Records that a followed key was written or deleted.
+    /// Records that an observed key was written or deleted.
     fn note(&self, name: &[u8]);
 }
 
@@ -56,6 +56,17 @@ pub struct Waiter {
     /// The blocked command, for the writer to run on the waiter's behalf.
     pub command: BlockedCommand,
     size: Uncounted,
+}
+
+/// A blocked client, with one of the keys that it waits for.
+#[derive(Debug)]
+pub struct KeyWaiter<'s> {
+    /// The key's database.
+    pub db: DbIndex,
+    /// The key's name.
+    pub name: &'s [u8],
+    /// The blocked client.
+    pub waiter: &'s Arc<Waiter>,
 }
 
 /// The command that a blocked client waits to run.
@@ -131,9 +142,9 @@ pub struct Shard {
     first: Db,
     /// Databases from 1 up to the highest one used. An unused one costs only a pointer per shard.
     others: Vec<Option<Box<Db>>>,
-    /// Flushed databases that a snapshot has still to capture.
+    /// Flushed databases that the running snapshot has yet to copy.
     orphans: Vec<(Uncounted, Db)>,
-    /// Values from flushed databases that a snapshot has partly captured.
+    /// Values from flushed databases that the running snapshot has partly copied.
     open_orphans: Vec<(Arc<Ticket>, Value)>,
     waiters: KeyMap<VecDeque<Arc<Waiter>>>,
     watches: KeyMap<Vec<WatchFlag>>,
@@ -141,9 +152,9 @@ pub struct Shard {
     readers: HashMap<Box<[u8]>, Vec<Reader>, BuildHasherDefault<KeyHasher>>,
     /// Number of registrations in `readers`.
     registrations: usize,
-    /// The key names in `waiters`, `watches` and `readers`.
+    /// Memory of the key names in `waiters`, `watches` and `readers`.
     name_size: Uncounted,
-    /// The rest of those three tables.
+    /// Memory of `waiters`, `watches` and `readers`, without their key names.
     table_size: Uncounted,
     /// Keys currently detached by slow commands.
     pub(crate) missing: Vec<Missing>,
@@ -153,7 +164,8 @@ pub struct Shard {
     exports: Option<Box<Exports>>,
     /// The changes since a recovery began; `None` while none runs.
     pub written: Option<Box<Written>>,
-    /// Gets the names of changed keys. Flushes, swaps and loads do not reach it.
+    /// The observer that receives the names of changed keys. Flushes, swaps and loads are not
+    /// reported to it.
     pub follower: Option<Arc<dyn Follower>>,
     /// Number of database flushes and swaps so far.
     flushes: Cell<u64>,
@@ -238,17 +250,19 @@ impl Shard {
         std::iter::once(self.first).chain(others).collect()
     }
 
-    /// Takes the snapshot cut for this shard: see [`crate::snapshot`].
+    /// Starts a snapshot of this shard: see [`crate::snapshot`].
     pub(crate) fn begin_walk(&mut self, shared: &Arc<Shared>) {
         for (index, db) in self.dbs_mut() {
             db.begin_walk(index, shared);
         }
     }
 
-    /// Captures some more entries of the database that had this number at the cut: see [`Db::walk`].
+    /// Copies more entries into the snapshot, from the database that had this index when the
+    /// snapshot began: see [`Db::walk`].
     pub fn walk(&mut self, index: DbIndex) -> Option<Stretch> {
         let walked = self.dbs_mut().find(|(_, db)| db.walked_as() == Some(index));
         let next = walked.and_then(|(_, db)| db.walk());
+        // An empty range makes the snapshot thread come back for the flushed databases.
         next.or_else(|| (!self.orphans.is_empty()).then_some(Stretch::of(&[])))
     }
 
@@ -257,7 +271,7 @@ impl Shard {
         self.orphans.pop()
     }
 
-    /// Returns any key that a snapshot is capturing in parts.
+    /// Returns any key that the snapshot is copying incrementally.
     pub(crate) fn next_open(&mut self) -> Option<Next> {
         if let Some((ticket, value)) = self.open_orphans.pop() {
             return Some(Next::Taken(ticket, value));
@@ -265,7 +279,7 @@ impl Shard {
         self.dbs_mut().find_map(|(index, db)| db.next_open(index))
     }
 
-    /// Finds the open key with this ticket in the shard.
+    /// Finds the partly snapshotted key that `ticket` identifies in this shard.
     pub(crate) fn find_open(&mut self, ticket: &Arc<Ticket>) -> Option<Next> {
         let is_it = |(known, _): &(Arc<Ticket>, Value)| Arc::ptr_eq(known, ticket);
         if let Some(at) = self.open_orphans.iter().position(is_it) {
@@ -275,14 +289,18 @@ impl Shard {
         self.dbs_mut().find_map(|(index, db)| db.find_open(index, ticket))
     }
 
-    /// Captures the next part of an open value, if it is still at `place`.
-    pub(crate) fn step(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Step> {
-        self.db_mut(place.db).step(place, ticket)
+    /// Copies the next part of a large value for the snapshot, if the value is still at `location`.
+    pub(crate) fn step(&mut self, location: ValueLocation, ticket: &Arc<Ticket>) -> Option<Step> {
+        self.db_mut(location.db).step(location, ticket)
     }
 
-    /// Aborts the capture of an open value, if it is still at `place`.
-    pub(crate) fn end_open(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Vec<Remains>> {
-        self.db_mut(place.db).end_open(place, ticket)
+    /// Aborts the snapshot's incremental copy of a value, if the value is still at `location`.
+    pub(crate) fn end_open(
+        &mut self,
+        location: ValueLocation,
+        ticket: &Arc<Ticket>,
+    ) -> Option<Vec<Remains>> {
+        self.db_mut(location.db).end_open(location, ticket)
     }
 
     /// Swaps two databases. Waiters and watches keep their database indices.
@@ -296,12 +314,13 @@ impl Shard {
     /// case first.
     #[inline]
     pub fn is_unobserved(&self) -> bool {
-        let nobody = self.waiters.is_empty() && self.watches.is_empty() && self.readers.is_empty();
+        let has_no_clients =
+            self.waiters.is_empty() && self.watches.is_empty() && self.readers.is_empty();
         let records = self.changes.is_some() || self.exports.is_some() || self.written.is_some();
-        nobody && !records && self.follower.is_none()
+        has_no_clients && !records && self.follower.is_none()
     }
 
-    /// Declares the tables of waiters, watches and readers, which eviction cannot free.
+    /// Excludes the tables of waiters, watches and readers from `maxmemory`: eviction cannot free them.
     fn declare_tables(&mut self) {
         let buckets = fit(&mut self.waiters) + fit(&mut self.watches) + fit(&mut self.readers);
         let lists = (self.waiters.len() + self.watches.len()) * LIST_BYTES;
@@ -438,11 +457,11 @@ impl Shard {
         }
     }
 
-    /// All awaited keys with their waiters.
-    pub fn waiters(&self) -> impl Iterator<Item = (DbIndex, &[u8], &Arc<Waiter>)> {
-        self.waiters
-            .iter()
-            .flat_map(|((db, key), queue)| queue.iter().map(move |w| (*db, &key[..], w)))
+    /// All blocked clients, once for each key that they wait for.
+    pub fn waiters(&self) -> impl Iterator<Item = KeyWaiter<'_>> {
+        self.waiters.iter().flat_map(|((db, name), queue)| {
+            queue.iter().map(move |waiter| KeyWaiter { db: *db, name, waiter })
+        })
     }
 
     /// The unclaimed waiters of a key, in all databases.
@@ -525,7 +544,9 @@ impl Shard {
                 entry.is_some_and(|entry| entry.is_live(now))
             };
             if is_live(self.db(db)) || other.is_some_and(is_live) {
-                flags.iter().for_each(|flag| flag.store(true, Ordering::Release));
+                for flag in flags {
+                    flag.store(true, Ordering::Release);
+                }
             }
         }
     }
@@ -564,7 +585,8 @@ impl Shard {
         self.flushes.get()
     }
 
-    /// Records a change to a key, for a follower, a recovery or the migration of its slot.
+    /// Records a change to a key, for an observer such as a search index, a recovery or a slot
+    /// migration.
     #[inline]
     pub fn note_change(&self, db: DbIndex, key: &[u8]) {
         if let Some(follower) = self.follower.as_ref().filter(|it| it.follows(db, key)) {

@@ -41,13 +41,13 @@ use ochre_types::capture::Part;
 use ochre_types::value::Value;
 
 pub use self::open::Ticket;
-pub(crate) use self::open::{Next, Opens, Place};
+pub(crate) use self::open::{Next, Opens, ValueLocation};
 use crate::db::{Db, Stored};
 use crate::entry::Entry;
 use crate::lock::{Locked, ShardId, Shards};
 use crate::shard::{DbIndex, Shard};
 
-/// The trigger of a capture.
+/// The reason why an entry is copied into a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
     /// A write to the entry.
@@ -58,22 +58,22 @@ pub enum By {
 
 /// A sink for a snapshot's entries.
 pub trait Capture: Send + Sync {
-    /// Captures a small entry, or a string or sketch of any size. `db` is its database at the cut.
-    /// Runs under the shard lock, so it may take only leaf locks.
+    /// Copies a small entry, or a string or sketch of any size, into the snapshot. `db` is its
+    /// database when the snapshot began. Runs under the shard lock, so it may take only leaf locks.
     fn take(&self, db: DbIndex, entry: &Entry<'_>, stored: Stored<'_>, by: By);
 
     /// Captures the `live` entries of an arena page. Locking is as for [`Capture::take`]. Snapshot
     /// thread only.
     fn take_page(&self, db: DbIndex, page: &Page<'_>);
 
-    /// Whether anything is still to be captured; false when the snapshot was aborted.
+    /// Whether the snapshot still needs entries; false once it was aborted.
     fn is_wanted(&self) -> bool;
 
-    /// Starts a key that is captured in parts. Such keys never interleave. Called by the snapshot
-    /// thread with no lock held.
+    /// Starts a key that is copied into the snapshot incrementally. Such keys never interleave.
+    /// Called by the snapshot thread with no lock held.
     fn begin(&self, key: &Ticket);
 
-    /// Captures the next part of the current key.
+    /// Adds the next part of the current key's value to the snapshot.
     fn part(&self, part: Part);
 
     /// Finishes the current key.
@@ -86,7 +86,7 @@ pub trait Capture: Send + Sync {
 /// State of a running snapshot, shared by all databases.
 pub(crate) struct Shared {
     pub(crate) capture: Arc<dyn Capture>,
-    /// Number of open keys.
+    /// Number of keys that the snapshot has only partly copied.
     open: AtomicUsize,
 }
 
@@ -104,8 +104,8 @@ impl Walk {
     }
 }
 
-/// Takes the snapshot cut under all locks. `at_cut` runs while they are held, to read the data and
-/// log offset, and returns the capture sink. No other snapshot may be running.
+/// Starts a point-in-time snapshot under all locks. `at_cut` runs while they are held, to read the
+/// data and log offset, and returns the sink for the entries. No other snapshot may be running.
 pub fn cut<R>(
     shards: &Shards,
     at_cut: impl FnOnce(&Locked<'_>) -> (Arc<dyn Capture>, R),
@@ -114,7 +114,9 @@ pub fn cut<R>(
     let (capture, result) = at_cut(&locked);
     let shared = Arc::new(Shared { capture, open: AtomicUsize::new(0) });
     // Prefetch, so that the cache misses overlap.
-    locked.each().flat_map(Shard::dbs).for_each(|(_, db)| db.fetch_for_walk());
+    for (_, db) in locked.each().flat_map(Shard::dbs) {
+        db.fetch_for_walk();
+    }
     let mut dbs = BTreeSet::new();
     for shard in locked.each_mut() {
         debug_assert!(!shard.dbs().any(|(_, db)| db.is_walked()), "one snapshot at a time");
@@ -136,7 +138,8 @@ pub struct Holds {
     pub longest_ns: u64,
     /// Total hold time in nanoseconds.
     pub total_ns: u64,
-    /// Number of holds longer than [`LONG_NS`], usually caused by preemption.
+    /// Number of times that a lock was held for longer than [`LONG_NS`], usually because of
+    /// preemption.
     pub long: u64,
 }
 
@@ -144,7 +147,7 @@ pub struct Holds {
 #[derive(Clone)]
 pub struct Walker {
     shared: Arc<Shared>,
-    /// Databases that had keys at the cut, in order.
+    /// Databases that had keys when the snapshot began, in order.
     dbs: Arc<[DbIndex]>,
 }
 
@@ -180,8 +183,8 @@ impl Turn<'_> {
 }
 
 impl Walker {
-    /// Captures all remaining entries of the cut. `between` runs between lock acquisitions, with no
-    /// lock held. `clock_ns` measures hold times.
+    /// Copies all remaining entries into the snapshot. `between` runs between lock acquisitions,
+    /// with no lock held. `clock_ns` measures lock hold times.
     pub fn walk(
         &self,
         shards: &Shards,
@@ -206,7 +209,7 @@ impl Walker {
         turn.holds
     }
 
-    /// Captures the remaining entries of one database in one shard.
+    /// Copies the remaining entries of one database in one shard into the snapshot.
     fn walk_db(&self, db: DbIndex, id: ShardId, turn: &mut Turn<'_>) {
         loop {
             let (next, orphan) = turn.visit(id, |shard| (shard.walk(db), shard.take_orphan()));
@@ -239,7 +242,7 @@ impl Walker {
         }
     }
 
-    /// Finishes capturing all open keys of one shard.
+    /// Finishes copying all partly snapshotted keys of one shard.
     fn close_keys(&self, id: ShardId, turn: &mut Turn<'_>) {
         if self.shared.open.load(Ordering::Relaxed) == 0 {
             return;
@@ -247,12 +250,12 @@ impl Walker {
         while let Some(next) = turn.visit(id, |shard| shard.next_open()) {
             match next {
                 Next::Taken(ticket, value) => self.close_value(ticket, value, turn),
-                Next::Live(ticket, place) => self.close_live(ticket, (id, place), turn),
+                Next::Live(ticket, location) => self.close_live(ticket, id, location, turn),
             }
         }
     }
 
-    /// Finishes capturing a deleted value, which the snapshot thread now owns.
+    /// Finishes copying a deleted value, which the snapshot thread now owns.
     fn close_value(&self, ticket: Arc<Ticket>, mut value: Value, turn: &mut Turn<'_>) {
         let capture = &self.shared.capture;
         if capture.is_wanted() {
@@ -266,7 +269,9 @@ impl Walker {
         let capture = &self.shared.capture;
         while capture.is_wanted() {
             let step = value.capture_step();
-            step.parts.into_iter().for_each(|part| capture.part(part));
+            for part in step.parts {
+                capture.part(part);
+            }
             (turn.between)();
             if step.is_last {
                 return capture.end();
@@ -274,26 +279,31 @@ impl Walker {
         }
     }
 
-    /// Finishes capturing a live value, which may change, move or be deleted between steps.
+    /// Finishes copying a live value into the snapshot. The value may change, move or be deleted
+    /// between steps.
     fn close_live(
         &self,
         ticket: Arc<Ticket>,
-        (mut id, mut place): (ShardId, Place),
+        mut id: ShardId,
+        mut location: ValueLocation,
         turn: &mut Turn<'_>,
     ) {
         let capture = &self.shared.capture;
         let mut has_begun = false;
         loop {
             if !capture.is_wanted() {
-                let remains = turn.visit(id, |shard| shard.end_open(place, &ticket));
+                let remains = turn.visit(id, |shard| shard.end_open(location, &ticket));
                 if remains.is_some() {
                     return;
                 }
-            } else if let Some(step) = turn.visit(id, |shard| shard.step(place, &ticket)) {
-                if !std::mem::replace(&mut has_begun, true) {
+            } else if let Some(step) = turn.visit(id, |shard| shard.step(location, &ticket)) {
+                if !has_begun {
+                    has_begun = true;
                     capture.begin(&ticket);
                 }
-                step.parts.into_iter().for_each(|part| capture.part(part));
+                for part in step.parts {
+                    capture.part(part);
+                }
                 if step.is_last {
                     capture.end();
                     (turn.between)();
@@ -302,8 +312,12 @@ impl Walker {
                 (turn.between)();
                 continue;
             }
+            // The value has left its location since the last step: it was moved or deleted.
             match self.find(&ticket, turn) {
-                Some((at, Next::Live(_, new))) => (id, place) = (at, new),
+                Some((at, Next::Live(_, new))) => {
+                    id = at;
+                    location = new;
+                }
                 Some((_, Next::Taken(_, mut value))) => {
                     if capture.is_wanted() {
                         if !has_begun {
@@ -321,7 +335,7 @@ impl Walker {
         }
     }
 
-    /// Finds the current location of an open value.
+    /// Finds the current location of a partly snapshotted value.
     fn find(&self, ticket: &Arc<Ticket>, turn: &mut Turn<'_>) -> Option<(ShardId, Next)> {
         (0..turn.shards.count() as ShardId).find_map(|id| {
             let found = turn.visit(id, |shard| shard.find_open(ticket))?;

@@ -28,33 +28,35 @@ pub struct Listed<'s> {
     pub name: &'s [u8],
     /// The key's expiry, in Unix milliseconds.
     pub expiry: Option<Millis>,
-    place: Place<'s>,
+    storage: Storage<'s>,
 }
 
 #[derive(Debug)]
-enum Place<'s> {
+enum Storage<'s> {
+    /// The key is in the shard's database.
     Here(&'s Db, Entry<'s>),
+    /// A slow command has detached the key, so only its type is known.
     Detached(Type),
 }
 
 impl<'s> Listed<'s> {
     fn here(db: &'s Db, entry: Entry<'s>) -> Self {
-        Self { name: entry.key, expiry: entry.expiry, place: Place::Here(db, entry) }
+        Self { name: entry.key, expiry: entry.expiry, storage: Storage::Here(db, entry) }
     }
 
     /// The memory of the key with its value, in bytes; 0 while a slow command has it.
     pub fn bytes(&self) -> usize {
-        match &self.place {
-            Place::Here(db, entry) => db.entry_bytes(entry),
-            Place::Detached(_) => 0,
+        match &self.storage {
+            Storage::Here(db, entry) => db.entry_bytes(entry),
+            Storage::Detached(_) => 0,
         }
     }
 
     /// The type of the key's value.
     pub fn kind(&self) -> Type {
-        match &self.place {
-            Place::Here(db, entry) => type_of(&db.stored(entry)),
-            Place::Detached(kind) => *kind,
+        match &self.storage {
+            Storage::Here(db, entry) => type_of(&db.stored(entry)),
+            Storage::Detached(kind) => *kind,
         }
     }
 }
@@ -82,8 +84,11 @@ impl<'s> View<'s> {
     }
 
     fn detached(self) -> impl Iterator<Item = Listed<'s>> {
-        let listed = |(name, kind, expiry)| Listed { name, expiry, place: Place::Detached(kind) };
-        self.shard.detached(self.index).map(listed)
+        self.shard.detached(self.index).map(|(name, state)| Listed {
+            name,
+            expiry: state.expiry,
+            storage: Storage::Detached(state.kind),
+        })
     }
 
     /// Whether a slow command has taken out any key, so that not all values can be read now.
@@ -102,7 +107,7 @@ impl<'s> View<'s> {
         self.db().expires() + self.detached().filter(|key| key.expiry.is_some()).count()
     }
 
-    /// All keys.
+    /// All keys of the database in this shard, including detached ones.
     pub fn keys(self) -> impl Iterator<Item = Listed<'s>> {
         let db = self.db();
         db.table().iter().map(move |it| Listed::here(db, db.entry_of(it))).chain(self.detached())

@@ -77,22 +77,27 @@ fn on_threads(
 ) {
     let body = Arc::new(body);
     let start = |turn| {
-        let (shards, body) = (Arc::clone(shards), Arc::clone(&body));
+        let shards = Arc::clone(shards);
+        let body = Arc::clone(&body);
         shuttle::thread::spawn(move || body(turn, &shards))
     };
-    Vec::from_iter((0..count).map(start)).into_iter().for_each(|thread| thread.join().unwrap());
+    for thread in Vec::from_iter((0..count).map(start)) {
+        thread.join().unwrap();
+    }
 }
 
 /// Short, slow and exclusive commands move money between accounts. Each gets its turn, none sees half
 /// of another, and no ticket stays behind.
 #[test]
-fn transfers_of_all_kinds_keep_the_sum() {
+fn concurrent_transfers_between_keys_preserve_the_total() {
     const NAMES: [&[u8]; 3] = [b"a", b"b", b"c"];
     let sum = |locked: &Locked<'_>| NAMES.iter().map(|name| read(locked, name)).sum::<i64>();
     let transfer = move |_, shards: &Shards| {
-        let (runner, mut rng) = (shards.runner(), shuttle::rand::thread_rng());
+        let runner = shards.runner();
+        let mut rng = shuttle::rand::thread_rng();
         for _ in 0..2 {
-            let (from, to) = (NAMES[rng.gen_range(0..3)], NAMES[rng.gen_range(0..3)]);
+            let from = NAMES[rng.gen_range(0..3)];
+            let to = NAMES[rng.gen_range(0..3)];
             let keys = [Key::new(from), Key::new(to)];
             match rng.gen_range(0..4) {
                 0 => assert_eq!(sum(&shards.lock_all()), 0),
@@ -134,16 +139,20 @@ fn transfers_of_all_kinds_keep_the_sum() {
 #[test]
 fn nothing_is_written_after_the_barrier() {
     let test = || {
-        let (is_paused, writes) = (AtomicBool::new(false), Arc::new(AtomicU32::new(0)));
-        let (at_barrier, shards) = (Arc::new(AtomicU32::new(0)), Arc::new(Shards::new(2)));
-        let (written, seen) = (Arc::clone(&writes), Arc::clone(&at_barrier));
+        let is_paused = AtomicBool::new(false);
+        let writes = Arc::new(AtomicU32::new(0));
+        let at_barrier = Arc::new(AtomicU32::new(0));
+        let shards = Arc::new(Shards::new(2));
+        let written = Arc::clone(&writes);
+        let seen = Arc::clone(&at_barrier);
         on_threads(&shards, 3, move |turn, shards| {
             if turn == 0 {
                 is_paused.store(true, SeqCst);
                 shards.barrier();
                 return seen.store(written.load(SeqCst), SeqCst);
             }
-            let (runner, keys) = (shards.runner(), [Key::new(b"a")]);
+            let runner = shards.runner();
+            let keys = [Key::new(b"a")];
             for _ in 0..2 {
                 let keys = (turn == 1).then_some(&keys[..]);
                 if let Some(_locked) = admit(&runner, keys, || !is_paused.load(SeqCst)) {
@@ -158,7 +167,7 @@ fn nothing_is_written_after_the_barrier() {
 
 /// A writer that serves and a timeout race for a waiter: exactly one ends the wait.
 #[test]
-fn a_waiter_has_one_winner() {
+fn exactly_one_thread_claims_a_waiter() {
     shuttle::check_random(
         || {
             let shards = Arc::new(Shards::new(64));
@@ -189,7 +198,8 @@ fn a_waiter_has_one_winner() {
                 })
                 .collect();
             let timeout = {
-                let (shards, waiter) = (Arc::clone(&shards), Arc::clone(&waiter));
+                let shards = Arc::clone(&shards);
+                let waiter = Arc::clone(&waiter);
                 shuttle::thread::spawn(move || {
                     let won = waiter.claim();
                     shards.visit(id, |shard| shard.forget_waiter(0, b"k", &waiter));

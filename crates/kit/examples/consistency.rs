@@ -30,7 +30,8 @@ async fn main() -> Result<(), BoxError> {
     // Manual caching: a reader queries and stores on a miss, and a writer updates and deletes.
     let row = Price::default();
     let cached = Arc::new(std::sync::Mutex::new(None));
-    let (reader_row, reader_cache) = (row.clone(), cached.clone());
+    let reader_row = row.clone();
+    let reader_cache = cached.clone();
     let reader = tokio::spawn(async move {
         let price = reader_row.query().await.ok().flatten();
         if let Ok(mut cached) = reader_cache.lock() {

@@ -14,9 +14,10 @@ async fn main() -> ochre_kit::Result<()> {
     let logins = kit.limiter("login", Quota::per_minute(5));
     for attempt in 1..=6 {
         let turn = logins.take("10.0.0.7").await?;
-        match turn.allowed {
-            true => println!("Attempt {attempt}: allowed, {} left", turn.remaining),
-            false => println!("Attempt {attempt}: refused, again in {:.1?}", turn.retry_after),
+        if turn.allowed {
+            println!("Attempt {attempt}: allowed, {} left", turn.remaining);
+        } else {
+            println!("Attempt {attempt}: refused, again in {:.1?}", turn.retry_after);
         }
     }
 

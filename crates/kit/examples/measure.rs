@@ -34,7 +34,8 @@ async fn main() -> Result<(), BoxError> {
     let hash = script.get_hash().to_owned();
     script.key("x").arg(1).invoke_async::<()>(&mut connection.clone()).await?;
     let bare = each("bare EVALSHA", || {
-        let (mut connection, mut command) = (connection.clone(), redis::cmd("EVALSHA"));
+        let mut connection = connection.clone();
+        let mut command = redis::cmd("EVALSHA");
         command.arg(&hash).arg(1).arg("x").arg(1);
         async move { command.exec_async(&mut connection).await }
     })
@@ -72,7 +73,8 @@ async fn main() -> Result<(), BoxError> {
     for waiters in [1, 64, 1000] {
         let mut times = hand_over(&kit, waiters).await?;
         times.sort_unstable();
-        let (half, most) = (times[times.len() / 2], times[times.len() * 99 / 100]);
+        let half = times[times.len() / 2];
+        let most = times[times.len() * 99 / 100];
         println!("hand-over with {waiters:>4} waiters: p50 {half:.1?}, p99 {most:.1?}");
     }
     Ok(())

@@ -9,7 +9,8 @@ use ochre_server::Ochre;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let (mut servers, mut kits) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut kits = Vec::new();
     for _ in 0..5 {
         let server = Ochre::start()?;
         kits.push(Kit::connect(server.url()).await?);

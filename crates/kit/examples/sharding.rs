@@ -1,6 +1,6 @@
 //! Shards keys across independent servers, and shows how many move when a server is added.
 
-use ochre_kit::{Kit, Modulo, Place, Rendezvous, Ring, Shards, Slots, moved};
+use ochre_kit::{Kit, Modulo, Placement, Rendezvous, Ring, Shards, Slots, moved};
 
 #[tokio::main]
 async fn main() -> ochre_kit::Result<()> {

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_that_went_further_counts() {
+    fn elapsed_time_is_the_maximum_of_both_clocks() {
         let now = Moment::now();
         let hour = Duration::from_secs(3600);
         let suspended = Moment { steady: now.steady, wall: now.wall - hour };
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_relied_on_for_a_little_less() {
+    fn the_reliable_time_is_shorter_than_the_lease() {
         assert_eq!(reliable(Duration::from_secs(10)), Duration::from_millis(9895));
         assert_eq!(reliable(Duration::from_millis(4)), Duration::ZERO);
     }

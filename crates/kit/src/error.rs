@@ -24,7 +24,7 @@ pub enum Error {
     /// back. The kit logs its name.
     #[error("the lock was lost")]
     Lost,
-    /// Too few servers or replicas confirmed the lock. The kit logs each server's failure.
+    /// Too few servers or replicas acknowledged the lock. The kit logs each server's failure.
     #[error("only {granted} of {of} servers granted the lock")]
     NoQuorum {
         /// Number of servers that granted the lock.
@@ -53,12 +53,13 @@ pub enum Error {
     Misuse(&'static str),
 }
 
-/// The last words of every error after which the call may have taken effect.
+/// The suffix of every error message after which the call may have taken effect.
 const OUTCOME_UNKNOWN: &str = "the outcome is unknown";
 
 impl Error {
     /// Whether the call may have taken effect although it failed, because a reply never came.
     pub fn is_outcome_unknown(&self) -> bool {
+        // The public variant holds a `RedisError`, which has no room for a flag but its text.
         matches!(self, Error::Server(_) | Error::Interrupted { .. })
             && self.to_string().ends_with(OUTCOME_UNKNOWN)
     }
@@ -83,11 +84,12 @@ impl Error {
 /// The time after which a failed command may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Recovery {
-    /// Within seconds. The call repeats the command while its time lasts.
+    /// The command may succeed within seconds. The call retries it until its deadline.
     Soon,
-    /// Not within the time of a call. Workers and other background tasks try again.
+    /// The command may succeed later, but not within the call's deadline. Workers and other
+    /// background tasks retry it.
     Later,
-    /// Only after a change of the program, its data or its rights.
+    /// The command can succeed only after a change of the program, its data or its permissions.
     Never,
 }
 
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn an_explained_error_keeps_its_class() {
+    fn adding_context_to_an_error_keeps_its_class() {
         let certificate = io::Error::new(io::ErrorKind::InvalidData, "unknown issuer");
         for (error, expected) in [
             (parsed("NOREPLICAS Not enough good replicas to write."), Recovery::Soon),

@@ -20,10 +20,11 @@ use crate::script::{self, Call, parse};
 /// Number of ids that [`Ids::next`] reserves at a time.
 const BLOCK: u32 = 1000;
 
-/// The largest range: one second of the clock.
+/// Maximum number of ids per reservation. Each id uses a microsecond of the clock, so this is one
+/// second.
 const RANGE_MAX: u32 = 1_000_000;
 
-/// Reply timeouts that a reservation may take, including retries.
+/// Time limit of a reservation, including retries, as a multiple of the reply timeout.
 const PATIENCE: u32 = 5;
 
 /// A source of ids that are unique across all processes, up to a million a second. They grow with

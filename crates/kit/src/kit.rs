@@ -16,8 +16,8 @@ use crate::names::Names;
 use crate::wake::Hub;
 
 /// A handle to a server, from which locks, limiters, caches and queues are created. Clones are
-/// cheap and share their connections. Each primary gets one for small urgent messages, one for
-/// cached values and jobs, and one for wake-ups, as they are needed.
+/// cheap and share their connections. Separate connections to each primary are opened on demand:
+/// for small urgent messages, for cached values and jobs, and for wake-ups.
 ///
 /// A kit belongs to the tokio runtime that made it.
 #[derive(Clone)]
@@ -28,11 +28,13 @@ pub struct Kit {
 pub(crate) struct Shared {
     pub(crate) topology: Arc<Topology>,
     pub(crate) names: Names,
-    /// The link for locks, limiters and the leases of jobs.
+    /// The connections for locks, limiters and the leases of jobs.
     pub(crate) urgent: Link,
-    /// The link for cached values and jobs, so that a large one never delays the renewal of a lock.
+    /// The connections for cached values and jobs, so that a large value never delays the renewal
+    /// of a lock.
     pub(crate) values: Link,
-    /// The link for WAIT, which blocks its connection. A second WAIT behind it would time out.
+    /// The connections for WAIT, used by one task at a time. WAIT blocks its connection, so a
+    /// second WAIT would time out.
     pub(crate) patient: tokio::sync::Mutex<Link>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) stripes: Arc<Stripes>,
@@ -130,7 +132,8 @@ impl Kit {
 
     pub(crate) fn new(topology: Topology, prefix: String) -> Kit {
         let topology = Arc::new(topology);
-        let (hub, stripes): (Arc<Hub>, Arc<Stripes>) = Default::default();
+        let hub = Arc::new(Hub::default());
+        let stripes = Arc::new(Stripes::default());
         let receiver = stripes.clone();
         let tracking = Role { pushes: Arc::new(move |push| receiver.receive(push)), tracks: true };
         let shared = Shared {
@@ -173,7 +176,8 @@ impl Kit {
         Ok(())
     }
 
-    /// Greets the servers when they are up. The task does not keep the kit alive.
+    /// Runs `greet` in the background once the servers are up. The task does not keep the kit
+    /// alive.
     fn greet_later(&self) {
         let shared = Arc::downgrade(&self.shared);
         self.spawn(async move {

@@ -11,7 +11,7 @@ use crate::script::{self, Call, parse};
 /// TTL of a latch after its last count-down.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
-/// Reply timeouts that a latch command may take, including retries.
+/// Time limit of a latch command, including retries, as a multiple of the reply timeout.
 const PATIENCE: u32 = 5;
 
 /// A countdown latch shared by all processes. Once open, it stays open for a day.
@@ -40,7 +40,8 @@ impl Latch {
 
     /// Waits until the latch is open, through restarts and failovers of the server.
     pub async fn wait(&self) -> Result<()> {
-        let (kit, key) = (&self.kit, self.key());
+        let kit = &self.kit;
+        let key = self.key();
         let listener = kit.shared.hub.listen(&kit.names().channel(&self.name), &request_id());
         loop {
             let count = redis::cmd("SCARD").arg(&key).take();

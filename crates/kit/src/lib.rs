@@ -39,4 +39,4 @@ pub use link::Target;
 pub use lock::{Guard, Lock};
 pub use once::Once;
 pub use queue::{Delivery, Inbox, Job, Queue, QueueCounts, Topic};
-pub use shard::{Modulo, Place, Rendezvous, Ring, Shards, Slots, moved};
+pub use shard::{Modulo, Placement, Rendezvous, Ring, Shards, Slots, moved};

@@ -15,10 +15,10 @@ use crate::link::Patience;
 use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
-/// Reply timeouts that a command may take, including retries.
+/// Time limit of a command, including retries, as a multiple of the reply timeout.
 const PATIENCE: u32 = 5;
 
-/// Time for which the end of an attempt is reported in the background.
+/// Time for which a background task keeps trying to store an attempt's outcome.
 const REPORTED_FOR: Duration = Duration::from_secs(600);
 
 /// Runs work at most once per id, across all processes, and remembers its result.
@@ -69,7 +69,8 @@ impl Once {
     ) -> Result<Result<T, E>> {
         // The first colon that is not escaped ends the name.
         let name = format!("{}:{id}", self.name.replace('\\', "\\\\").replace(':', "\\:"));
-        let (kit, key) = (&self.kit, self.kit.names().key("once", &name));
+        let kit = &self.kit;
+        let key = self.kit.names().key("once", &name);
         let read = redis::cmd("GET").arg(&key).take();
         let record: Vec<u8> =
             parse(kit.shared.urgent.command(&key, read, kit.patience(PATIENCE)).await?)?;
@@ -123,7 +124,8 @@ impl Attempt<'_> {
     /// Stores the result, or removes the record if `json` is empty.
     fn report(&self, json: Vec<u8>) -> tokio::task::JoinHandle<()> {
         let call = Call::new(&script::ONCE_END).key(&self.key).arg(&self.id);
-        let (kit, call) = (self.once.kit.clone(), call.arg(millis(self.once.keep)).arg(json));
+        let kit = self.once.kit.clone();
+        let call = call.arg(millis(self.once.keep)).arg(json);
         self.once.kit.spawn(async move {
             if let Err(error) = kit.shared.urgent.run(&call, Patience::in_background(REPORTED_FOR)).await {
                 tracing::error!(%error, "failed to record the end of an attempt; it counts as interrupted");

@@ -21,7 +21,7 @@ pub(crate) const SLOTS: usize = 16_384;
 const SAMPLE: u32 = 100_000;
 
 /// A rule that maps each key to a server.
-pub trait Place {
+pub trait Placement {
     /// Number of servers.
     fn servers(&self) -> usize;
 
@@ -41,7 +41,7 @@ impl Modulo {
     }
 }
 
-impl Place for Modulo {
+impl Placement for Modulo {
     fn servers(&self) -> usize {
         self.0
     }
@@ -73,7 +73,7 @@ impl Ring {
     }
 }
 
-impl Place for Ring {
+impl Placement for Ring {
     fn servers(&self) -> usize {
         self.servers
     }
@@ -96,7 +96,7 @@ impl Rendezvous {
     }
 }
 
-impl Place for Rendezvous {
+impl Placement for Rendezvous {
     fn servers(&self) -> usize {
         self.0
     }
@@ -134,7 +134,7 @@ impl Slots {
     }
 }
 
-impl Place for Slots {
+impl Placement for Slots {
     fn servers(&self) -> usize {
         self.servers
     }
@@ -165,7 +165,7 @@ pub struct Shards<P> {
     by: P,
 }
 
-impl<P: Place> Shards<P> {
+impl<P: Placement> Shards<P> {
     /// Spreads keys over these servers.
     ///
     /// # Panics
@@ -182,7 +182,7 @@ impl<P: Place> Shards<P> {
 }
 
 /// The share of keys that change their server, from 0 to 1, estimated to half a percent.
-pub fn moved(before: &impl Place, after: &impl Place) -> f64 {
+pub fn moved(before: &impl Placement, after: &impl Placement) -> f64 {
     let is_moved = |number: &u32| {
         let key = format!("key:{number}");
         before.place(key.as_bytes()) != after.place(key.as_bytes())
@@ -196,7 +196,7 @@ mod tests {
 
     /// R8.6: growth from 4 to 5 servers.
     #[test]
-    fn few_keys_move() {
+    fn adding_a_server_moves_the_expected_share_of_keys() {
         assert!((moved(&Modulo::new(4), &Modulo::new(5)) - 0.8).abs() < 0.01);
         for share in [
             moved(&Ring::new(4), &Ring::new(5)),
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn keys_are_spread_evenly() {
-        fn check(by: &impl Place, tolerance: f64) {
+        fn check(by: &impl Placement, tolerance: f64) {
             let mut counts = vec![0; by.servers()];
             for key in 0..50_000u32 {
                 counts[by.place(format!("user:{key}").as_bytes())] += 1;
@@ -228,7 +228,8 @@ mod tests {
     #[test]
     fn shares_of_slots_differ_by_at_most_one() {
         for servers in [2, 7, 100, 300] {
-            let (before, after) = (Slots::new(servers - 1), Slots::new(servers));
+            let before = Slots::new(servers - 1);
+            let after = Slots::new(servers);
             let mut shares = vec![0; servers];
             for (old, new) in before.owners.into_iter().zip(after.owners) {
                 assert!(new == old || new == servers - 1);

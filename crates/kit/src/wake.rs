@@ -43,7 +43,9 @@ struct Channel {
 
 impl Channel {
     fn wake_all(&self) {
-        self.listeners.values().for_each(|woken| woken.notify_one());
+        for woken in self.listeners.values() {
+            woken.notify_one();
+        }
     }
 }
 

@@ -38,7 +38,8 @@ fn library(scripts: &Path) -> String {
 #[test]
 fn the_function_library_is_up_to_date() {
     let kit = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (path, expected) = (kit.join("ochre.lua"), library(&kit.join("src/scripts")));
+    let path = kit.join("ochre.lua");
+    let expected = library(&kit.join("src/scripts"));
     if std::env::var_os("OCHRE_UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).unwrap();
     }

@@ -19,12 +19,13 @@ static ALL: &[&Module] = &[
     &ochre_array::MODULE,
 ];
 
-/// The families of this build.
+/// The modules compiled into this build.
 pub fn all() -> &'static [&'static Module] {
     ALL
 }
 
-/// Makes their value types loadable. A program calls it before it reads a file or a payload.
+/// Registers the modules' value types, so that they can be loaded. A program calls this before it
+/// reads a file or a payload.
 pub fn register_types() {
     ochre_types::module::register(all().iter().flat_map(|module| module.types).copied());
 }

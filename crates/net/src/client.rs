@@ -149,7 +149,8 @@ impl Client {
         self.stream.write_all(bytes)
     }
 
-    /// The next reply, or `None` after a silence of `wait`. With a zero `wait` it does not block.
+    /// The next reply, or `None` if no data arrives for `wait`. With a zero `wait` it does not
+    /// block.
     pub fn reply(&mut self, wait: Duration) -> io::Result<Option<Value>> {
         loop {
             let reply = self.received_reply()?;
@@ -165,14 +166,16 @@ impl Client {
         let (taken, reply) =
             parsed.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
         self.start += taken;
+        debug_assert!(self.start <= self.end);
         Ok(reply)
     }
 
-    /// Reads from the socket once. Returns false after a silence of `wait`.
+    /// Reads from the socket once. Returns false if no data arrives within `wait`.
     pub fn receive(&mut self, wait: Duration) -> io::Result<bool> {
         if self.start > 0 {
             self.input.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         // A large reply is read in large steps. Its buffer is not kept.
         let wanted = self.end + self.end.clamp(READ_BYTES, 64 * READ_BYTES);
@@ -219,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silence_loses_no_part_of_a_reply() {
+    fn a_read_timeout_loses_no_part_of_a_reply() {
         let (near, mut far) = std::os::unix::net::UnixStream::pair().unwrap();
         let mut client = Client::new(Stream::Unix(near.into()));
         let large = vec![b'x'; 100_000];

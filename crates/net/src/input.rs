@@ -73,11 +73,10 @@ impl Input {
         if missing > scratch.len() {
             // Read the rest of a large argument directly into the query buffer. Read in steps,
             // because the space must be zeroed first.
-            let mut pending = std::mem::take(&mut self.pending);
-            Self::grow(&mut pending, self.wanted);
-            self.pending = pending;
+            Self::grow(&mut self.pending, self.wanted);
             self.pending.resize(have + missing.min(STEP), 0);
             let got = socket.read(&mut self.pending[have..]);
+            // The zeros that the read has not filled are removed after an error too.
             let bytes = *got.as_ref().unwrap_or(&None);
             self.pending.truncate(have + bytes.unwrap_or(0));
             got?;
@@ -158,7 +157,7 @@ mod tests {
 
     /// An announced length costs only the received bytes plus bounded spare capacity.
     #[test]
-    fn an_announced_argument_costs_little_until_it_comes() {
+    fn an_announced_length_reserves_little_memory_until_data_arrives() {
         let mut input = Input::default();
         input.keep_slice(b"*2\r\n$3\r\nGET\r\n$500000000\r\n", 500_000_030);
         assert!(input.room() <= ANNOUNCED, "{}", input.room());
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_input_gives_its_room_back() {
+    fn an_emptied_input_frees_its_buffer() {
         let mut input = Input::default();
         input.keep_slice(b"GET", 20);
         let bytes = input.take();

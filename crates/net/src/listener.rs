@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_bind_words() {
+    fn bind_arguments_are_parsed() {
         let parse = |word| BindAddr::parse(word).map(|b| (b.ip.to_string(), b.optional));
         assert_eq!(parse("127.0.0.1"), Some(("127.0.0.1".into(), false)));
         assert_eq!(parse("-::1"), Some(("::1".into(), true)));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_looked_up() {
+    fn host_names_in_bind_are_resolved() {
         let found = BindAddr::resolve("-localhost").unwrap();
         assert!(found.ip.is_loopback() && found.ip.is_ipv4() && found.optional);
         assert_eq!(BindAddr::resolve("::1").unwrap().ip, IpAddr::V6(Ipv6Addr::LOCALHOST));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn both_families_share_a_port() {
+    fn ipv4_and_ipv6_listeners_share_a_port() {
         let v4 = Listener::tcp(IpAddr::V4(Ipv4Addr::LOCALHOST), 0, 5).unwrap();
         let Listener::Tcp(listener) = &v4 else { panic!("tcp") };
         let port = listener.local_addr().unwrap().port();

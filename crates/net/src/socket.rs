@@ -26,7 +26,8 @@ pub enum Socket {
     Tls(Box<TlsStream>),
 }
 
-/// See [`Socket::hang_up_probe`]. It does not keep the socket open.
+/// A handle through which any thread can check whether a connection was closed. It does not keep
+/// the connection open.
 #[derive(Debug)]
 pub struct HangUpProbe(Weak<net::Socket>);
 

@@ -11,13 +11,13 @@ use crate::events::Who;
 use crate::phrase;
 use crate::words::{Phrase, count};
 
-/// Keys from which DEL and UNLINK make a mass deletion.
+/// Number of keys from which a DEL or UNLINK counts as a mass deletion.
 pub const MANY_KEYS: u64 = 100;
-/// Bytes of large values from which DEL and UNLINK make a mass deletion.
+/// Total bytes of large values from which a DEL or UNLINK counts as a mass deletion.
 pub const MANY_BYTES: u64 = 1 << 20;
-/// Deletions that are listed.
+/// Maximum number of deletions in the list.
 const KEPT: usize = 32;
-/// The longest pause within one deletion, in seconds.
+/// Maximum gap between two commands of one mass deletion, in seconds.
 pub const PAUSE_MAX_S: i64 = 10;
 /// The longest duration of one deletion, in seconds.
 const LENGTH_MAX_S: i64 = 600;
@@ -45,7 +45,7 @@ impl Verb {
     }
 }
 
-/// The files that are held for a deletion.
+/// The files that are kept to undo a mass deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
     /// The directory with links to the files.
@@ -59,13 +59,13 @@ pub struct Hold {
 /// The progress of a restore or a preview.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Job {
-    /// The job only counts.
+    /// The job is a preview: it counts keys and restores none.
     pub is_preview: bool,
     /// The outcome; `None` while the job runs.
     pub outcome: Option<Result<(), String>>,
     /// Keys that were restored, or that a restore would try.
     pub restored: u64,
-    /// Keys that were left alone because they have been written since.
+    /// Number of keys that were not restored, because they have been written since.
     pub kept: u64,
     /// Keys that the server has refused, for an ACL rule, a slot or their size.
     pub refused: u64,
@@ -82,7 +82,7 @@ pub struct Deletion {
     pub id: u64,
     /// The Unix second of the last command.
     pub last_s: i64,
-    /// The command.
+    /// The command that deleted the keys.
     pub verb: Verb,
     /// The database of DEL and FLUSHDB.
     pub db: u16,
@@ -90,7 +90,7 @@ pub struct Deletion {
     pub keys: u64,
     /// The name of one key that DEL has removed, as printable text.
     pub example: String,
-    /// The client.
+    /// The client that deleted the keys.
     pub who: Who,
     /// The ID of the client of the last command; 0 if no further command can join this deletion.
     pub client: u64,
@@ -98,9 +98,9 @@ pub struct Deletion {
     pub memory: u64,
     /// The ID of the deletion's event; 0 after a restart.
     pub event: u64,
-    /// The held files, if any.
+    /// The files that are kept to undo the deletion, if any.
     pub hold: Option<Hold>,
-    /// The last job.
+    /// The latest restore or preview of this deletion.
     pub job: Option<Job>,
 }
 
@@ -128,7 +128,7 @@ impl Deletion {
         }
     }
 
-    /// Whether a job is running.
+    /// Whether a restore or preview of this deletion is running.
     pub fn is_busy(&self) -> bool {
         self.job.as_ref().is_some_and(|job| job.outcome.is_none())
     }
@@ -139,13 +139,15 @@ impl Deletion {
         self.job.as_ref().is_some_and(|job| !job.is_preview && is_whole(job))
     }
 
+    /// Whether `next` is a further command of this deletion.
     fn goes_on_with(&self, next: &Self) -> bool {
-        (self.verb, next.verb, self.db) == (Verb::Del, Verb::Del, next.db)
-            && (&self.who.user, self.who.host()) == (&next.who.user, next.who.host())
-            && next.last_s - self.last_s <= PAUSE_MAX_S
-            && next.last_s - self.began_s() <= LENGTH_MAX_S
-            && self.job.is_none()
-            && self.client != 0
+        let is_same_kind = self.verb == Verb::Del && next.verb == Verb::Del && self.db == next.db;
+        // The port is ignored, because `xargs` opens a connection for each command.
+        let is_same_sender = self.who.user == next.who.user && self.who.host() == next.who.host();
+        let is_soon = next.last_s - self.last_s <= PAUSE_MAX_S
+            && next.last_s - self.began_s() <= LENGTH_MAX_S;
+        let is_open = self.job.is_none() && self.client != 0;
+        is_same_kind && is_same_sender && is_soon && is_open
     }
 }
 
@@ -158,7 +160,8 @@ impl Deletions {
     pub fn add(&mut self, mut new: Deletion) -> &mut Deletion {
         if let Some(at) = self.0.iter().rposition(|known| known.goes_on_with(&new)) {
             let known = &mut self.0[at];
-            (known.last_s, known.keys) = (new.last_s, known.keys + new.keys);
+            known.last_s = new.last_s;
+            known.keys += new.keys;
             known.client = new.client;
             return known;
         }
@@ -166,26 +169,32 @@ impl Deletions {
         self.0.push_mut(new)
     }
 
-    /// Whether a DEL of few keys is the rest of a listed deletion, and not an application's daily work.
+    /// Whether a small DEL continues a listed mass deletion, rather than being routine traffic.
     ///
     /// A loop sends its rest on the same connection, and `xargs` on a new one. `commands` is the number
     /// of commands that the connection has run before.
     pub fn takes_rest(&self, rest: &Deletion, commands: u64) -> bool {
-        /// HELLO or AUTH, and SELECT.
+        /// Number of commands that set up a connection: HELLO or AUTH, and SELECT.
         const SET_UP: u64 = 2;
         let known = self.0.iter().rfind(|known| known.goes_on_with(rest));
-        known.is_some_and(|known| match rest.client == known.client {
-            true => rest.keys > 1,
-            false => rest.client > known.client && commands <= SET_UP,
+        known.is_some_and(|known| {
+            if rest.client == known.client {
+                rest.keys > 1
+            } else {
+                rest.client > known.client && commands <= SET_UP
+            }
         })
     }
 
-    /// Lets no further command join the listed deletions, because their files cannot take it.
+    /// Stops further commands from joining the listed deletions, because the kept files cannot
+    /// cover them.
     pub fn close(&mut self) {
-        self.0.iter_mut().for_each(|deletion| deletion.client = 0);
+        for deletion in &mut self.0 {
+            deletion.client = 0;
+        }
     }
 
-    /// Takes the files away from a deletion.
+    /// Removes and returns the record of the files that can undo a deletion.
     pub fn take_hold(&mut self, id: u64) -> Option<Hold> {
         let deletion = self.find(id)?;
         deletion.client = 0;
@@ -201,8 +210,10 @@ impl Deletions {
     /// Removes an entry if there are too many. The smallest one without files goes first, so that an
     /// application's routine deletions do not push out a FLUSHALL. The newest one stays.
     pub fn trim(&mut self) -> Option<Deletion> {
-        let older =
-            self.0.get(..self.0.len().saturating_sub(1)).filter(|older| older.len() >= KEPT)?;
+        let (_newest, older) = self.0.split_last()?;
+        if older.len() < KEPT {
+            return None;
+        }
         let worth = |it: &Deletion| (it.is_busy(), it.hold.is_some(), it.keys.checked_ilog10());
         let (at, _) = older.iter().enumerate().min_by_key(|(_, deletion)| worth(deletion))?;
         Some(self.0.remove(at))

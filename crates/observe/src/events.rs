@@ -52,16 +52,16 @@ impl Who {
     }
 }
 
-/// One entry of the list.
+/// An entry of the event list, such as a flush, a save or a failover.
 #[derive(Debug, Clone)]
 pub struct Event {
     /// A number that rises with each event.
     pub id: u64,
     /// The time, in Unix seconds.
     pub unix_s: i64,
-    /// The subject.
+    /// The event's category.
     pub kind: Kind,
-    /// The description.
+    /// The sentence that describes the event.
     pub text: Phrase,
     /// The client that caused the event.
     pub who: Who,
@@ -86,7 +86,7 @@ impl Events {
         self.last_id
     }
 
-    /// Replaces the description of an event that has gone on.
+    /// Replaces the description of an ongoing event.
     pub fn reword(&mut self, kind: Kind, id: u64, text: Phrase) {
         if let Some(event) = self.by_kind[kind as usize].iter_mut().rfind(|event| event.id == id) {
             event.text = text;
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_one_kind_keeps_the_others() {
+    fn a_flood_of_one_event_kind_does_not_evict_other_kinds() {
         let mut events = Events::default();
         let id = events.add(1, Kind::Deletion, Phrase::default(), Who::default());
         for _ in 0..2 * KEPT {

@@ -6,7 +6,7 @@
 use crate::deletions::{Deletion, Verb};
 use crate::phrase;
 use crate::recorder::{Counter, LOOPS, Recorder, Sample};
-use crate::report::{Report, Value};
+use crate::report::{Field, Part, Report, Table, Value};
 use crate::words::{Phrase, count, duration, size};
 
 /// The urgency of a finding.
@@ -30,7 +30,7 @@ impl Severity {
 pub struct Finding {
     /// The rule's name, from [`rules`].
     pub rule: &'static str,
-    /// The urgency.
+    /// The finding's urgency.
     pub severity: Severity,
     /// The problem, in one line.
     pub title: Phrase,
@@ -45,7 +45,7 @@ pub struct Finding {
 pub struct Evidence<'a> {
     /// The report, with its section `Health`.
     pub report: &'a Report,
-    /// The history.
+    /// The samples of the last two days.
     pub recorder: &'a Recorder,
     /// The mass deletions, oldest first.
     pub deletions: &'a [Deletion],
@@ -55,8 +55,22 @@ pub struct Evidence<'a> {
     pub steady_s: i64,
 }
 
-type Found = Option<(Severity, Phrase, Phrase, String)>;
-type Rule = fn(&Evidence<'_>) -> Found;
+/// The result of a rule that fires: a [`Finding`] without the rule's name.
+struct Advice {
+    severity: Severity,
+    title: Phrase,
+    detail: Phrase,
+    link: String,
+}
+
+impl Advice {
+    fn new(severity: Severity, title: Phrase, detail: Phrase, link: String) -> Self {
+        Self { severity, title, detail, link }
+    }
+}
+
+/// A check of the evidence. Returns `None` if all is well.
+type Rule = fn(&Evidence<'_>) -> Option<Advice>;
 
 use Severity::{Action, Look};
 
@@ -87,7 +101,7 @@ pub fn rules() -> impl Iterator<Item = &'static str> {
 /// Runs all rules. The urgent findings come first.
 pub fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     let found = RULES.iter().filter_map(|(rule, check)| {
-        let (severity, title, detail, link) = check(evidence)?;
+        let Advice { severity, title, detail, link } = check(evidence)?;
         Some(Finding { rule, severity, title, detail, link })
     });
     let mut found = Vec::from_iter(found);
@@ -99,7 +113,7 @@ const HOUR_S: i64 = 3600;
 const DAY_S: f64 = 86_400.0;
 
 impl Evidence<'_> {
-    /// The samples of 10 seconds from the last `seconds`.
+    /// The 10-second samples of the last `seconds` seconds.
     fn last(&self, seconds: i64) -> impl Iterator<Item = &Sample> + Clone {
         self.recorder.samples(10, self.steady_s - seconds)
     }
@@ -121,16 +135,24 @@ impl Evidence<'_> {
     }
 }
 
-/// A flush, or a deletion of a tenth of the keys or more. Applications make smaller ones all day.
-fn mass_deletion(it: &Evidence<'_>) -> Found {
-    let keys = it.report.rows("db").filter_map(|(_, db)| db.part("keys")?.number()).sum::<f64>();
+/// Reports a flush, or a deletion of a tenth of the keys or more.
+/// Applications make smaller ones all day.
+fn mass_deletion(evidence: &Evidence<'_>) -> Option<Advice> {
+    let keys = evidence
+        .report
+        .rows(Table::DB)
+        .filter_map(|(_, db)| db.part(Part::KEYS)?.number())
+        .sum::<f64>();
     let matters = |deletion: &&Deletion| {
+        // `keys` are those that are left, so a ninth of them is a tenth of all.
         (deletion.verb != Verb::Del || deletion.keys as f64 * 9.0 >= keys)
             && !deletion.is_restored()
-            && (deletion.hold.is_some() || it.unix_s - deletion.last_s < HOUR_S)
+            && (deletion.hold.is_some() || evidence.unix_s - deletion.last_s < HOUR_S)
     };
-    let deletion = it.deletions.iter().filter(matters).max_by_key(|deletion| deletion.keys)?;
-    let (ago, who) = (duration((it.unix_s - deletion.last_s).max(1) as f64), &deletion.who);
+    let deletion =
+        evidence.deletions.iter().filter(matters).max_by_key(|deletion| deletion.keys)?;
+    let ago = duration((evidence.unix_s - deletion.last_s).max(1) as f64);
+    let who = &deletion.who;
     let (severity, detail) = match &deletion.hold {
         Some(hold) if hold.snapshot_s.is_none() => (
             Action,
@@ -160,262 +182,327 @@ fn mass_deletion(it: &Evidence<'_>) -> Found {
             ),
         ),
     };
-    Some((severity, deletion.summary(), detail, format!("recovery?id={}", deletion.id)))
+    Some(Advice::new(severity, deletion.summary(), detail, format!("recovery?id={}", deletion.id)))
 }
 
-fn persistence(it: &Evidence<'_>) -> Found {
-    let has_failed = |field| it.report.text(field) == "err";
-    if has_failed("aof_last_write_status") {
+fn persistence(evidence: &Evidence<'_>) -> Option<Advice> {
+    let has_failed = |field| evidence.report.text(field) == "err";
+    if has_failed(Field::AOF_LAST_WRITE_STATUS) {
         let detail = phrase!(
             "The error was: {0}. Repair the disk or free space, and do not restart. The server recovers by itself.",
-            it.report.text("aof_last_write_error")
+            evidence.report.text(Field::AOF_LAST_WRITE_ERROR)
         );
-        return Some((Action, phrase!("The AOF cannot be written"), detail, "recovery".into()));
+        return Some(Advice::new(
+            Action,
+            phrase!("The AOF cannot be written"),
+            detail,
+            "recovery".into(),
+        ));
     }
-    let title = if has_failed("rdb_last_bgsave_status") {
+    let title = if has_failed(Field::RDB_LAST_BGSAVE_STATUS) {
         phrase!("The last snapshot failed")
-    } else if has_failed("aof_last_bgrewrite_status") {
+    } else if has_failed(Field::AOF_LAST_BGREWRITE_STATUS) {
         phrase!("The last AOF rewrite failed")
     } else {
         return None;
     };
     let detail =
         phrase!("Check the free space and permissions of the directory. The log has the error.");
-    Some((Action, title, detail, "recovery".into()))
+    Some(Advice::new(Action, title, detail, "recovery".into()))
 }
 
-fn backup(it: &Evidence<'_>) -> Found {
-    let report = it.report;
-    let (next_s, link) = (report.number("backup_next_time"), "recovery".into());
-    if report.number("backup_enabled") == 0.0 {
-        None
-    } else if report.text("backup_last_status") == "err" {
-        let detail = phrase!("The error was: {0}", report.text("backup_last_error"));
-        Some((Action, phrase!("The last backup failed"), detail, link))
-    } else {
-        let late_s = it.unix_s as f64 - next_s;
-        let detail = phrase!("Another snapshot may be in its way, or the destination is slow.");
-        (next_s > 0.0 && late_s > HOUR_S as f64)
-            .then(|| (Look, phrase!("The backup is {0} late", duration(late_s)), detail, link))
+fn backup(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let next_s = report.number(Field::BACKUP_NEXT_TIME);
+    let link = "recovery".into();
+    if report.number(Field::BACKUP_ENABLED) == 0.0 {
+        return None;
     }
+    if report.text(Field::BACKUP_LAST_STATUS) == "err" {
+        let detail = phrase!("The error was: {0}", report.text(Field::BACKUP_LAST_ERROR));
+        return Some(Advice::new(Action, phrase!("The last backup failed"), detail, link));
+    }
+    let late_s = evidence.unix_s as f64 - next_s;
+    if next_s <= 0.0 || late_s <= HOUR_S as f64 {
+        return None;
+    }
+    let detail = phrase!("Another snapshot may be in its way, or the destination is slow.");
+    Some(Advice::new(Look, phrase!("The backup is {0} late", duration(late_s)), detail, link))
 }
 
-fn cluster(it: &Evidence<'_>) -> Found {
-    let (report, link) = (it.report, "nodes".into());
-    let (voters, size) = (report.number("cluster_other_voters"), report.number("cluster_size"));
-    match report.text("cluster_state") {
+fn cluster(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let link = "nodes".into();
+    let voters = report.number(Field::CLUSTER_OTHER_VOTERS);
+    let size = report.number(Field::CLUSTER_SIZE);
+    match report.text(Field::CLUSTER_STATE) {
         "fail" => {
-            let served = count(report.number("cluster_slots_ok") as u64);
+            let served = count(report.number(Field::CLUSTER_SLOTS_OK) as u64);
             let detail = phrase!("{0} of 16,384 slots have a primary that answers.", served);
-            Some((Action, phrase!("The cluster is down"), detail, link))
+            Some(Advice::new(Action, phrase!("The cluster is down"), detail, link))
         }
-        "ok" if report.number("connected_slaves") > 0.0 && voters * 2.0 <= size => {
+        "ok" if report.number(Field::CONNECTED_SLAVES) > 0.0 && voters * 2.0 <= size => {
             let needed = (size / 2.0).floor() + 1.0;
             let detail = phrase!(
                 "A failover needs the votes of {0} primaries. Other primaries that answer: {1}.",
                 needed,
                 voters
             );
-            Some((Look, phrase!("No majority can vote for a replica of this node"), detail, link))
+            Some(Advice::new(
+                Look,
+                phrase!("No majority can vote for a replica of this node"),
+                detail,
+                link,
+            ))
         }
         _ => None,
     }
 }
 
-/// A replica acknowledges once a second, so ten seconds are no hiccup.
-fn replication(it: &Evidence<'_>) -> Found {
-    let (report, link) = (it.report, "nodes".into());
-    if report.get("waiting_for_failover").or(report.get("master_lost_history")).is_some() {
+/// Reports lost writes, a broken replication link or a lagging replica. A replica acknowledges once
+/// a second, so a lag of ten seconds is significant.
+fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let link = "nodes".into();
+    if report.get(Field::WAITING_FOR_FAILOVER).or(report.get(Field::MASTER_LOST_HISTORY)).is_some()
+    {
         let title = phrase!("The primary has restarted with less data than a replica");
         let detail = phrase!("It refuses writes until that replica takes over, for 30 s at most.");
-        return Some((Action, title, detail, link));
+        return Some(Advice::new(Action, title, detail, link));
     }
-    if let Some(reason) = report.get("replica_diverged_reason") {
+    if let Some(reason) = report.get(Field::REPLICA_DIVERGED_REASON) {
         let title = phrase!("This replica lacks a write of its primary");
-        return Some((Action, title, phrase!("The error was: {0}", reason), link));
+        return Some(Advice::new(Action, title, phrase!("The error was: {0}", reason), link));
     }
-    let down_s = match report.number("master_link_down_since_seconds") {
-        ..0.0 => report.number("uptime_in_seconds"),
+    let down_s = match report.number(Field::MASTER_LINK_DOWN_SINCE_SECONDS) {
+        // -1 means that the link has never been up.
+        ..0.0 => report.number(Field::UPTIME_IN_SECONDS),
         seconds => seconds,
     };
-    if down_s >= 10.0 && report.number("master_sync_in_progress") == 0.0 {
-        let (host, port) = (report.text("master_host"), report.number("master_port"));
+    if down_s >= 10.0 && report.number(Field::MASTER_SYNC_IN_PROGRESS) == 0.0 {
+        let host = report.text(Field::MASTER_HOST);
+        let port = report.number(Field::MASTER_PORT);
         let detail = phrase!(
             "{0}:{1} has not answered for {2}. The log has the reason.",
             host,
             port,
             duration(down_s)
         );
-        return Some((Action, phrase!("The link to the primary is down"), detail, link));
+        return Some(Advice::new(Action, phrase!("The link to the primary is down"), detail, link));
     }
     let number = |replica: &Value, part| replica.part(part).and_then(Value::number).unwrap_or(0.0);
-    let written = Sample::sum(it.last(20)).count(Counter::NetIn);
-    report.rows("slave").find_map(|(_, replica)| {
-        let behind = report.number("master_repl_offset") - number(replica, "offset");
-        let is_late = number(replica, "lag") >= 10.0 || behind > written.max(64e6);
-        (replica.part("state")? == &"online".into() && is_late).then_some(())?;
-        let title =
-            phrase!("Replica {0}:{1} is behind", replica.part("ip")?, replica.part("port")?);
+    let written = Sample::sum(evidence.last(20)).count(Counter::NetIn);
+    report.rows(Table::SLAVE).find_map(|(_, replica)| {
+        let behind = report.number(Field::MASTER_REPL_OFFSET) - number(replica, Part::OFFSET);
+        let is_late = number(replica, Part::LAG) >= 10.0 || behind > written.max(64e6);
+        let is_online = replica.part(Part::STATE)? == &"online".into();
+        if !is_online || !is_late {
+            return None;
+        }
+        let title = phrase!(
+            "Replica {0}:{1} is behind",
+            replica.part(Part::IP)?,
+            replica.part(Part::PORT)?
+        );
         let detail = phrase!("A failover to it would lose {0} of writes.", size(behind));
-        Some((Look, title, detail, link.clone()))
+        Some(Advice::new(Look, title, detail, link.clone()))
     })
 }
 
+/// Reports a copy of the data that was made before a full synchronization.
 /// The copy may have writes that no server has any more. The finding lasts for a day.
-fn set_aside(it: &Evidence<'_>) -> Found {
-    let file = it.report.get("set_aside_file")?;
-    if it.unix_s as f64 - it.report.number("set_aside_time") > DAY_S {
+fn set_aside(evidence: &Evidence<'_>) -> Option<Advice> {
+    let file = evidence.report.get(Field::SET_ASIDE_FILE)?;
+    if evidence.unix_s as f64 - evidence.report.number(Field::SET_ASIDE_TIME) > DAY_S {
         return None;
     }
     let title = phrase!("A full synchronization may have dropped writes");
     let detail = phrase!("The data before a full synchronization is kept in {0}", file);
-    Some((Look, title, detail, "nodes".into()))
+    Some(Advice::new(Look, title, detail, "nodes".into()))
 }
 
-/// A server that never had a replica is meant to be alone.
-fn no_replica(it: &Evidence<'_>) -> Found {
-    let report = it.report;
-    let has_served = report.number("sync_full") + report.number("sync_partial_ok") > 0.0;
-    let expects = has_served || report.number("sentinels_watching") > 0.0;
-    (report.text("role") == "master" && report.number("connected_slaves") == 0.0 && expects)
-        .then_some(())?;
-    let detail = phrase!("Nothing takes over if this server fails.");
-    Some((Look, phrase!("No replica is connected"), detail, "nodes".into()))
-}
-
-/// A cache that evicts is meant to be full.
-fn memory(it: &Evidence<'_>) -> Found {
-    let (used, maxmemory) = (it.report.number("used_memory"), it.report.number("maxmemory"));
-    if maxmemory > 0.0 && it.report.text("maxmemory_policy") != "noeviction" {
+/// Reports a primary without replicas, unless it never had any.
+fn no_replica(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let has_served = report.number(Field::SYNC_FULL) + report.number(Field::SYNC_PARTIAL_OK) > 0.0;
+    let expects_replica = has_served || report.number(Field::SENTINELS_WATCHING) > 0.0;
+    let is_alone =
+        report.text(Field::ROLE) == "master" && report.number(Field::CONNECTED_SLAVES) == 0.0;
+    if !is_alone || !expects_replica {
         return None;
     }
-    let limit = if maxmemory > 0.0 { maxmemory } else { it.report.number("process_memory_max") };
+    let detail = phrase!("Nothing takes over if this server fails.");
+    Some(Advice::new(Look, phrase!("No replica is connected"), detail, "nodes".into()))
+}
+
+/// Reports memory that is full, or will be within a day. A cache that evicts is meant to be full.
+fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
+    let used = evidence.report.number(Field::USED_MEMORY);
+    let maxmemory = evidence.report.number(Field::MAXMEMORY);
+    if maxmemory > 0.0 && evidence.report.text(Field::MAXMEMORY_POLICY) != "noeviction" {
+        return None;
+    }
+    let limit =
+        if maxmemory > 0.0 { maxmemory } else { evidence.report.number(Field::PROCESS_MEMORY_MAX) };
     if limit > 0.0 && used >= 0.95 * limit {
         let detail =
             phrase!("{0} of {1} are in use, and no key is evicted.", size(used), size(limit));
-        return Some((Action, phrase!("Memory is almost full"), detail, "keys".into()));
+        return Some(Advice::new(Action, phrase!("Memory is almost full"), detail, "keys".into()));
     }
     // The slowest of the last three quarters of an hour, so that one import predicts nothing.
-    let at = |ago_s: i64| {
-        Some(
-            it.last(ago_s).next().filter(|first| first.end_s < it.steady_s - ago_s + 60)?.memory
-                as f64,
-        )
+    let memory_at = |ago_s: i64| {
+        let first = evidence.last(ago_s).next()?;
+        // The history of a young server does not reach back that far.
+        let is_old_enough = first.end_s < evidence.steady_s - ago_s + 60;
+        is_old_enough.then_some(first.memory as f64)
     };
-    let levels = [at(2700)?, at(1800)?, at(900)?, used];
+    let levels = [memory_at(2700)?, memory_at(1800)?, memory_at(900)?, used];
     let per_s = levels.windows(2).map(|pair| (pair[1] - pair[0]) / 900.0).fold(f64::MAX, f64::min);
     let left_s = (limit - used) / per_s;
-    (per_s > 0.0 && (0.0..DAY_S).contains(&left_s)).then_some(())?;
+    let is_full_within_a_day = per_s > 0.0 && (0.0..DAY_S).contains(&left_s);
+    if !is_full_within_a_day {
+        return None;
+    }
     let title = phrase!("Memory reaches its limit in about {0}", duration(left_s));
     let detail =
         phrase!("It grows by {0} per hour, towards {1}.", size(per_s * 3600.0), size(limit));
-    Some((Look, title, detail, "keys".into()))
+    Some(Advice::new(Look, title, detail, "keys".into()))
 }
 
-fn evictions(it: &Evidence<'_>) -> Found {
-    let first = it.recorder.samples(60, 0).find(|sample| sample.count(Counter::Evicted) > 0.0)?;
-    (it.steady_s - first.end_s < HOUR_S).then_some(())?;
-    let keys = count(Sample::sum(it.last(HOUR_S + 60)).count(Counter::Evicted) as u64);
+fn evictions(evidence: &Evidence<'_>) -> Option<Advice> {
+    let first =
+        evidence.recorder.samples(60, 0).find(|sample| sample.count(Counter::Evicted) > 0.0)?;
+    if evidence.steady_s - first.end_s >= HOUR_S {
+        return None;
+    }
+    let keys = count(Sample::sum(evidence.last(HOUR_S + 60)).count(Counter::Evicted) as u64);
     let detail = phrase!(
         "Memory reached maxmemory {0} ago. {1} keys were evicted since.",
-        it.ago(first),
+        evidence.ago(first),
         keys
     );
-    Some((Look, phrase!("Evictions have begun"), detail, "keys".into()))
+    Some(Advice::new(Look, phrase!("Evictions have begun"), detail, "keys".into()))
 }
 
-fn latency(it: &Evidence<'_>) -> Found {
-    let busy = it.last(HOUR_S).filter(|sample| sample.count(Counter::Commands) >= 1000.0);
+fn latency(evidence: &Evidence<'_>) -> Option<Advice> {
+    let busy = evidence.last(HOUR_S).filter(|sample| sample.count(Counter::Commands) >= 1000.0);
     let mut p99s = Vec::from_iter(busy.map(|sample| (sample.quantile_us(0.99), sample)));
     p99s.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let ((usual, _), (worst, when)) = (*p99s.get(p99s.len() / 2)?, *p99s.last()?);
-    (worst >= 1000.0 && worst >= 10.0 * usual).then_some(())?;
+    let (usual, _) = *p99s.get(p99s.len() / 2)?;
+    let (worst, when) = *p99s.last()?;
+    let is_spike = worst >= 1000.0 && worst >= 10.0 * usual;
+    if !is_spike {
+        return None;
+    }
     let title = phrase!("p99 latency rose to {0}", duration(worst / 1e6));
     let detail = phrase!(
         "{0} ago. It is usually below {1}.",
-        it.ago(when),
+        evidence.ago(when),
         duration((usual / 1e6).max(1e-4))
     );
-    Some((Look, title, detail, it.around(when)))
+    Some(Advice::new(Look, title, detail, evidence.around(when)))
 }
 
-fn slow_command(it: &Evidence<'_>) -> Found {
-    let worst = it.last(HOUR_S).max_by_key(|sample| sample.slowest_us)?;
-    (worst.slowest_us >= 250_000).then_some(())?;
-    let (report, took) = (it.report, duration(f64::from(worst.slowest_us) / 1e6));
-    let is_logged = report.number("slowest_usec") >= 0.99 * f64::from(worst.slowest_us);
-    Some(match is_logged {
-        true => {
-            let (user, addr) = (report.text("slowest_user"), report.text("slowest_addr"));
-            let title = phrase!("{0} took {1}", report.text("slowest_command"), took);
-            (
-                Look,
-                title,
-                phrase!("{0} ago, by user {1} from {2}.", it.ago(worst), user, addr),
-                it.around(worst),
-            )
-        }
-        false => {
-            let detail = phrase!("{0} ago. The slow log does not have it.", it.ago(worst));
-            (Look, phrase!("A command took {0}", took), detail, it.around(worst))
-        }
-    })
+fn slow_command(evidence: &Evidence<'_>) -> Option<Advice> {
+    let worst = evidence.last(HOUR_S).max_by_key(|sample| sample.slowest_us)?;
+    if worst.slowest_us < 250_000 {
+        return None;
+    }
+    let report = evidence.report;
+    let took = duration(f64::from(worst.slowest_us) / 1e6);
+    let is_logged = report.number(Field::SLOWEST_USEC) >= 0.99 * f64::from(worst.slowest_us);
+    let ago = evidence.ago(worst);
+    let link = evidence.around(worst);
+    if !is_logged {
+        let detail = phrase!("{0} ago. The slow log does not have it.", ago);
+        return Some(Advice::new(Look, phrase!("A command took {0}", took), detail, link));
+    }
+    let user = report.text(Field::SLOWEST_USER);
+    let addr = report.text(Field::SLOWEST_ADDR);
+    let title = phrase!("{0} took {1}", report.text(Field::SLOWEST_COMMAND), took);
+    let detail = phrase!("{0} ago, by user {1} from {2}.", ago, user, addr);
+    Some(Advice::new(Look, title, detail, link))
 }
 
-fn hit_ratio(it: &Evidence<'_>) -> Found {
+fn hit_ratio(evidence: &Evidence<'_>) -> Option<Advice> {
     let percent = |sum: Sample| {
         let lookups = sum.count(Counter::Hits) + sum.count(Counter::Misses);
         (lookups >= 10_000.0).then(|| (100.0 * sum.count(Counter::Hits) / lookups).round())
     };
-    let (recent, before) = it.recent_and_before();
-    let (recent, before) = (percent(recent)?, percent(before)?);
+    let (recent, before) = evidence.recent_and_before();
+    let recent = percent(recent)?;
+    let before = percent(before)?;
     let detail = phrase!("It was {0} % in the hour before.", before);
-    (before - recent >= 20.0)
-        .then(|| (Look, phrase!("The hit ratio fell to {0} %", recent), detail, "overview".into()))
+    if before - recent < 20.0 {
+        return None;
+    }
+    Some(Advice::new(
+        Look,
+        phrase!("The hit ratio fell to {0} %", recent),
+        detail,
+        "overview".into(),
+    ))
 }
 
-fn clients(it: &Evidence<'_>) -> Found {
-    let (clients, most) = (it.report.number("connected_clients"), it.report.number("maxclients"));
+fn clients(evidence: &Evidence<'_>) -> Option<Advice> {
+    let clients = evidence.report.number(Field::CONNECTED_CLIENTS);
+    let most = evidence.report.number(Field::MAXCLIENTS);
     let detail =
         phrase!("{0} of {1} connections are in use. Further ones are refused.", clients, most);
-    (most > 0.0 && clients >= 0.9 * most)
-        .then(|| (Action, phrase!("maxclients is almost reached"), detail, "nodes".into()))
+    if most <= 0.0 || clients < 0.9 * most {
+        return None;
+    }
+    Some(Advice::new(Action, phrase!("maxclients is almost reached"), detail, "nodes".into()))
 }
 
-fn output_buffer(it: &Evidence<'_>) -> Found {
-    let bytes = it.report.number("fullest_output_bytes");
-    let limit = it.report.number("fullest_output_limit");
-    let title = phrase!("Client {0} reads too slowly", it.report.text("fullest_output_addr"));
+fn output_buffer(evidence: &Evidence<'_>) -> Option<Advice> {
+    let bytes = evidence.report.number(Field::FULLEST_OUTPUT_BYTES);
+    let limit = evidence.report.number(Field::FULLEST_OUTPUT_LIMIT);
+    let title =
+        phrase!("Client {0} reads too slowly", evidence.report.text(Field::FULLEST_OUTPUT_ADDR));
     let detail =
         phrase!("{0} wait to be sent. It is disconnected at {1}.", size(bytes), size(limit));
-    (limit > 0.0 && bytes >= limit / 2.0).then(|| (Look, title, detail, "nodes".into()))
+    if limit <= 0.0 || bytes < limit / 2.0 {
+        return None;
+    }
+    Some(Advice::new(Look, title, detail, "nodes".into()))
 }
 
-fn certificate(it: &Evidence<'_>) -> Found {
-    let left_s = it.report.get("certificate_expiry_time")?.number()? - it.unix_s as f64;
-    (left_s < 30.0 * DAY_S).then_some(())?;
-    let title = match left_s > 0.0 {
-        true => phrase!("The TLS certificate expires in {0}", duration(left_s)),
-        false => phrase!("The TLS certificate has expired"),
+fn certificate(evidence: &Evidence<'_>) -> Option<Advice> {
+    let left_s =
+        evidence.report.get(Field::CERTIFICATE_EXPIRY_TIME)?.number()? - evidence.unix_s as f64;
+    if left_s >= 30.0 * DAY_S {
+        return None;
+    }
+    let title = if left_s > 0.0 {
+        phrase!("The TLS certificate expires in {0}", duration(left_s))
+    } else {
+        phrase!("The TLS certificate has expired")
     };
     let detail = phrase!("Replace the file, and set tls-cert-file again to load it.");
-    Some((if left_s < 7.0 * DAY_S { Action } else { Look }, title, detail, "access".into()))
+    let severity = if left_s < 7.0 * DAY_S { Action } else { Look };
+    Some(Advice::new(severity, title, detail, "access".into()))
 }
 
+/// Reports a busy event loop beside an idle one.
 /// One connection belongs to one loop, so few busy connections cannot use the other cores.
-fn uneven_loops(it: &Evidence<'_>) -> Found {
-    let loops = it.report.rows("io_thread_").count().min(LOOPS);
-    let sum = Sample::sum(it.recorder.samples(1, it.steady_s - 60));
+fn uneven_loops(evidence: &Evidence<'_>) -> Option<Advice> {
+    let loops = evidence.report.rows(Table::IO_THREAD).count().min(LOOPS);
+    let sum = Sample::sum(evidence.recorder.samples(1, evidence.steady_s - 60));
     let percents =
         sum.busy_ms[..loops].iter().map(|ms| 100 * u32::from(*ms) / sum.length_ms.max(1));
-    let (most, least) = (percents.clone().max()?, percents.min()?);
+    let most = percents.clone().max()?;
+    let least = percents.min()?;
     let detail = phrase!(
         "One is {0} % busy, another {1} %. More connections spread the load.",
         most.min(100),
         least
     );
-    (sum.length_ms >= 55_000 && most >= 90 && least <= 30)
-        .then(|| (Look, phrase!("The event loops are unevenly busy"), detail, "overview".into()))
+    let covers_a_minute = sum.length_ms >= 55_000;
+    if !covers_a_minute || most < 90 || least > 30 {
+        return None;
+    }
+    Some(Advice::new(Look, phrase!("The event loops are unevenly busy"), detail, "overview".into()))
 }
 
 #[cfg(test)]

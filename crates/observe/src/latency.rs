@@ -96,6 +96,7 @@ pub fn graph(event: &str, history: &History, now_s: i64) -> String {
     let span = (high - low).max(1);
     for row in (0..ROWS).rev() {
         for sample in history.samples() {
+            // Each row shows three levels, by the characters `_`, `o` and `#`.
             let level = (sample.ms - low) * (ROWS * 3 - 1) / span;
             out.push(match level.checked_sub(row * 3) {
                 None => ' ',
@@ -108,6 +109,7 @@ pub fn graph(event: &str, history: &History, now_s: i64) -> String {
         out.push('\n');
     }
     out.push('\n');
+    // Each sample's age is written downwards, below its column.
     let ages: Vec<String> = history.samples().map(|s| age(now_s - s.unix_s)).collect();
     let tallest = ages.iter().map(String::len).max().unwrap_or(0);
     for line in 0..tallest {
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_the_worst_of_a_second_and_a_bounded_history() {
+    fn the_history_is_bounded_and_keeps_the_worst_latency_of_each_second() {
         let mut monitor = LatencyMonitor::default();
         monitor.add("command", 1, 5);
         monitor.add("command", 1, 9);

@@ -1,18 +1,37 @@
 //! Prints a report in Prometheus' text format or as OpenMetrics.
 //!
 //! The names are those of redis_exporter, so that its dashboards and alerts work unchanged. Names that
-//! it lacks begin with `ochre_`. `metrics.txt` maps plain fields to metrics. A field that is constant
+//! it lacks begin with `ochre_`. The module `plain` maps fields to metrics. A field that is constant
 //! here, such as the time of a fork, has no metric.
+
+mod plain;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use crate::findings::{self, Finding, Severity};
 use crate::prefixes::Group;
-use crate::report::{Report, Value};
+use crate::report::{Field, Part, Report, Table, Value};
 use crate::stats::{BUCKETS, CommandStats};
 
-const PLAIN: &str = include_str!("metrics.txt");
+/// A metric whose value comes from a [`Field`] of the report, or from a [`Part`] of its rows.
+struct Metric<S> {
+    source: S,
+    name: &'static str,
+    /// Converts the report's unit to the metric's.
+    factor: f64,
+}
+
+const fn metric<S>(source: S, name: &'static str) -> Metric<S> {
+    Metric { source, name, factor: 1.0 }
+}
+
+impl<S> Metric<S> {
+    const fn times(mut self, factor: f64) -> Self {
+        self.factor = factor;
+        self
+    }
+}
 
 /// The text format of a scrape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,9 +75,10 @@ fn labels<T: Display>(pairs: impl IntoIterator<Item = (&'static str, T)>) -> Str
     Vec::from_iter(pairs.into_iter().map(pair)).join(",")
 }
 
-/// Labels from the parts of a row: each label with the name of its part.
-fn labels_of(row: &Value, names: &[(&'static str, &str)]) -> String {
-    labels(names.iter().filter_map(|(label, part)| Some((*label, row.part(part)?))))
+/// Formats metric labels from a row of the report. `names` pairs each label with the row's value
+/// for it.
+fn labels_of(row: &Value, names: &[(&'static str, Part)]) -> String {
+    labels(names.iter().filter_map(|(label, part)| Some((*label, row.part(*part)?))))
 }
 
 impl Scrape {
@@ -68,26 +88,25 @@ impl Scrape {
         let fields = BTreeMap::from_iter(report.fields());
         scrape.family("redis_up", "1 while the server answers.", [(String::new(), 1.0)]);
         let described = [
-            "role",
-            "redis_version",
-            "redis_build_id",
-            "redis_mode",
-            "os",
-            "maxmemory_policy",
-            "tcp_port",
-            "run_id",
-            "process_id",
-            "master_replid",
-            "ochre_version",
+            Field::ROLE,
+            Field::REDIS_VERSION,
+            Field::REDIS_BUILD_ID,
+            Field::REDIS_MODE,
+            Field::OS,
+            Field::MAXMEMORY_POLICY,
+            Field::TCP_PORT,
+            Field::RUN_ID,
+            Field::PROCESS_ID,
+            Field::MASTER_REPLID,
+            Field::OCHRE_VERSION,
         ];
-        let described =
-            labels(described.iter().filter_map(|name| Some((*name, fields.get(name)?))));
+        let described = labels(
+            described.iter().filter_map(|name| Some((name.as_str(), fields.get(name.as_str())?))),
+        );
         scrape.family("redis_instance_info", "The server's role and version.", [(described, 1.0)]);
-        for line in PLAIN.lines().filter(|line| !line.starts_with('#')) {
-            let mut words = line.split_ascii_whitespace();
-            let (Some(field), Some(name)) = (words.next(), words.next()) else { continue };
-            let factor = words.next().and_then(|word| word.parse().ok()).unwrap_or(1.0);
-            let sample = fields.get(field).map(|value| (String::new(), number(value) * factor));
+        for Metric { source: field, name, factor } in plain::PLAIN {
+            let sample =
+                fields.get(field.as_str()).map(|value| (String::new(), number(value) * factor));
             scrape.family(name, &format!("The field {field} of the report."), sample);
         }
         scrape.tables(report);
@@ -96,75 +115,82 @@ impl Scrape {
     }
 
     fn tables(&mut self, report: &Report) {
-        const COMMANDS: &[(&str, &str, f64)] = &[
-            ("redis_commands_total", "calls", 1.0),
-            ("redis_commands_duration_seconds_total", "usec", 1e-6),
-            ("redis_commands_failed_calls_total", "failed_calls", 1.0),
-            ("redis_commands_rejected_calls_total", "rejected_calls", 1.0),
+        const COMMANDS: &[Metric<Part>] = &[
+            metric(Part::CALLS, "redis_commands_total"),
+            metric(Part::USEC, "redis_commands_duration_seconds_total").times(1e-6),
+            metric(Part::FAILED_CALLS, "redis_commands_failed_calls_total"),
+            metric(Part::REJECTED_CALLS, "redis_commands_rejected_calls_total"),
         ];
-        self.table(report, "cmdstat_", COMMANDS, |name, _| labels([("cmd", name)]));
-        const ERRORS: &[(&str, &str, f64)] = &[("redis_errors_total", "count", 1.0)];
-        self.table(report, "errorstat_", ERRORS, |code, _| labels([("err", code)]));
-        const DBS: &[(&str, &str, f64)] = &[
-            ("redis_db_keys", "keys", 1.0),
-            ("redis_db_keys_expiring", "expires", 1.0),
-            ("redis_db_avg_ttl_seconds", "avg_ttl", 1e-3),
+        self.table(report, Table::CMDSTAT, COMMANDS, |name, _| labels([("cmd", name)]));
+        const ERRORS: &[Metric<Part>] = &[metric(Part::COUNT, "redis_errors_total")];
+        self.table(report, Table::ERRORSTAT, ERRORS, |code, _| labels([("err", code)]));
+        const DBS: &[Metric<Part>] = &[
+            metric(Part::KEYS, "redis_db_keys"),
+            metric(Part::EXPIRES, "redis_db_keys_expiring"),
+            metric(Part::AVG_TTL, "redis_db_avg_ttl_seconds").times(1e-3),
         ];
-        self.table(report, "db", DBS, |index, _| labels([("db", format!("db{index}"))]));
-        const REPLICAS: &[(&str, &str, f64)] = &[
-            ("redis_connected_slave_lag_seconds", "lag", 1.0),
-            ("redis_connected_slave_offset_bytes", "offset", 1.0),
+        self.table(report, Table::DB, DBS, |index, _| labels([("db", format!("db{index}"))]));
+        const REPLICAS: &[Metric<Part>] = &[
+            metric(Part::LAG, "redis_connected_slave_lag_seconds"),
+            metric(Part::OFFSET, "redis_connected_slave_offset_bytes"),
         ];
-        self.table(report, "slave", REPLICAS, |_, row| {
-            labels_of(row, &[("slave_ip", "ip"), ("slave_port", "port"), ("slave_state", "state")])
+        self.table(report, Table::SLAVE, REPLICAS, |_, row| {
+            labels_of(
+                row,
+                &[("slave_ip", Part::IP), ("slave_port", Part::PORT), ("slave_state", Part::STATE)],
+            )
         });
-        const LOOPS: &[(&str, &str, f64)] = &[
-            ("ochre_loop_busy_seconds_total", "busy_usec", 1e-6),
-            ("ochre_loop_command_seconds_total", "command_usec", 1e-6),
+        const LOOPS: &[Metric<Part>] = &[
+            metric(Part::BUSY_USEC, "ochre_loop_busy_seconds_total").times(1e-6),
+            metric(Part::COMMAND_USEC, "ochre_loop_command_seconds_total").times(1e-6),
         ];
-        self.table(report, "loop", LOOPS, |index, _| labels([("loop", index)]));
-        const WATCHED: &[(&str, &str, f64)] = &[
-            ("redis_sentinel_master_slaves", "slaves", 1.0),
-            ("redis_sentinel_master_sentinels", "sentinels", 1.0),
+        self.table(report, Table::LOOP, LOOPS, |index, _| labels([("loop", index)]));
+        const WATCHED: &[Metric<Part>] = &[
+            metric(Part::SLAVES, "redis_sentinel_master_slaves"),
+            metric(Part::SENTINELS, "redis_sentinel_master_sentinels"),
         ];
-        let names =
-            [("master_name", "name"), ("master_address", "address"), ("master_status", "status")];
-        self.table(report, "master", WATCHED, |_, row| labels_of(row, &names[..2]));
-        let status = [("redis_sentinel_master_status", "status", 1.0)];
-        self.table(report, "master", &status, |_, row| labels_of(row, &names));
+        let names = [
+            ("master_name", Part::NAME),
+            ("master_address", Part::ADDRESS),
+            ("master_status", Part::STATUS),
+        ];
+        self.table(report, Table::MASTER, WATCHED, |_, row| labels_of(row, &names[..2]));
+        let status = [metric(Part::STATUS, "redis_sentinel_master_status")];
+        self.table(report, Table::MASTER, &status, |_, row| labels_of(row, &names));
     }
 
-    /// Prints the rows that begin with `prefix`. Each column is a metric, its part and its factor.
+    /// Prints one metric for each column of a table. `label` formats a row's labels.
     fn table(
         &mut self,
         report: &Report,
-        prefix: &str,
-        columns: &[(&str, &str, f64)],
+        table: Table,
+        columns: &[Metric<Part>],
         label: impl Fn(&str, &Value) -> String,
     ) {
         let mut rows =
-            Vec::from_iter(report.rows(prefix).map(|(rest, row)| (label(rest, row), row)));
+            Vec::from_iter(report.rows(table).map(|(rest, row)| (label(rest, row), row)));
         // Two replicas can announce one address, and a duplicate series would fail the scrape.
         rows.sort_by(|a, b| a.0.cmp(&b.0));
         rows.dedup_by(|a, b| a.0 == b.0);
-        for (name, part, factor) in columns {
+        for Metric { source: part, name, factor } in columns {
             let samples = rows
                 .iter()
-                .filter_map(|(labels, row)| Some((labels, number(row.part(part)?) * factor)));
-            self.family(name, &format!("The part {part} of the report's rows {prefix}*."), samples);
+                .filter_map(|(labels, row)| Some((labels, number(row.part(*part)?) * factor)));
+            self.family(name, &format!("The part {part} of the report's rows {table}*."), samples);
         }
     }
 
     fn link(&mut self, fields: &BTreeMap<&str, &Value>) {
-        let primary = ["master_host", "master_port"].into_iter();
-        let primary = labels(primary.filter_map(|name| Some((name, fields.get(name)?))));
+        let primary = [Field::MASTER_HOST, Field::MASTER_PORT].into_iter();
+        let primary =
+            labels(primary.filter_map(|name| Some((name.as_str(), fields.get(name.as_str())?))));
         for (name, field) in [
-            ("redis_master_link_up", "master_link_status"),
-            ("redis_master_last_io_seconds_ago", "master_last_io_seconds_ago"),
-            ("redis_master_sync_in_progress", "master_sync_in_progress"),
-            ("redis_slave_repl_offset", "slave_repl_offset"),
+            ("redis_master_link_up", Field::MASTER_LINK_STATUS),
+            ("redis_master_last_io_seconds_ago", Field::MASTER_LAST_IO_SECONDS_AGO),
+            ("redis_master_sync_in_progress", Field::MASTER_SYNC_IN_PROGRESS),
+            ("redis_slave_repl_offset", Field::SLAVE_REPL_OFFSET),
         ] {
-            let sample = fields.get(field).map(|value| (&primary, number(value)));
+            let sample = fields.get(field.as_str()).map(|value| (&primary, number(value)));
             self.family(name, &format!("The field {field} of the report."), sample);
         }
     }
@@ -177,10 +203,12 @@ impl Scrape {
             std::array::from_fn(|at| ((1u64 << at) as f64 / 1e6).to_string());
         for (command, stats) in commands {
             let Some(buckets) = &stats.buckets else { continue };
-            let (label, mut sum) = (labels([("cmd", command)]), 0);
+            let label = labels([("cmd", command)]);
+            let mut sum = 0;
             for (at, count) in buckets.iter().enumerate() {
                 sum += count;
                 let bound = if at == BUCKETS - 1 { "+Inf" } else { &bounds[at] };
+                // Only every second bound is printed. The counts are cumulative, so none is lost.
                 if (at > 0 && at % 2 == 0) || at == BUCKETS - 1 {
                     // Writing to a string cannot fail.
                     let _ = writeln!(self.out, "{NAME}_bucket{{{label},le=\"{bound}\"}} {sum}");
@@ -203,7 +231,12 @@ impl Scrape {
         self.family("ochre_findings", "The findings of ochre-cli --doctor.", by_severity);
         let by_rule = findings::rules().map(|rule| {
             let severity = found.iter().find(|it| it.rule == rule).map(|it| it.severity);
-            (labels([("rule", rule)]), severity.map_or(0.0, |it| 2.0 - f64::from(it as u8)))
+            let level = match severity {
+                None => 0.0,
+                Some(Severity::Look) => 1.0,
+                Some(Severity::Action) => 2.0,
+            };
+            (labels([("rule", rule)]), level)
         });
         self.family(
             "ochre_finding_level",
@@ -264,9 +297,9 @@ mod tests {
     #[test]
     fn labels_are_escaped_and_units_converted() {
         let mut report = Report::default();
-        fields!(report, "evicted_keys": 3, "aof_last_write_status": "ok", "master_link_status": "down");
-        report.add("errorstat_a\"\\", parts!("count": 2));
-        report.add("db3", parts!("keys": 7, "avg_ttl": 1500));
+        fields!(report, EVICTED_KEYS: 3, AOF_LAST_WRITE_STATUS: "ok", MASTER_LINK_STATUS: "down");
+        report.add_row(Table::ERRORSTAT, "a\"\\", parts!(COUNT: 2));
+        report.add_row(Table::DB, 3, parts!(KEYS: 7, AVG_TTL: 1500));
         let text = Scrape::new(&report, Format::OpenMetrics).finish();
         for line in [
             "# TYPE redis_evicted_keys counter\nredis_evicted_keys_total 3\n",

@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-/// Children from which a node's parts count as IDs.
+/// Number of children above which a node of the prefix tree merges those that look like IDs.
 const WIDTH: usize = 64;
-/// Children that keep their name when the others are merged.
+/// Maximum number of a node's children that keep their names when the rest are merged into `{id}`.
 const NAMED_MAX: usize = 32;
 const NODES_MAX: usize = 10_000;
 const DEPTH: usize = 6;
-/// The longest part that is no ID, in bytes.
+/// Length in bytes above which a segment of a key name counts as an ID.
 const PART_MAX: usize = 48;
 const ID: &[u8] = b"{id}";
 
@@ -28,20 +28,20 @@ pub struct Group {
     pub kind: &'static str,
     /// Number of keys.
     pub keys: u64,
-    /// Their memory in bytes.
+    /// Memory of the group's keys, in bytes.
     pub bytes: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Node {
     children: BTreeMap<Box<[u8]>, Node>,
-    /// Keys and bytes by type, and by whether the name goes on beyond this node.
+    /// Key and byte counts by type, and by whether the key name continues beyond this node.
     own: BTreeMap<(&'static str, bool), (u64, u64)>,
     /// Bytes of this node and all below it.
     bytes: u64,
-    /// The children have been merged once.
+    /// The node's ID-like children have been merged into `{id}` at least once.
     is_wide: bool,
-    /// Parts without a digit have been merged too.
+    /// Name segments without a digit have also been merged into `{id}`.
     has_word_ids: bool,
 }
 
@@ -60,8 +60,10 @@ impl Node {
         children.sort_by_key(|(_, child)| std::cmp::Reverse(child.bytes));
         let is_word = |part: &[u8]| part != ID && !has_digit(part);
         self.has_word_ids |= children.iter().filter(|(part, _)| is_word(part)).count() > NAMED_MAX;
-        let (mut ids, mut has_ids) = (Node::default(), false);
+        let mut ids = Node::default();
+        let mut has_ids = false;
         for (part, child) in children {
+            // A word with many children, or with 5 % of the bytes, keeps its name.
             let stands_out = child.is_wide || child.bytes * 20 >= self.bytes;
             let is_name = is_word(&part) && (stands_out || !self.has_word_ids);
             if is_name && self.children.len() < NAMED_MAX {
@@ -100,9 +102,9 @@ impl Node {
             let pattern = if goes_on { longer(b"*") } else { pattern.unwrap_or_default().to_vec() };
             groups.push(Group { pattern, kind, keys, bytes });
         }
-        self.children
-            .into_iter()
-            .for_each(|(part, child)| child.list(Some(&longer(&part)), groups));
+        for (part, child) in self.children {
+            child.list(Some(&longer(&part)), groups);
+        }
     }
 }
 
@@ -116,7 +118,8 @@ pub struct Prefixes {
 impl Prefixes {
     /// Counts one key.
     pub fn add(&mut self, name: &[u8], kind: &'static str, bytes: u64) {
-        let (mut node, mut goes_on) = (&mut self.root, false);
+        let mut node = &mut self.root;
+        let mut goes_on = false;
         for (depth, part) in name.split(|byte| *byte == b':').enumerate() {
             if node.children.len() >= WIDTH && !node.children.contains_key(part) {
                 let before = node.size();
@@ -156,8 +159,9 @@ mod tests {
     use ochre_base::rng::Rng;
 
     #[test]
-    fn ids_are_found_and_words_are_kept() {
-        let (mut tree, mut rng) = (Prefixes::default(), Rng::new(1));
+    fn ids_in_key_names_are_merged_and_fixed_words_are_kept() {
+        let mut tree = Prefixes::default();
+        let mut rng = Rng::new(1);
         tree.add(b"cart:abandoned", "zset", 900_000);
         for id in 0..5000 {
             let word = String::from_iter((0..8).map(|_| char::from(b'a' + rng.below(26) as u8)));
@@ -176,8 +180,10 @@ mod tests {
     }
 
     #[test]
-    fn any_names_are_counted_once_within_the_limits() {
-        let (mut tree, mut rng, mut total) = (Prefixes::default(), Rng::new(2), 0);
+    fn arbitrary_names_are_counted_once_and_the_tree_stays_bounded() {
+        let mut tree = Prefixes::default();
+        let mut rng = Rng::new(2);
+        let mut total = 0;
         for _ in 0..50_000 {
             let letters = b"::abcdefgh1\xff";
             let length = rng.below(24);

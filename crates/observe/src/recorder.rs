@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use crate::stats::BUCKETS;
 
-/// Event loops that a sample tells apart. Further loops share these places.
+/// Number of event loops with their own counter in a sample. Further loops share these counters.
 pub const LOOPS: usize = 16;
 
 /// The counters of a sample.
@@ -39,7 +39,7 @@ pub enum Counter {
 pub const COUNTERS: [&str; 8] =
     ["commands", "writes", "hits", "misses", "net-in", "net-out", "evicted", "errors"];
 
-/// The server during one period.
+/// The server's metrics for one period.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Sample {
     /// End of the period, in steady seconds.
@@ -52,13 +52,13 @@ pub struct Sample {
     pub buckets: [f32; BUCKETS],
     /// Time of the slowest command, in microseconds.
     pub slowest_us: u32,
-    /// Most memory in use, in bytes.
+    /// Peak memory in use, in bytes.
     pub memory: u64,
-    /// Most connected clients.
+    /// Peak number of connected clients.
     pub clients: u32,
-    /// Most blocked clients.
+    /// Peak number of blocked clients.
     pub blocked: u32,
-    /// Most bytes that a replica had not acknowledged.
+    /// Peak number of bytes that a replica had not acknowledged.
     pub lag_bytes: u64,
     /// Time for which each event loop was busy, in milliseconds.
     pub busy_ms: [u16; LOOPS],
@@ -68,15 +68,21 @@ impl Sample {
     /// The sum of consecutive samples.
     pub fn sum<'s>(samples: impl IntoIterator<Item = &'s Self>) -> Self {
         let mut sum = Self::default();
-        samples.into_iter().for_each(|sample| sum.extend(sample));
+        for sample in samples {
+            sum.extend(sample);
+        }
         sum
     }
 
     fn extend(&mut self, next: &Self) {
         self.end_s = next.end_s;
         self.length_ms = self.length_ms.saturating_add(next.length_ms);
-        self.counts.iter_mut().zip(next.counts).for_each(|(sum, count)| *sum += count);
-        self.buckets.iter_mut().zip(next.buckets).for_each(|(sum, count)| *sum += count);
+        for (sum, count) in self.counts.iter_mut().zip(next.counts) {
+            *sum += count;
+        }
+        for (sum, count) in self.buckets.iter_mut().zip(next.buckets) {
+            *sum += count;
+        }
         for (sum, ms) in self.busy_ms.iter_mut().zip(next.busy_ms) {
             *sum = sum.saturating_add(ms);
         }
@@ -108,13 +114,13 @@ impl Sample {
     }
 }
 
-/// Seconds of a sample and number of samples, for each ring.
+/// Each ring buffer's sample length in seconds, and its number of samples.
 const RINGS: [(u32, usize); 3] = [(1, 900), (10, 1080), (60, 2880)];
 
 #[derive(Debug, Default)]
 struct Ring {
     closed: VecDeque<Box<Sample>>,
-    /// The sum that is still growing.
+    /// The sample of the current period, which is still accumulating.
     open: Sample,
 }
 
@@ -153,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_days_leave_two_in_a_megabyte_with_every_count_and_peak() {
+    fn the_recorder_keeps_two_days_of_counts_and_peaks_in_a_megabyte() {
         const END: i64 = 3 * 86_400 + 7;
         let mut recorder = Recorder::default();
         for end_s in 1..=END {
@@ -177,7 +183,8 @@ mod tests {
     fn quantiles_lie_in_their_bucket() {
         let mut sample = Sample { slowest_us: 900, ..Sample::default() };
         assert_eq!(sample.quantile_us(0.5), 0.0);
-        (sample.buckets[3], sample.buckets[10]) = (98.0, 2.0);
+        sample.buckets[3] = 98.0;
+        sample.buckets[10] = 2.0;
         assert!((4.0..=8.0).contains(&sample.quantile_us(0.5)));
         assert!((512.0..=900.0).contains(&sample.quantile_us(0.99)));
     }

@@ -2,10 +2,14 @@
 //!
 //! The engine and the sentinel each fill one. INFO, the metrics and the findings only read it.
 
+mod names;
+
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 
-/// The name of a field, or of a part of one.
+pub use self::names::{Field, Part, Table};
+
+/// The printed name of a field, a row or a part. Some are made at run time, such as `p99.9`.
 pub type Name = Cow<'static, str>;
 
 /// The value of a field.
@@ -32,9 +36,17 @@ impl Value {
     }
 
     /// The part with this name, if the value has parts.
-    pub fn part(&self, name: &str) -> Option<&Value> {
+    pub fn part(&self, name: Part) -> Option<&Value> {
         let Self::Parts(parts) = self else { return None };
-        parts.iter().find(|(part, _)| part == name).map(|(_, value)| value)
+        parts.iter().find(|(part, _)| part == name.as_str()).map(|(_, value)| value)
+    }
+
+    /// Appends a part to a value that [`parts!`](crate::parts) has built.
+    pub fn push_part(&mut self, name: Part, value: Value) {
+        debug_assert!(matches!(self, Self::Parts(_)));
+        if let Self::Parts(parts) = self {
+            parts.push((name.as_str().into(), value));
+        }
     }
 }
 
@@ -44,9 +56,13 @@ impl Display for Value {
             Self::Int(number) => number.fmt(f),
             Self::Real(number, decimals) => write!(f, "{number:.decimals$}"),
             Self::Text(text) => f.write_str(text),
-            Self::Parts(parts) => parts.iter().enumerate().try_for_each(|(at, (name, value))| {
-                write!(f, "{}{name}={value}", if at > 0 { "," } else { "" })
-            }),
+            Self::Parts(parts) => {
+                for (at, (name, value)) in parts.iter().enumerate() {
+                    let separator = if at > 0 { "," } else { "" };
+                    write!(f, "{separator}{name}={value}")?;
+                }
+                Ok(())
+            }
         }
     }
 }
@@ -80,20 +96,23 @@ impl From<String> for Value {
     }
 }
 
-/// Appends fields to a [`Report`]: `fields!(report, "name": value,)`.
+/// Appends fields to a [`Report`]: `fields!(report, USED_MEMORY: bytes)`. Each name is a [`Field`].
 #[macro_export]
 macro_rules! fields {
-    ($report:expr, $($name:literal: $value:expr),+ $(,)?) => {{
-        $( $report.add($name, $crate::report::Value::from($value.to_owned())); )+
+    ($report:expr, $($name:ident: $value:expr),+ $(,)?) => {{
+        $( $report.add($crate::report::Field::$name, $crate::report::Value::from($value.to_owned())); )+
     }};
 }
 
-/// Builds a [`Value::Parts`]: `parts!("keys": 1, "expires": 0)`.
+/// Builds a [`Value::Parts`]: `parts!(KEYS: 1, EXPIRES: 0)`. Each name is a [`Part`].
 #[macro_export]
 macro_rules! parts {
-    ($($name:tt: $value:expr),+ $(,)?) => {
+    ($($name:ident: $value:expr),+ $(,)?) => {
         $crate::report::Value::Parts(vec![
-            $( ($name.into(), $crate::report::Value::from($value.to_owned())) ),+
+            $((
+                $crate::report::Part::$name.as_str().into(),
+                $crate::report::Value::from($value.to_owned()),
+            )),+
         ])
     };
 }
@@ -113,37 +132,42 @@ impl Report {
     }
 
     /// Appends a field to the last section.
-    pub fn add(&mut self, name: impl Into<Name>, value: Value) {
-        self.fields.push((name.into(), value));
+    pub fn add(&mut self, name: Field, value: Value) {
+        self.fields.push((name.as_str().into(), value));
+    }
+
+    /// Appends a row to the last section. Its name is the table's prefix followed by `id`.
+    pub fn add_row(&mut self, table: Table, id: impl Display, value: Value) {
+        self.fields.push((format!("{table}{id}").into(), value));
     }
 
     /// All fields, in order.
-    pub fn fields(&self) -> impl Iterator<Item = (&str, &Value)> {
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.fields.iter().map(|(name, value)| (&**name, value))
     }
 
     /// The field with this name. O(fields).
-    pub fn get(&self, name: &str) -> Option<&Value> {
-        self.fields().find(|(field, _)| *field == name).map(|(_, value)| value)
+    pub fn get(&self, name: Field) -> Option<&Value> {
+        self.fields().find(|(field, _)| *field == name.as_str()).map(|(_, value)| value)
     }
 
     /// A numeric field; 0 if the report lacks it.
-    pub fn number(&self, name: &str) -> f64 {
+    pub fn number(&self, name: Field) -> f64 {
         self.get(name).and_then(Value::number).unwrap_or(0.0)
     }
 
     /// A text field; empty if the report lacks it.
-    pub fn text(&self, name: &str) -> &str {
+    pub fn text(&self, name: Field) -> &str {
         match self.get(name) {
             Some(Value::Text(text)) => text,
             _ => "",
         }
     }
 
-    /// The fields with parts whose names begin with `prefix`, each with the rest of its name.
-    pub fn rows<'r>(&'r self, prefix: &'r str) -> impl Iterator<Item = (&'r str, &'r Value)> {
+    /// The rows of a table that have parts, each with its ID.
+    pub fn rows(&self, table: Table) -> impl Iterator<Item = (&str, &Value)> {
         let rows = self.fields().filter(|(_, value)| matches!(value, Value::Parts(_)));
-        rows.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value)))
+        rows.filter_map(move |(name, value)| Some((name.strip_prefix(table.as_str())?, value)))
     }
 
     /// The report as INFO prints it.
@@ -171,15 +195,18 @@ mod tests {
     fn info_has_titles_and_a_line_for_each_field() {
         let mut report = Report::default();
         report.begin("One");
-        fields!(report, "on": true, "ratio": Value::Real(1.256, 2), "word": "ok");
+        fields!(report, LOADING: true, USED_CPU_SYS: Value::Real(1.256, 2), CLUSTER_STATE: "ok");
         report.begin("Empty");
         report.begin("Keyspace");
-        report.add("db3", parts!("keys": 7, "expires": 0));
-        let text = "# One\r\non:1\r\nratio:1.26\r\nword:ok\r\n\r\n# Empty\r\n\r\n\
+        report.add_row(Table::DB, 3, parts!(KEYS: 7, EXPIRES: 0));
+        let text = "# One\r\nloading:1\r\nused_cpu_sys:1.26\r\ncluster_state:ok\r\n\r\n# Empty\r\n\r\n\
                     # Keyspace\r\ndb3:keys=7,expires=0\r\n";
         assert_eq!(report.info_text(), text);
-        assert_eq!((report.number("ratio"), report.text("word")), (1.256, "ok"));
-        let (db, counts) = report.rows("db").next().unwrap();
-        assert_eq!((db, counts.part("keys")), ("3", Some(&Value::Int(7))));
+        assert_eq!(
+            (report.number(Field::USED_CPU_SYS), report.text(Field::CLUSTER_STATE)),
+            (1.256, "ok")
+        );
+        let (db, counts) = report.rows(Table::DB).next().unwrap();
+        assert_eq!((db, counts.part(Part::KEYS)), ("3", Some(&Value::Int(7))));
     }
 }

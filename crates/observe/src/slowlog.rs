@@ -33,7 +33,7 @@ pub struct Entry {
 /// The circumstances of a logged command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Call {
-    /// The client.
+    /// The client that sent the command.
     pub who: Who,
     /// The selected database.
     pub db: u16,
@@ -52,13 +52,7 @@ pub struct CommandLog {
 
 impl CommandLog {
     /// Adds a command, and drops the oldest ones beyond the limit.
-    pub fn push(
-        &mut self,
-        (unix_s, value): (i64, u64),
-        args: &[&[u8]],
-        call: Call,
-        limits: Limits,
-    ) {
+    pub fn push(&mut self, unix_s: i64, value: u64, args: &[&[u8]], call: Call, limits: Limits) {
         if limits.entries == 0 {
             return self.entries.clear();
         }
@@ -90,6 +84,7 @@ impl CommandLog {
 }
 
 fn shorten(args: &[&[u8]], limits: Limits) -> Vec<Vec<u8>> {
+    // The note about the omitted arguments takes the last place.
     let kept = if args.len() > limits.args { limits.args - 1 } else { args.len() };
     let mut out: Vec<Vec<u8>> = args[..kept]
         .iter()
@@ -115,17 +110,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_the_newest_and_shortens() {
+    fn the_log_keeps_the_newest_entries_and_truncates_arguments() {
         let mut log = CommandLog::default();
         let long = vec![b'x'; 200];
         let many: Vec<&[u8]> = vec![&long; 40];
         for n in 0..5 {
-            log.push(
-                (1, n),
-                &many,
-                Call::default(),
-                Limits { entries: 3, args: 32, arg_bytes: 128 },
-            );
+            log.push(1, n, &many, Call::default(), Limits { entries: 3, args: 32, arg_bytes: 128 });
         }
         let ids: Vec<u64> = log.latest(10).map(|entry| entry.id).collect();
         assert_eq!(ids, [4, 3, 2]);

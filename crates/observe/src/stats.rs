@@ -45,7 +45,9 @@ impl CommandStats {
         self.failed += other.failed;
         if let Some(theirs) = &other.buckets {
             let mine = self.buckets.get_or_insert_default();
-            mine.iter_mut().zip(theirs.iter()).for_each(|(mine, theirs)| *mine += theirs);
+            for (mine, theirs) in mine.iter_mut().zip(theirs.iter()) {
+                *mine += theirs;
+            }
         }
     }
 }
@@ -196,7 +198,8 @@ impl LoopStats {
         self.cycle_us.max(self.command_us)
     }
 
-    /// Counts an error reply by its error code. Only the codes of scripts are limited.
+    /// Counts an error reply by its error code. The limit on distinct codes applies only to errors
+    /// of scripts.
     pub fn record_error(&mut self, code: &str, is_of_script: bool) {
         self.error_replies += 1;
         if let Some(count) = self.errors.get_mut(code) {
@@ -263,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merging_adds() {
+    fn merging_sums_the_counters_of_two_loops() {
         let mut a = LoopStats::new(2);
         let mut b = LoopStats::new(2);
         a.record(1, 1_000, true);
@@ -276,7 +279,9 @@ mod tests {
         assert_eq!(a.commands[1].buckets.as_ref().unwrap()[..3], [1, 0, 1]);
         let mut sums = [None, None];
         for (row, sum) in sums.iter_mut().enumerate() {
-            [&a, &b].iter().for_each(|stats| stats.add_histogram(row, sum));
+            for stats in &[&a, &b] {
+                stats.add_histogram(row, sum);
+            }
         }
         assert_eq!(sums.map(|sum| sum.map(|sum| sum.len())), [None, Some(2)]);
         assert_eq!((a.commands[0].calls, a.errors["ERR"], a.net_in), (1, 1, 7));

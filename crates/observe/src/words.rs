@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-/// An English template with `{0}`, `{1}` and so on, and the texts that stand there.
+/// An English template with placeholders `{0}`, `{1}` and so on, and their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Phrase {
     /// The template, which is also the key of its translations.
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_fill_their_places_once() {
+    fn placeholders_are_replaced_only_once() {
         assert_eq!(
             phrase!("{1} from {0}.", "{1}", count(1_312_408)).to_string(),
             "1,312,408 from {1}."

@@ -25,6 +25,7 @@ impl<T> Sender<T> {
     /// Queues a value. Fails if the receiver is gone.
     pub fn send(&self, value: T) -> Result<(), SendError<T>> {
         preemption_point();
+        // A simulated receiver runs only after this thread has given up its turn.
         self.wake_receiver();
         self.sender.send(value)
     }

@@ -91,7 +91,8 @@ impl Socket {
         Ok(Self(Resource::System(socket)))
     }
 
-    /// Takes a waiting connection, which does not block. Fails with `WouldBlock` if there is none.
+    /// Accepts a pending connection as a non-blocking socket. Fails with `WouldBlock` if there is
+    /// none.
     pub fn accept(&self) -> io::Result<Self> {
         Ok(Self(match &self.0 {
             Resource::System(socket) => {
@@ -122,7 +123,7 @@ impl Socket {
         Ok(Self(Resource::System(socket)))
     }
 
-    /// Begins a connection that does not block. It becomes writable when the attempt has ended.
+    /// Starts a non-blocking connect. The socket becomes writable when the attempt has ended.
     pub fn begin_connect(address: SocketAddr, source: Option<&str>) -> io::Result<Self> {
         if let Some(simulation) = Simulation::current() {
             let id = simulation.kernel().connect(address);
@@ -136,7 +137,7 @@ impl Socket {
         }
     }
 
-    /// Runs the one of two calls that fits the kind of the socket. Neither may block.
+    /// Runs the real or the simulated call, depending on the socket. Neither may block.
     fn call<R>(
         &self,
         system: impl FnOnce(&socket2::Socket) -> io::Result<R>,
@@ -194,7 +195,8 @@ impl Socket {
         self.call(|socket| socket.set_tcp_nodelay(on), |_| ())
     }
 
-    /// Probes the peer after a silence of `idle`: three times in as long again, as Redis does.
+    /// Enables TCP keepalive. After `idle` without traffic, three probes are sent over another
+    /// `idle`, as in Redis.
     pub fn set_keepalive(&self, idle: Duration) -> io::Result<()> {
         let interval = Duration::from_secs((idle.as_secs() / 3).max(1));
         let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);

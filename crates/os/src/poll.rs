@@ -11,7 +11,7 @@ use mio::unix::SourceFd;
 use crate::net::Socket;
 use crate::simulation::{Queue, Resource, Simulation};
 
-/// The time that a simulated poll takes at least. A loop that never waits so lets time pass.
+/// Minimum duration of a simulated poll, so that time advances even in a loop that never waits.
 const SIMULATED_CALL: Duration = Duration::from_micros(50);
 
 /// Waits for the events of registered sockets.
@@ -66,12 +66,12 @@ impl Poll {
     }
 }
 
-/// The sockets of a [`Poll`]. A socket leaves when it is closed.
+/// The sockets registered with a [`Poll`]. Closing a socket deregisters it.
 #[derive(Debug)]
 pub struct Registry(Resource<mio::Registry>);
 
 impl Registry {
-    /// Another handle to the same list.
+    /// Another handle to the same registry.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self(match &self.0 {
             Resource::System(registry) => Resource::System(registry.try_clone()?),
@@ -143,7 +143,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// Has room for the `capacity` events that one poll returns at most.
+    /// Creates a buffer for up to `capacity` events per poll.
     pub fn with_capacity(capacity: usize) -> Self {
         Self { system: mio::Events::with_capacity(capacity), list: Vec::with_capacity(capacity) }
     }

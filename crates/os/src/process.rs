@@ -49,7 +49,8 @@ pub fn directory() -> io::Result<PathBuf> {
     }
 }
 
-/// The path under which the disk finds a file. It knows no working directory of a simulated process.
+/// Resolves `path` against the working directory of a simulated process, which the disk does not
+/// know.
 pub fn locate(path: &Path) -> PathBuf {
     SIMULATED_DIRECTORY.get().lock().as_deref().unwrap_or(Path::new("")).join(path)
 }
@@ -72,7 +73,7 @@ static SIMULATED_DIRECTORY: Local<parking_lot::Mutex<Option<PathBuf>>> =
 pub struct Local<T>(T);
 
 impl<T: Any + Default + Sync + Send> Local<T> {
-    /// `value` is that of the real process.
+    /// Creates the variable, with `value` for the real process.
     pub const fn new(value: T) -> Self {
         Self(value)
     }

@@ -55,7 +55,7 @@ impl<T> Mutex<T> {
         self.0.try_lock().map(MutexGuard)
     }
 
-    /// Gives up the mutex for its value.
+    /// Consumes the mutex and returns its value.
     pub fn into_inner(self) -> T {
         self.0.into_inner()
     }

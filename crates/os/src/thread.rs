@@ -87,7 +87,7 @@ impl Thread {
     }
 }
 
-/// The right to wait for a thread's end. The thread goes on if this is dropped.
+/// A handle for joining a thread. Dropping it detaches the thread.
 #[derive(Debug)]
 pub struct JoinHandle(Kind<std::thread::JoinHandle<()>>);
 
@@ -105,7 +105,7 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Joi
 }
 
 impl JoinHandle {
-    /// The thread.
+    /// A handle for waking the thread.
     pub fn thread(&self) -> Thread {
         Thread(match &self.0 {
             Kind::System(handle) => Kind::System(handle.thread().clone()),

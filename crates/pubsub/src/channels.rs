@@ -43,17 +43,17 @@ pub struct Subscriber {
     pub client: u64,
 }
 
-/// The subscribers of one channel or pattern, ordered by event loop, with the numbers of their
-/// subscriptions.
+/// The subscribers of one channel or pattern, ordered by event loop, each with its subscription's
+/// sequence number.
 pub type Subscribers = BTreeMap<Subscriber, u64>;
 
-/// Each name has its subscribers, and declares its memory.
+/// The subscribers of each name, with the memory that the entry excludes from `maxmemory`.
 type Table = HashMap<Box<[u8]>, (Subscribers, Uncounted), BuildHasherDefault<KeyHasher>>;
 
 /// Bytes of a name's place in the table, and of the first node of its subscribers.
 const ENTRY_BYTES: usize = 416;
 
-/// Frees the room of a table that is mostly empty.
+/// Frees the spare capacity of a table that is mostly empty.
 fn shrink(table: &mut Table) {
     if table.len() < table.capacity() / 4 {
         table.shrink_to_fit();
@@ -65,7 +65,7 @@ fn shrink(table: &mut Table) {
 pub struct Channels {
     /// Name counts per kind, readable without the lock.
     counts: [AtomicUsize; 4],
-    /// The number of the last subscription that was made.
+    /// The sequence number of the latest subscription.
     last_number: AtomicU64,
     tables: Mutex<[Table; 4]>,
 }
@@ -75,11 +75,12 @@ pub struct Channels {
 pub struct Publisher<'c>(MutexGuard<'c, [Table; 4]>);
 
 impl Publisher<'_> {
-    /// Calls `deliver` for a channel of this kind, and for each pattern that matches a plain
-    /// channel. It gets the pattern, and the subscribers up to `horizon`.
+    /// Calls `deliver` with the subscribers of a channel and, for a plain channel, of each matching
+    /// pattern. Skips subscriptions with a sequence number above `horizon`.
     pub fn each_match(
         &self,
-        (kind, channel): (Kind, &[u8]),
+        kind: Kind,
+        channel: &[u8],
         horizon: u64,
         mut deliver: impl FnMut(Option<&[u8]>, &mut dyn Iterator<Item = Subscriber>),
     ) {
@@ -97,10 +98,11 @@ impl Publisher<'_> {
         }
     }
 
-    /// The number of subscriptions up to `horizon` that a message would reach.
-    pub fn receivers(&self, channel: (Kind, &[u8]), horizon: u64) -> usize {
+    /// Counts the subscriptions that a message would reach, ignoring those with a sequence number
+    /// above `horizon`.
+    pub fn receivers(&self, kind: Kind, channel: &[u8], horizon: u64) -> usize {
         let mut receivers = 0;
-        self.each_match(channel, horizon, |_, subscribers| receivers += subscribers.count());
+        self.each_match(kind, channel, horizon, |_, subscribers| receivers += subscribers.count());
         receivers
     }
 }
@@ -151,7 +153,8 @@ impl Channels {
         }
     }
 
-    /// The number of the newest subscription, without the lock; 0 if there is no subscriber.
+    /// The sequence number of the newest subscription, read without the lock; 0 if there is no
+    /// subscriber.
     pub fn newest(&self) -> u64 {
         let is_empty = self.counts.iter().all(|count| count.load(Ordering::Acquire) == 0);
         if is_empty { 0 } else { self.last_number.load(Ordering::Acquire) }
@@ -200,17 +203,18 @@ mod tests {
 
     fn heard(channels: &Channels, channel: &[u8]) -> (usize, Vec<Heard>) {
         let mut heard = Vec::new();
-        let (publisher, horizon) = (channels.publisher(), channels.newest());
-        publisher.each_match((Kind::Channel, channel), horizon, |pattern, subscribers| {
+        let publisher = channels.publisher();
+        let horizon = channels.newest();
+        publisher.each_match(Kind::Channel, channel, horizon, |pattern, subscribers| {
             let clients = subscribers.map(|subscriber| subscriber.client).collect();
             heard.push((pattern.map(<[u8]>::to_vec), clients));
         });
-        let receivers = publisher.receivers((Kind::Channel, channel), horizon);
+        let receivers = publisher.receivers(Kind::Channel, channel, horizon);
         (receivers, heard)
     }
 
     #[test]
-    fn subscribers_hear_by_channel_and_by_pattern() {
+    fn a_message_reaches_channel_and_pattern_subscribers() {
         let channels = Channels::default();
         assert_eq!(heard(&channels, b"news").0, 0);
         channels.subscribe(Kind::Channel, b"news", client(1, 5));
@@ -221,10 +225,10 @@ mod tests {
         let (receivers, all) = heard(&channels, b"news");
         assert_eq!(receivers, 3);
         assert_eq!(all, [(None, vec![7, 5]), (Some(b"n*".to_vec()), vec![5])]);
-        assert_eq!(channels.publisher().receivers((Kind::Shard, b"news"), u64::MAX), 1);
-        assert_eq!(channels.publisher().receivers((Kind::Shard, b"nothing"), u64::MAX), 0);
+        assert_eq!(channels.publisher().receivers(Kind::Shard, b"news", u64::MAX), 1);
+        assert_eq!(channels.publisher().receivers(Kind::Shard, b"nothing", u64::MAX), 0);
         assert_eq!(
-            channels.publisher().receivers((Kind::Channel, b"news"), 2),
+            channels.publisher().receivers(Kind::Channel, b"news", 2),
             2,
             "the first two only"
         );

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_hear_of_their_prefixes() {
+    fn clients_get_the_keys_that_match_their_prefixes() {
         let prefixes = Prefixes::default();
         let noloop = Target { event_loop: 1, noloop: true };
         let all = Target { event_loop: 0, noloop: false };

@@ -42,11 +42,13 @@ pub(crate) fn save(out: &mut Vec<u8>, array: &dyn ModuleValue, dialect: &Dialect
     kind::ARRAY
 }
 
-/// Reads the parts before the first element.
+/// Reads the header fields that precede an array's first element.
 fn head<R: Read>(input: &mut Input<R>) -> Result<Vec<u64>> {
-    match (input.count(3)? as u64, input.len()?) {
-        (count, 0) => Ok(vec![count, 0]),
-        (count, 1) => Ok(vec![count, 1, input.len()?]),
+    let count = input.count(3)? as u64;
+    let has_insertion = input.len()?;
+    match has_insertion {
+        0 => Ok(vec![count, 0]),
+        1 => Ok(vec![count, 1, input.len()?]),
         _ => Err(BROKEN),
     }
 }
@@ -60,6 +62,7 @@ pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>
         if let Some(n) = head.next() {
             return Ok(Part::Integer(n));
         }
+        // After the head, indices and values alternate, beginning with an index.
         is_value = !is_value;
         match (is_value, input.len()?) {
             (false, index) => Ok(Part::Integer(index)),
@@ -75,9 +78,10 @@ pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>
 pub(crate) fn skip<R: Read>(input: &mut Input<R>) -> Result<()> {
     array_type()?;
     for _ in 0..head(input)?[0] {
-        match (input.len()?, input.len()?) {
-            (_, STRING | SHORT_STRING) => input.skip_string()?,
-            (_, INTEGER | DOUBLE) => input.skip(8)?,
+        let _index = input.len()?;
+        match input.len()? {
+            STRING | SHORT_STRING => input.skip_string()?,
+            INTEGER | DOUBLE => input.skip(8)?,
             _ => return Err(BROKEN),
         }
     }

@@ -47,11 +47,13 @@ mod tests {
     use super::Crc64;
 
     #[test]
-    fn check_value() {
+    fn the_crc_has_its_published_check_value() {
         assert_eq!(Crc64::of(b"123456789"), 0xE9C6_D914_C4B8_D9CA);
         assert_eq!(Crc64::of(b""), 0);
         let mut parts = Crc64::default();
-        b"123456789".chunks(2).for_each(|part| parts.add(part));
+        for part in b"123456789".chunks(2) {
+            parts.add(part);
+        }
         assert_eq!(parts.sum(), Crc64::of(b"123456789"));
     }
 }

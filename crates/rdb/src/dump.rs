@@ -46,6 +46,7 @@ pub fn dump_without_field_expiry(value: ValueRef<'_>, dialect: &Dialect) -> Vec<
 
 /// Builds a payload. `save` appends the value and returns its type.
 fn seal(dialect: &Dialect, save: impl FnOnce(&mut Vec<u8>) -> u8) -> Vec<u8> {
+    // The type byte comes first, but is known only after the value is saved.
     let mut payload = vec![0];
     payload[0] = save(&mut payload);
     payload.extend_from_slice(&dialect.version().to_le_bytes());
@@ -58,7 +59,8 @@ fn seal(dialect: &Dialect, save: impl FnOnce(&mut Vec<u8>) -> u8) -> Vec<u8> {
 pub fn check_footer(payload: &[u8]) -> Result<u16, RestoreError> {
     let (summed, sum) = payload.split_last_chunk::<8>().ok_or(RestoreError::Footer)?;
     let (value, version) = summed.split_last_chunk::<2>().ok_or(RestoreError::Footer)?;
-    let (version, sum) = (u16::from_le_bytes(*version), u64::from_le_bytes(*sum));
+    let version = u16::from_le_bytes(*version);
+    let sum = u64::from_le_bytes(*sum);
     let right = !value.is_empty() && is_known_version(version);
     if right && sum == Crc64::of(summed) { Ok(version) } else { Err(RestoreError::Footer) }
 }
@@ -72,8 +74,8 @@ fn version_of(payload: &[u8]) -> Result<u16, RestoreError> {
     if is_known_version(version) { Ok(version) } else { Err(RestoreError::Footer) }
 }
 
-/// Whether Redis 6.2, or with listpacks Redis 7.0, knows a payload's version and type. Some tools
-/// put an old version on a newer type.
+/// Whether an old Redis knows a payload's version and type: 7.0 if `dialect` has listpacks,
+/// otherwise 6.2. Some tools put an old version on a newer type.
 pub fn is_readable_in(payload: &[u8], dialect: Dialect) -> bool {
     use crate::format::kind;
     let newest = if dialect.has_listpacks() { kind::STREAM_2 } else { kind::STREAM_1 };

@@ -145,12 +145,12 @@ pub enum Family {
 }
 
 impl Family {
-    /// The RDB family of the emulated server.
+    /// The RDB variant (Redis or Valkey) of the emulated server.
     pub fn of(compat: Compat) -> Self {
         if compat == Compat::Valkey9 { Self::Valkey } else { Self::Redis }
     }
 
-    /// The other family.
+    /// Returns Valkey for Redis, and Redis for Valkey.
     pub fn other(self) -> Self {
         match self {
             Self::Redis => Self::Valkey,
@@ -158,7 +158,7 @@ impl Family {
         }
     }
 
-    /// The family that uses this RDB version.
+    /// The RDB variant (Redis or Valkey) that uses this version number.
     pub fn of_version(version: u16) -> Self {
         if version >= VALKEY_VERSION { Self::Valkey } else { Self::Redis }
     }
@@ -174,13 +174,14 @@ pub fn is_known_version(version: u16) -> bool {
     (1..=REDIS_VERSION_MAX).contains(&version) || version == VALKEY_VERSION
 }
 
-/// An output format: family, RDB version and string compression.
+/// An output format: RDB variant (Redis or Valkey), version and string compression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dialect {
     family: Family,
     version: u16,
     compress: bool,
-    /// `None` if the reader is unknown, so that stored listpacks keep their form.
+    /// The listpack backlen encoding that the reader needs. `None` if the reader is unknown, which
+    /// leaves stored listpacks unchanged.
     pub(crate) backlen: Option<Backlen>,
 }
 
@@ -232,7 +233,7 @@ impl Dialect {
         dialect.read_by(readers)
     }
 
-    /// The dialect for values without field TTLs, which both families read.
+    /// The dialect that both Redis and Valkey read, for values without field TTLs.
     pub fn common(self) -> Self {
         let version = self.version.min(Self::REDIS_7_0.version);
         Self { family: Family::Redis, version, ..self }
@@ -243,7 +244,7 @@ impl Dialect {
         Self { backlen: readers.backlen, ..self }
     }
 
-    /// The family's oldest dialect that has field TTLs.
+    /// The oldest Redis or Valkey dialect, according to `family`, that has field TTLs.
     pub fn with_field_expiry(family: Family) -> Self {
         match family {
             Family::Redis => Self::REDIS_8,
@@ -271,7 +272,7 @@ impl Dialect {
         self.version
     }
 
-    /// The target family.
+    /// The RDB variant that is written: Redis or Valkey.
     pub fn family(self) -> Family {
         self.family
     }
@@ -293,12 +294,12 @@ impl Dialect {
         self.version > Self::REDIS_6.version
     }
 
-    /// The type of a list.
+    /// The RDB type byte for a list in this dialect.
     pub(crate) fn list_kind(self) -> u8 {
         if self.has_listpacks() { kind::LIST_QUICKLIST_2 } else { kind::LIST_QUICKLIST }
     }
 
-    /// The type of a stream.
+    /// The RDB type byte for a stream in this dialect.
     pub(crate) fn stream_kind(self) -> u8 {
         match self.version {
             ..=9 => kind::STREAM_1,
@@ -338,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_begin_as_the_peers_do() {
+    fn file_headers_are_those_of_redis_and_valkey() {
         assert_eq!(&Dialect::REDIS_7_0.magic(), b"REDIS0010");
         assert_eq!(&Dialect::of(Compat::Redis72).magic(), b"REDIS0011");
         assert_eq!(&Dialect::of(Compat::Redis8).magic(), b"REDIS0012");
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dialect_follows_the_predecessor_and_the_content() {
+    fn the_dialect_depends_on_the_previous_server_and_the_content() {
         let contents = [(false, false), (true, false), (false, true)]
             .map(|(has_functions, has_field_expiry)| Content { has_functions, has_field_expiry });
         for (predecessor, compat, named, versions) in [

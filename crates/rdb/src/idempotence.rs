@@ -61,16 +61,19 @@ pub(crate) fn put(out: &mut Vec<u8>, seen: &Idempotence, dialect: &Dialect) {
 pub(crate) fn read(content: &[u8]) -> Result<Idempotence> {
     let mut input = Input::of_slice(content);
     let mut seen = read_limits(&mut input)?;
-    let counts = (input.len()?, input.len()?);
+    let added = input.len()?;
+    let duplicates = input.len()?;
     for _ in 0..input.count(LEAST)? {
         let producer = input.string()?;
         read_message(&mut input, &producer, &mut seen)?;
     }
-    (seen.added, seen.duplicates) = counts;
+    seen.added = added;
+    seen.duplicates = duplicates;
     if input.is_done() { Ok(seen) } else { Err(BROKEN) }
 }
 
-/// Reads the state at the end of a stream of Redis 8.6 or later. Returns `None` if it was never used.
+/// Reads the deduplication state at the end of a stream from Redis 8.6 or later. Returns `None` if
+/// deduplication was never used.
 pub(crate) fn read_of_redis<R: Read>(input: &mut Input<R>) -> Result<Option<Idempotence>> {
     let mut seen = read_limits(input)?;
     for _ in 0..input.count(2)? {
@@ -79,10 +82,13 @@ pub(crate) fn read_of_redis<R: Read>(input: &mut Input<R>) -> Result<Option<Idem
             read_message(input, &producer, &mut seen)?;
         }
     }
-    (seen.added, seen.duplicates) = (input.len()?, input.len()?);
+    seen.added = input.len()?;
+    seen.duplicates = input.len()?;
     let unused = Idempotence::default();
-    let is_used = (seen.added, seen.message_count(), seen.duration_s, seen.max_count)
-        != (0, 0, unused.duration_s, unused.max_count);
+    let is_used = seen.added != 0
+        || seen.message_count() != 0
+        || seen.duration_s != unused.duration_s
+        || seen.max_count != unused.max_count;
     Ok(is_used.then_some(seen))
 }
 
@@ -133,10 +139,6 @@ mod tests {
         seen
     }
 
-    fn all(seen: &Idempotence) -> Vec<(Vec<u8>, Vec<u8>, StreamId)> {
-        seen.iter().map(|(p, m, id)| (p.to_vec(), m.to_vec(), id)).collect()
-    }
-
     /// A file with a string, a stream with deduplication state and a TTL, and a plain stream.
     fn file() -> Vec<u8> {
         let mut stream = Stream::new();
@@ -170,13 +172,13 @@ mod tests {
 
     fn check(found: &[Option<Idempotence>]) {
         let [Some(seen), None] = found else { panic!("{found:?}") };
-        assert_eq!(all(seen), all(&remembering()));
+        assert_eq!(Vec::from_iter(seen.iter()), Vec::from_iter(remembering().iter()));
         assert_eq!((seen.duration_s, seen.max_count), (500, 3));
         assert_eq!((seen.added, seen.duplicates), (5, 7));
     }
 
     #[test]
-    fn it_comes_with_its_stream() {
+    fn the_deduplication_state_is_loaded_with_its_stream() {
         let file = file();
         let mut reader = RdbReader::new(&file[..], ReadOptions::default()).unwrap();
         let mut keys = Vec::new();
@@ -193,10 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn it_is_part_of_the_record() {
+    fn the_deduplication_state_stays_in_the_raw_record() {
         let file = file();
         let mut reader = RdbReader::new(&file[..], ReadOptions::default()).unwrap();
-        let (mut bytes, mut ends) = (Vec::new(), vec![0]);
+        let mut bytes = Vec::new();
+        let mut ends = vec![0];
         loop {
             match reader.next_piece(&mut bytes).unwrap() {
                 Piece::Record => ends.push(bytes.len()),
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn a_damaged_deduplication_state_is_refused() {
         let mut out = Vec::new();
         put(&mut out, &remembering(), &Dialect::REDIS_7_0);
         // Skip the opcode, the name and a one-byte length.

@@ -75,7 +75,8 @@ impl Writer {
     }
 
     fn push_str(&mut self, bytes: &[u8]) {
-        let (start, len) = (self.out.len(), bytes.len());
+        let start = self.out.len();
+        let len = bytes.len();
         match len {
             0..=63 => self.out.push(0x80 | len as u8),
             64..=4095 => self.out.extend_from_slice(&[0xE0 | (len >> 8) as u8, len as u8]),
@@ -112,7 +113,7 @@ impl Writer {
 pub(crate) struct Walk<'a> {
     bytes: &'a [u8],
     at: usize,
-    said: u16,
+    stated_count: u16,
     seen: usize,
     over: bool,
 }
@@ -125,28 +126,29 @@ impl<'a> Walk<'a> {
         if total as usize != bytes.len() || bytes.len() <= HEAD || bytes.last() != Some(&END) {
             return Err(BROKEN);
         }
-        let said = u16::from_le_bytes([head[4], head[5]]);
-        Ok(Self { bytes, at: HEAD, said, seen: 0, over: false })
+        let stated_count = u16::from_le_bytes([head[4], head[5]]);
+        Ok(Self { bytes, at: HEAD, stated_count, seen: 0, over: false })
     }
 
     /// The element count from the header, if stated.
-    pub(crate) fn said(&self) -> Option<usize> {
-        (self.said != UNCOUNTED).then_some(usize::from(self.said))
+    pub(crate) fn stated_count(&self) -> Option<usize> {
+        (self.stated_count != UNCOUNTED).then_some(usize::from(self.stated_count))
     }
 
     fn step(&mut self) -> Result<Option<Entry<'a>>> {
         let elements = &self.bytes[..self.bytes.len() - 1];
         if self.at == elements.len() {
-            let right = self.said().is_none_or(|said| said == self.seen);
+            let right = self.stated_count().is_none_or(|stated_count| stated_count == self.seen);
             return if right { Ok(None) } else { Err(LoadError::Corrupt("listpack count")) };
         }
         let (entry, size) = read(&elements[self.at..]).ok_or(BROKEN)?;
         let end = self.at + size;
         let width = Backlen::of(*elements.get(end).ok_or(BROKEN)?).width(size);
         let back = elements.get(end..end + width).ok_or(BROKEN)?;
-        let said = back.iter().fold(0_usize, |n, byte| n << 7 | usize::from(byte & 0x7F));
+        let stated_size = back.iter().fold(0_usize, |n, byte| n << 7 | usize::from(byte & 0x7F));
         let (first, behind) = back.split_first().ok_or(BROKEN)?;
-        if said != size || first & 0x80 != 0 || behind.iter().any(|byte| byte & 0x80 == 0) {
+        // Bit 7 is clear in the first byte of a backlen, and set in all others.
+        if stated_size != size || first & 0x80 != 0 || behind.iter().any(|byte| byte & 0x80 == 0) {
             return Err(LoadError::Corrupt("listpack backlen"));
         }
         self.at = end + width;
@@ -185,6 +187,7 @@ fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
         0x80..=0xBF => text(1, usize::from(first & 0x3F)),
         0xC0..=0xDF => {
             let bits = (i64::from(first & 0x1F) << 8) | second()? as i64;
+            // The 13 bits are in two's complement.
             Some((Entry::Int(if bits >= 4096 { bits - 8192 } else { bits }), 2))
         }
         0xE0..=0xEF => text(2, (usize::from(first & 0x0F) << 8) | second()?),
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_what_a_peer_writes() {
+    fn listpacks_have_the_bytes_that_redis_writes() {
         // A list of a, 1, 300 and bb in a DUMP of redis-server 7.0.15.
         let theirs = b"\x13\0\0\0\x04\0\x81a\x02\x01\x01\xC1\x2C\x02\x82bb\x03\xFF";
         let mut writer = Writer::with_capacity(0, Backlen::Wide);
@@ -231,23 +234,27 @@ mod tests {
     }
 
     #[test]
-    fn long_and_many() {
+    fn long_elements_and_large_counts_round_trip() {
         let lengths = [0, 63, 64, 126, 127, 128, 4095, 4096, 16_379, 16_383, 2_097_146, 2_100_000];
         let texts: Vec<Vec<u8>> = lengths.iter().map(|&len| vec![b'x'; len]).collect();
         let mut writer = Writer::with_capacity(0, Backlen::Wide);
-        texts.iter().for_each(|text| writer.push(Entry::of(text)));
+        for text in &texts {
+            writer.push(Entry::of(text));
+        }
         assert_eq!(all(&writer.finish()).unwrap(), texts);
         let mut writer = Writer::with_capacity(0, Backlen::Wide);
-        (0..70_000).for_each(|n| writer.push(Entry::Int(n)));
+        for n in 0..70_000 {
+            writer.push(Entry::Int(n));
+        }
         let bytes = writer.finish();
-        assert_eq!(Walk::new(&bytes).unwrap().said(), None);
+        assert_eq!(Walk::new(&bytes).unwrap().stated_count(), None);
         assert_eq!(all(&bytes).unwrap().len(), 70_000);
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(128))]
         #[test]
-        fn texts_come_back_and_broken_ones_do_not_panic(
+        fn listpacks_round_trip_and_corrupt_ones_do_not_panic(
             texts in prop::collection::vec("[0-9a-z-]{0,70}", 0..20),
             numbers in prop::collection::vec(any::<i64>(), 0..9),
             shift in 0..63_u32,
@@ -256,7 +263,7 @@ mod tests {
             let mut texts: Vec<Vec<u8>> = texts.into_iter().map(String::into_bytes).collect();
             texts.extend(numbers.iter().map(|n| (n >> shift).to_string().into_bytes()));
             let mut writer = Writer::with_capacity(0, Backlen::Wide);
-            texts.iter().for_each(|text| writer.push(Entry::of(text)));
+            for text in &texts { writer.push(Entry::of(text)); }
             let mut bytes = writer.finish();
             prop_assert_eq!(all(&bytes), Some(texts));
             for cut in 0..bytes.len() {

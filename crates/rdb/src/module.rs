@@ -28,7 +28,7 @@ const FLOAT: u64 = 3;
 const DOUBLE: u64 = 4;
 const STRING: u64 = 5;
 
-/// The characters of a type's name, by their numbers.
+/// The alphabet of module type names, indexed by the 6-bit codes in a type ID.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 const BROKEN: LoadError = LoadError::Corrupt("module data");
@@ -81,7 +81,7 @@ fn put_part(out: &mut Vec<u8>, part: &Part<'_>, dialect: &Dialect) {
     }
 }
 
-/// Reads a part; `None` at the end mark.
+/// Reads one tagged field of a module value; `None` at the end marker.
 fn read_part<R: Read>(input: &mut Input<R>) -> Result<Option<Part<'static>>> {
     Ok(Some(match input.len()? {
         END => return Ok(None),
@@ -126,7 +126,7 @@ pub(crate) fn load_aux<R: Read>(input: &mut Input<R>) -> Result<ModuleAux> {
     Ok(ModuleAux { name: name_in(id), version: (id & 0x3FF) as u16, parts })
 }
 
-/// Skips the parts of a value.
+/// Skips the tagged fields of a module value.
 pub(crate) fn skip_parts<R: Read>(input: &mut Input<R>) -> Result<()> {
     loop {
         match input.len()? {
@@ -148,7 +148,7 @@ mod tests {
     use ochre_types::value::Value;
 
     #[test]
-    fn dumps_come_back() {
+    fn module_payloads_round_trip() {
         let mut cms = Cms::new(100, 5).unwrap();
         cms.add(b"x", 7).unwrap();
         let dump = |value: &Value| crate::dump(value.into(), &Dialect::REDIS_7_2);
@@ -159,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn ids_have_the_names() {
+    fn a_module_id_encodes_the_name_of_its_type() {
         for known in module_types() {
             assert_eq!(name_in(id_of(known.rdb)), known.rdb.name);
         }
     }
 
     #[test]
-    fn parts_come_back_and_can_be_skipped() {
+    fn module_fields_round_trip_and_can_be_skipped() {
         let parts = [
             Part::Integer(u64::MAX),
             Part::Float(1.5),
@@ -174,10 +174,14 @@ mod tests {
             Part::String(b"12".into()),
         ];
         let mut bytes = Vec::new();
-        parts.iter().for_each(|part| put_part(&mut bytes, part, &Dialect::REDIS_7_2));
+        for part in &parts {
+            put_part(&mut bytes, part, &Dialect::REDIS_7_2);
+        }
         put_len(&mut bytes, END);
         let mut input = Input::of_slice(&bytes);
-        parts.iter().for_each(|part| assert_eq!(&read_part(&mut input).unwrap().unwrap(), part));
+        for part in &parts {
+            assert_eq!(&read_part(&mut input).unwrap().unwrap(), part);
+        }
         let mut input = Input::of_slice(&bytes);
         skip_parts(&mut input).unwrap();
         assert!(input.is_done());

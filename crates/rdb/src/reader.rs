@@ -36,7 +36,7 @@ const SLOTS: u64 = 16_384;
 /// Options for reading an RDB file.
 #[derive(Debug, Clone)]
 pub struct ReadOptions {
-    /// Thresholds for the values' forms.
+    /// Size thresholds that select the values' encodings.
     pub limits: Limits,
     /// Whether to verify the checksum (`rdbchecksum`).
     pub checksum: bool,
@@ -220,7 +220,7 @@ pub fn key_of(bytes: &[u8]) -> Result<Vec<u8>> {
 pub struct Records<'a>(RdbReader<&'a [u8]>);
 
 impl<'a> Records<'a> {
-    /// Creates a decoder for records from a file of this family.
+    /// Creates a decoder for records from a Redis or Valkey file, according to `family`.
     pub fn new(bytes: &'a [u8], family: Family, limits: &Limits) -> Self {
         let options = ReadOptions { limits: *limits, ..ReadOptions::default() };
         Self(RdbReader::over(Input::of_slice(bytes), options, family, 0))
@@ -284,7 +284,8 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// Whether all types of the file's version are known. Another file loads if it has only known ones.
+    /// Whether the file's RDB version is fully supported. A file of another version loads if it
+    /// contains only known types.
     pub fn is_known_version(&self) -> bool {
         is_known_version(self.version) && Family::of_version(self.version) == self.family
     }
@@ -305,7 +306,7 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// The file's family.
+    /// The file's RDB variant: Redis or Valkey.
     pub fn family(&self) -> Family {
         self.family
     }
@@ -515,7 +516,8 @@ impl<R: Read> RdbReader<R> {
         }
         let mut ranges = Vec::new();
         for _ in 0..self.input.count(2)? {
-            let (first, last) = (self.input.len()?, self.input.len()?);
+            let first = self.input.len()?;
+            let last = self.input.len()?;
             if first > last || last >= SLOTS || ranges.len() as u64 >= SLOTS {
                 return Err(BROKEN);
             }

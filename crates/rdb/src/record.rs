@@ -70,7 +70,7 @@ impl ValueRef<'_> {
     }
 }
 
-/// Like [`ValueRef::foreign_to`], for a value that is captured in parts.
+/// Like [`ValueRef::foreign_to`], for a value that a snapshot copies incrementally.
 pub fn head_foreign_to(head: &Head, dialect: &Dialect) -> Option<&'static str> {
     match head {
         Head::Hash { earliest: Some(_), .. } if !dialect.has_field_expiry() => {

@@ -138,7 +138,8 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
     Ok(())
 }
 
-/// Skips a module's value. Fails afterwards if its type is unknown, so the caller may go on.
+/// Skips a module's value. An unknown type fails only after the value is skipped, so the caller can
+/// continue.
 fn module_value<R: Read>(input: &mut Input<R>) -> Result<()> {
     let id = input.len()?;
     module::skip_parts(input)?;

@@ -144,7 +144,8 @@ pub(crate) fn stream(n: u64, limit: BlockLimit) -> Stream {
 
 /// One value of each form and of several sizes.
 pub(crate) fn samples() -> Vec<(&'static str, Value)> {
-    let (limits, small) = (Limits::default(), tiny());
+    let limits = Limits::default();
+    let small = tiny();
     let text = |at: usize| match at % 5 {
         0 => at.to_string().into_bytes(),
         1 => format!("-{at}00000").into_bytes(),
@@ -158,8 +159,11 @@ pub(crate) fn samples() -> Vec<(&'static str, Value)> {
     {
         let page = limits.list_page();
         let mut list = List::new();
-        let (mut set, mut ints) = (Set::Packed(Vec::new(), Named::Small), Set::new());
-        let (mut zset, mut hash, mut soon) = (Zset::new(), Hash::new(), Hash::new());
+        let mut set = Set::Packed(Vec::new(), Named::Small);
+        let mut ints = Set::new();
+        let mut zset = Zset::new();
+        let mut hash = Hash::new();
+        let mut soon = Hash::new();
         for at in 0..count {
             list.push_back(page, &text(at));
             set.add(limits, &[&text(at)[..], b"!"].concat());
@@ -196,14 +200,15 @@ pub(crate) fn samples() -> Vec<(&'static str, Value)> {
 }
 
 #[test]
-fn every_form_in_every_dialect() {
+fn every_encoding_round_trips_in_every_dialect() {
     for (name, value) in samples() {
         let value = ValueRef::from(&value);
         for dialect in DIALECTS.into_iter().flat_map(|d| [d, d.compress(false)]) {
             let payload = dump(value, &dialect);
             let back = restore(&payload, &Limits::default());
             let back = back.unwrap_or_else(|e| panic!("{name} {value:?} {dialect:?}: {e:?}"));
-            let (mut ours, mut theirs) = (facts(loaded(&back)), facts(value));
+            let mut ours = facts(loaded(&back));
+            let mut theirs = facts(value);
             if matches!(value, ValueRef::Stream(_)) && dialect.version() == 10 {
                 // This encoding does not store a consumer's active time.
                 ours.truncate(1);
@@ -217,7 +222,7 @@ fn every_form_in_every_dialect() {
 }
 
 #[test]
-fn types_follow_form_and_dialect() {
+fn the_type_byte_depends_on_encoding_and_dialect() {
     let kinds = |at: Dialect| -> BTreeSet<(u8, u16)> {
         samples()
             .iter()
@@ -286,7 +291,7 @@ fn texts(most: usize) -> impl Strategy<Value = Vec<Vec<u8>>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]
-    fn anything_comes_back(
+    fn random_values_round_trip(
         texts in texts(40),
         scores in prop::collection::vec(any::<f64>(), 40),
         expiries in prop::collection::vec(0..4_u64, 40),
@@ -295,7 +300,8 @@ proptest! {
     ) {
         let limits = if is_tiny { tiny() } else { Limits::default() };
         let mut list = List::new();
-        let (mut zset, mut hash) = (Zset::new(), Hash::new());
+        let mut zset = Zset::new();
+        let mut hash = Hash::new();
         let mut set = Set::for_first(&limits, &texts[0], texts.len());
         for (at, text) in texts.iter().enumerate() {
             list.push_back(limits.list_page(), text);
@@ -320,9 +326,10 @@ proptest! {
 
 /// A set with a long member is not a listpack, so it keeps a score of -0 regardless of load order.
 #[test]
-fn a_score_of_minus_zero_comes_back() {
+fn a_score_of_minus_zero_round_trips() {
     use ochre_types::zset::Entry;
-    let (limits, long) = (Limits::default(), [b'L'; 70]);
+    let limits = Limits::default();
+    let long = [b'L'; 70];
     for other in [-1.0, 1.0] {
         let mut entries = [(&b"e"[..], -0.0), (&long[..], other)];
         entries.sort_by(|a, b| f64::total_cmp(&a.1, &b.1));

@@ -69,7 +69,8 @@ fn rewrite(from: &std::path::Path, to: &std::path::Path, dialect: Dialect) -> (u
     let sink = IoSink(std::io::BufWriter::new(File::create(to).unwrap()));
     let mut writer = RdbWriter::new(sink, dialect, true);
     writer.header(&[]).unwrap();
-    let (mut db, mut keys) = (0, 0);
+    let mut db = 0;
+    let mut keys = 0;
     loop {
         match reader.next_item().unwrap() {
             Item::Aux { name, value } => writer.aux(&name, &value).unwrap(),
@@ -100,7 +101,8 @@ fn there_and_back(peer: &Program, dialect: Dialect, options: &[&str]) {
     fill(&mut client, !matches!(peer, Program::Redis7));
     let before = (client.shown("DEBUG DIGEST"), client.shown("FUNCTION LIST WITHCODE"));
     assert_eq!(client.shown("SAVE"), "OK");
-    let (file, old) = (server.dir().join("dump.rdb"), server.dir().join("old.rdb"));
+    let file = server.dir().join("dump.rdb");
+    let old = server.dir().join("old.rdb");
     fs::rename(&file, &old).unwrap();
     let (keys, family) = rewrite(&old, &file, dialect);
     assert_eq!(family, dialect.family());
@@ -116,14 +118,14 @@ fn there_and_back(peer: &Program, dialect: Dialect, options: &[&str]) {
 }
 
 #[test]
-fn redis_7() {
+fn data_is_compatible_with_redis_7() {
     there_and_back(&Program::Redis7, Dialect::REDIS_7_0, &[]);
     let lfu = ["--maxmemory-policy", "allkeys-lfu", "--rdbcompression", "no"];
     there_and_back(&Program::Redis7, Dialect::REDIS_7_0.compress(false), &lfu);
 }
 
 #[test]
-fn redis_8() {
+fn data_is_compatible_with_redis_8() {
     there_and_back(&Program::Redis8, Dialect::REDIS_8, &[]);
     let lru = ["--maxmemory-policy", "allkeys-lru", "--rdbchecksum", "no"];
     there_and_back(&Program::Redis8, Dialect::REDIS_8, &lru);
@@ -132,6 +134,6 @@ fn redis_8() {
 }
 
 #[test]
-fn valkey_9() {
+fn data_is_compatible_with_valkey_9() {
     there_and_back(&Program::Valkey9, Dialect::VALKEY_9, &[]);
 }

@@ -3,21 +3,23 @@
 
 use std::time::Duration;
 
-/// The time between two attempts.
+/// The usual time between two attempts to connect to the primary.
 pub const RETRY: Duration = Duration::from_secs(1);
-/// The time between the first attempts after a link has ended. A primary that restarts with less
-/// data takes writes until it hears from a replica, and those are lost.
+/// The time between the first reconnection attempts. It is short because a primary that restarts
+/// with less data accepts writes until a replica reconnects, and those writes are lost.
 const EAGER_RETRY: Duration = Duration::from_millis(250);
 const EAGER_ATTEMPTS: u32 = 20;
-/// The longest pause after a snapshot that cannot be loaded. Each attempt costs the primary one.
+/// Maximum retry delay after a snapshot that cannot be loaded. Each attempt costs the primary
+/// another snapshot.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// The shortest life of a link after which the next attempt follows at once.
+/// Minimum time that a replication link must have lasted for the replica to reconnect without
+/// delay.
 const SETTLED: Duration = Duration::from_millis(100);
 
-/// The way in which an attempt has ended.
+/// The outcome of one attempt to replicate from the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// The stream was followed. The whole attempt has taken this long.
+    /// The replica has applied the primary's stream. Holds the duration of the whole attempt.
     Linked(Duration),
     /// No connection was made.
     Unreachable,
@@ -27,7 +29,7 @@ pub enum Ending {
     Failed,
 }
 
-/// The state for one primary. A new primary gets a new one.
+/// A replica's reconnection state for one primary. It begins anew when the primary changes.
 #[derive(Debug)]
 pub struct Follower {
     has_its_data: bool,
@@ -36,13 +38,14 @@ pub struct Follower {
 }
 
 impl Follower {
+    /// Creates the state for a new primary.
     /// `is_from_start` says that the server has started as a replica of this primary.
     pub fn new(is_from_start: bool) -> Self {
         Self { has_its_data: is_from_start, backoff: RETRY, eager_attempts: 0 }
     }
 
-    /// Whether the data has come from this primary. Only then can that primary have lost it. A server
-    /// that is told to follow another one has no claim against it.
+    /// Whether the replica's data has come from this primary. Only then does a replica that is
+    /// ahead show that the primary has lost writes.
     pub fn has_its_data(&self) -> bool {
         self.has_its_data
     }
@@ -73,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unreadable_snapshots_are_asked_for_less_and_less_until_a_link_works() {
+    fn retries_after_unreadable_snapshots_back_off_until_a_sync_succeeds() {
         let mut follower = Follower::new(false);
         let pauses = [Ending::Unreadable; 11].map(|it| follower.pause_after(it).as_secs());
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);

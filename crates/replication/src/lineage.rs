@@ -18,9 +18,10 @@ use std::fmt;
 
 /// The length of a replication ID.
 const ID_LENGTH: usize = 40;
-/// The most earlier histories. The text must fit a note in an AOF, which Redis limits to 1 KB.
+/// Maximum number of ancestors in a lineage. The lineage's text must fit an AOF annotation, which
+/// Redis limits to 1 KB.
 const ANCESTORS_MAX: usize = 12;
-/// The bytes that an unlogged change counts for, where amounts of writes are compared.
+/// The assumed size of an unlogged change in bytes, for comparing amounts of writes.
 const CHANGE_BYTES: u64 = 64;
 
 /// Whether a text has the form of a replication ID.
@@ -28,10 +29,10 @@ pub fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// A place in a history. A server without replicas or an AOF keeps no log, and has no offsets.
+/// A position in a history. A server without replicas or an AOF keeps no log, and has no offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Point {
-    /// The place after so many changes, before the log was switched on.
+    /// The number of changes so far, before the log was switched on.
     Unlogged(u64),
     /// A replication offset.
     Logged(u64),
@@ -64,23 +65,23 @@ impl fmt::Display for Point {
 pub struct Segment {
     /// The replication ID.
     pub id: String,
-    /// The place up to which the data set has followed it.
+    /// The position up to which the data set has followed this history.
     pub end: Point,
 }
 
 /// The provable relation of one data set to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
-    /// The other one has all of its writes.
+    /// The other data set has all writes of this one.
     Behind,
     /// This data set has all writes of the other one, and more.
     Ahead,
-    /// Each may have writes that the other lacks.
+    /// Each data set may have writes that the other lacks.
     Unknown,
 }
 
 impl Relation {
-    /// The word for it in the handshake and in the log.
+    /// The name of the relation in the handshake and in the log.
     pub fn name(self) -> &'static str {
         match self {
             Self::Behind => "behind",
@@ -95,14 +96,14 @@ impl Relation {
     }
 }
 
-/// The descent of a data set.
+/// The replication histories that a data set has gone through, and its last write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
     /// The present history.
     pub current: Segment,
     /// The earlier histories, the newest first.
     pub ancestors: Vec<Segment>,
-    /// The place after its last write. PINGs and messages move the offset, but are no writes.
+    /// The position after the last write. PINGs and messages move the offset, but are no writes.
     pub last_write: Point,
     /// The number of changes before the log was switched on.
     pub unlogged: u64,
@@ -111,7 +112,8 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The lineage of data of which only the place is known. All before it counts as written.
+    /// The lineage of data of which only the replication ID and position are known. Everything
+    /// before `end` counts as writes.
     pub fn at(id: String, end: Point) -> Self {
         let unlogged = match end {
             Point::Unlogged(changes) => changes,
@@ -130,7 +132,7 @@ impl Lineage {
         std::iter::once(&self.current).chain(&self.ancestors)
     }
 
-    /// Ends the current history, and begins `id` at the same place.
+    /// Ends the current history, and begins the history `id` at the same position.
     pub fn fork(&mut self, id: String) {
         let next = Segment { id, end: self.current.end };
         self.ancestors.insert(0, std::mem::replace(&mut self.current, next));
@@ -141,11 +143,13 @@ impl Lineage {
         }
     }
 
-    /// Sets the end of the current history. No other place lies after it.
+    /// Sets the end of the current history. No other position in the lineage lies after `end`.
     pub fn end_at(&mut self, end: Point) {
         self.current.end = end;
         self.last_write = self.last_write.min(end);
-        self.ancestors.iter_mut().for_each(|ancestor| ancestor.end = ancestor.end.min(end));
+        for ancestor in &mut self.ancestors {
+            ancestor.end = ancestor.end.min(end);
+        }
     }
 
     /// Whether this data set has gone through `offset` of the history `id`.
@@ -266,7 +270,9 @@ mod tests {
     #[test]
     fn restarts_in_a_loop_do_not_push_out_the_history_with_the_writes() {
         let mut primary = Lineage::at(id(0), Point::Logged(1 << 62));
-        (1..100).for_each(|number| primary.fork(id(number)));
+        for number in 1..100 {
+            primary.fork(id(number));
+        }
         let replica = Lineage::at(id(0), Point::Logged((1 << 62) + 1));
         assert_eq!(replica.compare(&primary), Relation::Ahead);
         assert!(primary.to_string().len() < 900);

@@ -56,7 +56,7 @@ pub struct Introduction {
     pub takes_over: bool,
     /// The lineage of the replica's data.
     pub lineage: Option<Lineage>,
-    /// The replica would wait for a failover if it is ahead.
+    /// The replica would wait for a failover if its data is ahead of the primary's.
     pub holds_out: bool,
     /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
@@ -67,9 +67,9 @@ pub struct Introduction {
 pub struct Progress {
     /// The offset up to which all writes are applied.
     pub applied: u64,
-    /// The offset up to which they are on the disk, if there is an AOF.
+    /// The offset up to which all writes are on the disk, if there is an AOF.
     pub synced: Option<u64>,
-    /// A write has failed, so these offsets will not rise.
+    /// A replicated write has failed, so the acknowledged offsets will not rise.
     pub has_diverged: bool,
 }
 
@@ -207,7 +207,8 @@ pub struct Link {
     who: Introduction,
     phase: Phase,
     heard_ms: i64,
-    /// Bytes that the last call has left unconsumed. They are no sign of life when they come again.
+    /// Bytes that the last call has left unconsumed. When they are passed again, they do not count
+    /// as activity of the primary.
     held: usize,
     acked_ms: i64,
     /// Time of the last keepalive newline.
@@ -269,10 +270,7 @@ impl Link {
                 let Some((line, consumed)) = line(bytes)? else {
                     return Ok(Received { consumed: 0, event: None });
                 };
-                let event = match line.is_empty() {
-                    true => None,
-                    false => self.answer(step, line, out)?,
-                };
+                let event = if line.is_empty() { None } else { self.answer(step, line, out)? };
                 Ok(Received { consumed, event })
             }
             Phase::Announced => self.announced(bytes),
@@ -338,14 +336,17 @@ impl Link {
             Step::Port | Step::Ip => self.phase = Phase::Greeting(Step::Capa),
             Step::Capa => self.phase = Phase::Greeting(Step::Version),
             Step::Version => {
+                // PSYNC names the first byte that is wanted. `? -1` asks for a full sync.
                 let (id, next) = match &self.who.resume {
                     Some((id, offset)) => (id.clone(), (offset + 1).to_string()),
                     None => ("?".to_owned(), "-1".to_owned()),
                 };
-                let (id, next) = (id.as_bytes(), next.as_bytes());
-                match self.who.takes_over {
-                    true => request(out, &[b"PSYNC", id, next, b"FAILOVER"]),
-                    false => request(out, &[b"PSYNC", id, next]),
+                let id = id.as_bytes();
+                let next = next.as_bytes();
+                if self.who.takes_over {
+                    request(out, &[b"PSYNC", id, next, b"FAILOVER"]);
+                } else {
+                    request(out, &[b"PSYNC", id, next]);
                 }
                 self.phase = Phase::Greeting(Step::Psync);
             }
@@ -389,9 +390,10 @@ impl Link {
         let mut words = text.split(' ');
         match words.next() {
             Some("+FULLRESYNC") => {
-                let id = words.next().filter(|id| is_id(id));
-                let offset = words.next().and_then(|offset| parse_u64(offset.as_bytes()));
-                let (Some(id), Some(offset)) = (id, offset) else {
+                let Some(id) = words.next().filter(|id| is_id(id)) else {
+                    return Err(Failure::Nonsense(text));
+                };
+                let Some(offset) = words.next().and_then(|word| parse_u64(word.as_bytes())) else {
                     return Err(Failure::Nonsense(text));
                 };
                 self.phase = Phase::Announced;
@@ -436,7 +438,7 @@ impl Link {
         }
     }
 
-    /// Tells the primary how far the replica is.
+    /// Sends REPLCONF ACK with the replica's offsets.
     pub fn acknowledge(&mut self, progress: Progress, now_ms: i64, out: &mut Vec<u8>) {
         if !self.is_streaming() {
             return;

@@ -61,7 +61,8 @@ impl Payload {
         self.given
     }
 
-    /// Whether the primary waits for a first acknowledgement before it sends its stream.
+    /// Whether the RDB ends with an EOF marker. The primary then waits for a first acknowledgement
+    /// before it sends its stream.
     pub fn is_marked(&self) -> bool {
         matches!(self.end, End::Mark(_))
     }
@@ -77,11 +78,13 @@ impl Payload {
             End::Mark(mark) => match find(bytes, mark) {
                 Some(at) => Part { data: at, consumed: at + MARK, is_last: true },
                 None => {
+                    // The last bytes may be the start of the marker.
                     let data = bytes.len().saturating_sub(MARK - 1);
                     Part { data, consumed: data, is_last: false }
                 }
             },
         };
+        debug_assert!(part.data <= part.consumed && part.consumed <= bytes.len());
         self.given += part.data as u64;
         part
     }
@@ -106,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_announce_nothing_are_refused() {
+    fn an_invalid_payload_header_is_refused() {
         for line in [&b""[..], b"x", b"-1", b"EOF:", b"EOF:short", b"99999999999999999999"] {
             assert_eq!(Payload::announced(line), None, "{line:?}");
         }
@@ -114,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_found_however_the_bytes_are_cut() {
+    fn the_eof_marker_is_found_across_reads() {
         let mark: Vec<u8> = (0..40).map(|n| b'a' + n % 26).collect();
         let line = [b"EOF:", &mark[..]].concat();
         // The data contains prefixes of the marker.
@@ -123,7 +126,8 @@ mod tests {
         for first in 0..all.len() {
             for second in first..all.len() {
                 let mut payload = Payload::announced(&line).unwrap();
-                let (mut held, mut out) = (Vec::new(), Vec::new());
+                let mut held = Vec::new();
+                let mut out = Vec::new();
                 let mut rest = None;
                 for piece in [&all[..first], &all[first..second], &all[second..]] {
                     held.extend_from_slice(piece);

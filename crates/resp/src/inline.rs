@@ -56,7 +56,9 @@ enum Quote {
 
 /// Unquotes the word at `start` in place. Returns its new length and the index after it.
 fn word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
-    let (mut read, mut write, mut quote) = (start, start, Quote::None);
+    let mut read = start;
+    let mut write = start;
+    let mut quote = Quote::None;
     loop {
         let Some(&byte) = line.get(read) else {
             return match quote {
@@ -131,7 +133,7 @@ mod tests {
 
     /// Each line was sent to redis-server 7.0.15.
     #[test]
-    fn words_as_the_peer_reads_them() {
+    fn lines_are_split_as_in_redis() {
         for (line, words) in [
             (&b""[..], Some(&[][..])),
             (b" \t ", Some(&[])),
@@ -160,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn quoted_words_come_back(
+        fn quoted_words_round_trip(
             words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..12), 0..6),
         ) {
             let mut line = Vec::new();

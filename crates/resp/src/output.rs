@@ -26,7 +26,7 @@ pub struct Output {
     blob_sent: usize,
     /// Bytes of all blobs, less `blob_sent`.
     blob_bytes: usize,
-    /// The list `blobs`, without the strings.
+    /// The memory of the list `blobs`, without the strings.
     list_size: Uncounted,
 }
 
@@ -85,7 +85,9 @@ impl Output {
 
     /// Fills `into` with the first pending parts, and returns the count.
     pub fn gather<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
-        let (mut count, mut at, mut blob_from) = (0, self.sent, self.blob_sent);
+        let mut count = 0;
+        let mut at = self.sent;
+        let mut blob_from = self.blob_sent;
         let mut add = |bytes: &'a [u8]| {
             if !bytes.is_empty() && count < into.len() {
                 into[count] = IoSlice::new(bytes);
@@ -95,7 +97,8 @@ impl Output {
         for (position, blob) in &self.blobs {
             add(&self.buffer[at..*position]);
             add(&blob[blob_from..]);
-            (at, blob_from) = (*position, 0);
+            at = *position;
+            blob_from = 0;
         }
         add(&self.buffer[at..]);
         count
@@ -123,6 +126,7 @@ impl Output {
             self.blobs.pop_front();
         }
         self.sent += bytes;
+        debug_assert!(self.sent <= self.buffer.len(), "more was written than was pending");
         if self.sent == self.buffer.len() {
             self.buffer.clear();
             self.sent = 0;

@@ -369,7 +369,8 @@ mod tests {
     /// Feeds `stream` in pieces of `piece` bytes and returns all replies.
     fn feed(stream: &[u8], piece: usize) -> Result<Vec<Value>, ReplyError> {
         let mut parser = ReplyParser::default();
-        let (mut buf, mut values) = (Vec::new(), Vec::new());
+        let mut buf = Vec::new();
+        let mut values = Vec::new();
         for piece in stream.chunks(piece) {
             buf.extend_from_slice(piece);
             loop {
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type() {
+    fn every_reply_type_is_parsed() {
         let text = b"+OK\r\n-ERR x\r\n:-5\r\n$2\r\nhi\r\n$-1\r\n*-1\r\n_\r\n,1.5\r\n,inf\r\n#t\r\n\
             (123\r\n=7\r\ntxt:abc\r\n!3\r\nERR\r\n%1\r\n+k\r\n*2\r\n:1\r\n~0\r\n|1\r\n+a\r\n:1\r\n>1\r\n+x\r\n";
         let bulk = |s: &str| s.as_bytes().to_vec();
@@ -470,11 +471,15 @@ mod tests {
             Value::Verbatim { format, text } => reply.verbatim(*format, text),
             Value::Array(items) => {
                 reply.array(items.len());
-                items.iter().for_each(|i| write(i, reply));
+                for i in items {
+                    write(i, reply);
+                }
             }
             Value::Set(items) => {
                 let mark = reply.deferred();
-                items.iter().for_each(|i| write(i, reply));
+                for i in items {
+                    write(i, reply);
+                }
                 reply.finish_set(mark, items.len());
             }
             Value::Map(pairs) => {
@@ -493,12 +498,12 @@ mod tests {
         fn replies_round_trip(values in prop::collection::vec(value(), 1..4), piece in 1usize..50) {
             let mut out = Vec::new();
             let mut reply = Reply::new(&mut out, Protocol::Resp3);
-            values.iter().for_each(|v| write(v, &mut reply));
+            for v in &values { write(v, &mut reply); }
             prop_assert_eq!(feed(&out, piece), Ok(values));
         }
 
         #[test]
-        fn noise_never_panics(
+        fn random_input_never_panics(
             stream in prop::collection::vec(prop::sample::select(&b"*$%|=!#(,_~>+-:01239txt\r\n"[..]), 0..80),
             piece in 1usize..9,
         ) {

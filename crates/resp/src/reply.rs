@@ -76,8 +76,9 @@ impl<'a> Reply<'a> {
         self
     }
 
-    /// Counts a step of a read. Returns whether the reply will be discarded, so that a loop should end:
-    /// it has reached its limit, or the read has stopped ([`token`]).
+    /// Whether the reply will be discarded, because it has reached its limit or the read command
+    /// was stopped ([`token`]). The caller's loop should then end. Each call counts as a step of
+    /// the command.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.out.len() >= self.limit || !token::goes_on(1)
@@ -95,7 +96,8 @@ impl<'a> Reply<'a> {
             && (self.out.capacity() - self.out.len() >= bytes || self.grow(bytes))
     }
 
-    /// The reply of a read grows only within the command's budget. That of a write must be complete.
+    /// Grows the buffer by at least `bytes`. Returns false if that exceeds a read command's memory
+    /// budget. The reply of a write command always grows, because it must be complete.
     #[inline(never)]
     fn grow(&mut self, bytes: usize) -> bool {
         let mut spare = self.out.capacity();
@@ -103,6 +105,7 @@ impl<'a> Reply<'a> {
             self.out.reserve(bytes);
             return true;
         }
+        // The budget does not allow doubling. Take as much spare room as still fits.
         while spare > 0 && !token::has_room(bytes + spare) {
             spare /= 2;
         }
@@ -369,8 +372,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Starts an aggregate whose length is not known yet. Nothing may be truncated or moved before
-    /// the mark until it is finished.
+    /// Starts an aggregate whose length is not known yet. Until it is finished, nothing before its
+    /// placeholder may be truncated or moved.
     pub fn deferred(&mut self) -> Deferred {
         let at = self.out.len();
         self.raw(DEFERRED_HEADER);
@@ -447,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_in_both_protocols() {
+    fn each_reply_type_is_encoded_for_both_protocols() {
         check(|r| r.ok(), "+OK\r\n", "+OK\r\n");
         check(|r| r.status("a\r\nb"), "+a  b\r\n", "+a  b\r\n");
         check(|r| r.error("ERR no\n"), "-ERR no \r\n", "-ERR no \r\n");
@@ -467,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_of_every_length() {
+    fn integers_of_every_length_are_encoded() {
         for n in [0, 1, 9, 10, -1, 12345, i64::MAX, i64::MIN] {
             assert_eq!(written(Protocol::Resp2, |r| r.integer(n)), format!(":{n}\r\n"));
         }
@@ -475,7 +478,7 @@ mod tests {
 
     /// A deferred header grows in place, nested ones included.
     #[test]
-    fn deferred_lengths() {
+    fn a_deferred_header_gets_its_final_length() {
         for count in [0usize, 1, 9, 10, 999, 1000] {
             let text = written(Protocol::Resp3, |r| {
                 let outer = r.deferred();

@@ -256,6 +256,7 @@ impl Parser {
     /// Reads arguments until the command is complete or the bytes end.
     #[inline]
     fn bulks(&mut self, buf: &[u8], limits: &Limits, args: &mut Args) -> Parsed {
+        debug_assert!(self.left > 0, "a command is in progress");
         let mut at = self.at;
         let mut left = self.left;
         let wanted = loop {
@@ -270,6 +271,7 @@ impl Parser {
                     Err(error) => return Parsed::Error(error),
                 },
             };
+            // The CRLF after the argument is skipped unread, as in Redis.
             let after = at + len + 2;
             if after > buf.len() {
                 self.bulk = Some(len as u32);
@@ -379,7 +381,9 @@ pub fn short_command(buf: &[u8], at: usize, args: &mut Vec<ArgRange>) -> Option<
 fn short_line(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     // Five bytes are always available here if the command is complete.
     let &[first, tens, ones, end, last] = buf.get(at..)?.first_chunk()?;
-    let (tens, digit) = (tens.wrapping_sub(b'0'), ones.wrapping_sub(b'0'));
+    // A byte below `0` wraps around, so one comparison with 9 tests for a digit.
+    let tens = tens.wrapping_sub(b'0');
+    let digit = ones.wrapping_sub(b'0');
     if first != kind || tens > 9 {
         None
     } else if (ones, end) == (b'\r', b'\n') {

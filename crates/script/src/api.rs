@@ -69,7 +69,8 @@ pub(crate) fn natives<H: Host>(
 ) -> Result<Table> {
     let table = lua.create_table()?;
     for (name, raises) in [("call", true), ("pcall", false)] {
-        let (state, fields) = (Rc::clone(shared), Rc::clone(names));
+        let state = Rc::clone(shared);
+        let fields = Rc::clone(names);
         let f = lua.create_function(move |lua, args: MultiValue| {
             call(lua, &state, &fields, &args, raises)
         })?;
@@ -139,7 +140,7 @@ fn raised(lua: &Lua, names: &Names, fault: Fault) -> Result<Value> {
         Fault::Reply { mut text, counted } => {
             // A command's error reply is already worded correctly.
             if !counted {
-                text = wording::of_bytes(names.compat, &text);
+                text = wording::reword_bytes(names.compat, &text);
             }
             let table = lua.create_table_with_capacity(0, 4)?;
             table.raw_set(&names.err, lua.create_string(text)?)?;
@@ -371,7 +372,8 @@ fn random<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checke
 
 /// Implements `loadstring`. Returns a function that shares the caller's globals, or nil and the
 /// error.
-fn compile(lua: &Lua, (code, name): (LuaString, LuaString)) -> Result<(Option<Function>, Value)> {
+fn compile(lua: &Lua, args: (LuaString, LuaString)) -> Result<(Option<Function>, Value)> {
+    let (code, name) = args;
     match source::compile(lua, &code.as_bytes(), &name.to_string_lossy()) {
         Ok(function) => Ok((Some(function), Value::Nil)),
         Err(text) => Ok((None, Value::String(lua.create_string(text)?))),
@@ -380,8 +382,10 @@ fn compile(lua: &Lua, (code, name): (LuaString, LuaString)) -> Result<(Option<Fu
 
 /// Implements plain `string.find` for long strings. Returns the zero-based offset of the first
 /// match.
-fn find(_: &Lua, (text, what, from): (LuaString, LuaString, usize)) -> Result<Option<usize>> {
-    let (text, what) = (text.as_bytes(), what.as_bytes());
+fn find(_: &Lua, args: (LuaString, LuaString, usize)) -> Result<Option<usize>> {
+    let (text, what, from) = args;
+    let text = text.as_bytes();
+    let what = what.as_bytes();
     luau::add_steps(text.len() / STEP_BYTES);
     let rest = text.get(from..).unwrap_or_default();
     Ok(memchr::memmem::find(rest, &what).map(|at| from + at))
@@ -390,13 +394,21 @@ fn find(_: &Lua, (text, what, from): (LuaString, LuaString, usize)) -> Result<Op
 /// The prelude's chunk name in error positions.
 pub(crate) const PRELUDE: &str = "=ochre";
 
-/// The kind, source and line of a stack frame.
-fn frame(lua: &Lua, level: usize) -> Option<(&'static str, String, i64)> {
+/// A frame of the Lua stack.
+struct Frame {
+    is_native: bool,
+    /// The name of the chunk.
+    source: String,
+    /// The current line; -1 if it is unknown.
+    line: i64,
+}
+
+fn frame(lua: &Lua, level: usize) -> Option<Frame> {
     lua.inspect_stack(level, |debug| {
         let source = debug.source();
         let name = source.source.map(|text| text.into_owned()).unwrap_or_default();
         let line = debug.current_line().map_or(-1, |line| line as i64);
-        (source.what, name, line)
+        Frame { is_native: source.what == "C", source: name, line }
     })
 }
 
@@ -405,11 +417,13 @@ fn frame(lua: &Lua, level: usize) -> Option<(&'static str, String, i64)> {
 fn position(lua: &Lua) -> (Option<String>, Option<i64>) {
     // Level 0 is this function, 1 is the handler, and 2 is the function that raised the error.
     let mut level = 2;
-    let mut native = false;
+    let mut has_skipped = false;
     loop {
-        let Some((what, source, line)) = frame(lua, level) else { return (None, None) };
-        if source == PRELUDE || (what == "C" && !native) {
-            native = true;
+        let Some(Frame { is_native, source, line }) = frame(lua, level) else {
+            return (None, None);
+        };
+        if source == PRELUDE || (is_native && !has_skipped) {
+            has_skipped = true;
             level += 1;
             continue;
         }
@@ -420,8 +434,8 @@ fn position(lua: &Lua) -> (Option<String>, Option<i64>) {
 /// The position of an interrupted script: its innermost frame outside native and prelude code.
 pub(crate) fn interrupted(lua: &Lua) -> (String, i64) {
     let mut level = 0;
-    while let Some((what, source, line)) = frame(lua, level) {
-        if what != "C" && source != PRELUDE {
+    while let Some(Frame { is_native, source, line }) = frame(lua, level) {
+        if !is_native && source != PRELUDE {
             return (source, line);
         }
         level += 1;
@@ -436,18 +450,16 @@ fn worded(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
         let digits = rest.iter().take_while(|b| b.is_ascii_digit()).count();
         rest[digits..].strip_prefix(b": ")
     });
-    let Some(rest) = named else { return wording::of_luau(text) };
+    let Some(rest) = named else { return wording::reword_luau_error(text) };
     let (source, line) = interrupted(lua);
     let place = format!("{}:{line}: ", source.trim_start_matches(['@', '=']));
-    let rest = wording::of_luau(rest).unwrap_or_else(|| rest.to_vec());
+    let rest = wording::reword_luau_error(rest).unwrap_or_else(|| rest.to_vec());
     Some([place.as_bytes(), rest.as_slice()].concat())
 }
 
 /// Validates a function's name and flags.
-fn check_function(
-    _: &Lua,
-    (name, flags): (LuaString, Option<Table>),
-) -> Result<Option<&'static str>> {
+fn check_function(_: &Lua, args: (LuaString, Option<Table>)) -> Result<Option<&'static str>> {
+    let (name, flags) = args;
     if !crate::shebang::is_name(&name.as_bytes()) {
         return Ok(Some(crate::shebang::BAD_NAME));
     }

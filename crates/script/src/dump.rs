@@ -190,12 +190,12 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_checksum_of_the_polynomials_author() {
+    fn the_checksum_equals_the_reference_value() {
         assert_eq!(crc64(b"123456789"), 0xE9C6_D914_C4B8_D9CA);
     }
 
     #[test]
-    fn what_is_broken_is_refused() {
+    fn a_damaged_dump_is_refused() {
         assert_eq!(decode(b""), Err(Error::Checksum));
         let mut payload = encode([&b"#!lua name=x\n"[..]]);
         assert_eq!(decode(&payload), Ok(vec![b"#!lua name=x\n".to_vec()]));
@@ -217,13 +217,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn libraries_come_back(codes in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..4)) {
+        fn libraries_survive_a_dump_and_restore(codes in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..4)) {
             let payload = encode(codes.iter().map(Vec::as_slice));
             prop_assert_eq!(decode(&payload), Ok(codes));
         }
 
         #[test]
-        fn noise_never_panics(mut body in prop::collection::vec(any::<u8>(), 0..60)) {
+        fn random_input_never_panics(mut body in prop::collection::vec(any::<u8>(), 0..60)) {
             body.insert(0, FUNCTION2);
             body.extend_from_slice(&VERSION.to_le_bytes());
             let sum = crc64(&body);

@@ -12,6 +12,7 @@ use crate::lua::{Native, int, lower, number, results};
 /// Converts a number to 32 bits by adding a bias and taking the low mantissa bits. Above 2^51 the
 /// result is inexact, but matches Redis and Valkey.
 fn bits(n: f64) -> u32 {
+    // 2^52 + 2^51: in the sum, the lowest bit of the mantissa has the value 1.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
     (n + SHIFT).to_bits() as u32
 }

@@ -265,7 +265,8 @@ impl Encoder<'_> {
         {
             return Ok(Some(table.raw_len()));
         }
-        let (mut max, mut items) = (0f64, 0f64);
+        let mut max = 0f64;
+        let mut items = 0f64;
         for pair in table.pairs::<Value, Value>() {
             let (key, _) = pair.map_err(broken)?;
             match key {

@@ -136,7 +136,9 @@ fn pack_int(n: i64, out: &mut Vec<u8>) {
 }
 
 fn pack_table(table: &Table, out: &mut Vec<u8>, work: &mut Work<'_>, depth: usize) -> Native<()> {
-    let (mut count, mut highest, mut array) = (0usize, 0usize, true);
+    let mut count = 0usize;
+    let mut highest = 0usize;
+    let mut array = true;
     for pair in table.pairs::<Value, Value>() {
         let (key, _) = pair.map_err(broken)?;
         count += 1;

@@ -187,10 +187,11 @@ fn parse_number(text: &[u8]) -> Option<f64> {
     if let Some(hex) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
         return u64::from_str_radix(hex, 16).ok().map(|n| sign * n as f64);
     }
-    digits
-        .starts_with(|c: char| c.is_ascii_digit() || c == '.')
-        .then(|| digits.parse().ok())?
-        .map(|n: f64| sign * n)
+    // Rust's parser would also accept `inf`, `nan` and a second sign.
+    if !digits.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
+        return None;
+    }
+    Some(sign * digits.parse::<f64>().ok()?)
 }
 
 /// Reads an integer argument like `luaL_checkint`, truncated to 32 bits.
@@ -255,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_as_c_writes_them() {
+    fn numbers_are_formatted_as_in_c() {
         for (value, precision, text) in [
             (0.1, 17, "0.10000000000000001"),
             (0.1, 14, "0.1"),
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_as_lua_reads_them() {
+    fn numbers_are_parsed_as_in_lua() {
         for (text, value) in [
             ("3", Some(3.0)),
             (" 0x10 ", Some(16.0)),

@@ -87,7 +87,7 @@ type Interrupt = unsafe extern "C-unwind" fn(*mut lua_State, c_int);
 thread_local! {
     /// Steps since the last check. A thread runs one script at a time.
     static STEPS: Cell<u32> = const { Cell::new(0) };
-    /// The interrupt function of the Rust interface.
+    /// The interrupt callback that `mlua` has installed.
     static LOOK: Cell<Option<Interrupt>> = const { Cell::new(None) };
 }
 

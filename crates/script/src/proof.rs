@@ -78,7 +78,8 @@ pub fn confined_functions(code: &[u8], lookup: Lookup<'_, '_>) -> BTreeSet<Strin
         .collect()
 }
 
-/// The function behind a registered callback, if the library has no other way to call it.
+/// The function behind a registered callback; `None` if the library could also call it in another
+/// way.
 fn private(facts: &Facts<'_>, callback: Value<'_>) -> Option<FunctionId> {
     let value = match callback {
         Value::Variable(variable) => facts.unshared(variable)?,
@@ -133,12 +134,10 @@ fn keys_are_declared(
     arguments: &[Value<'_>],
     is_key: &dyn Fn(&Value<'_>) -> bool,
 ) -> bool {
-    let (Begin::Index(first), Find::Range { last, step, limit }) = (keys.begin, keys.find) else {
-        return false;
-    };
-    let (Ok(first), Ok(step)) = (usize::try_from(first), usize::try_from(step)) else {
-        return false;
-    };
+    let Begin::Index(first) = keys.begin else { return false };
+    let Find::Range { last, step, limit } = keys.find else { return false };
+    let Ok(first) = usize::try_from(first) else { return false };
+    let Ok(step) = usize::try_from(step) else { return false };
     if keys.flags.intersects(KeyFlags::INCOMPLETE) || limit > 1 || step == 0 || last < -1 {
         return false;
     }

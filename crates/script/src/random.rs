@@ -39,7 +39,7 @@ mod tests {
     use super::Random;
 
     #[test]
-    fn the_peers_sequences() {
+    fn the_sequence_equals_that_of_redis() {
         let mut random = Random::unseeded();
         let draws: Vec<f64> = (0..3).map(|_| (random.next() * 1e6).floor() + 1.0).collect();
         assert_eq!(draws, [396_465.0, 840_486.0, 353_337.0]);

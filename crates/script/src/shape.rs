@@ -13,22 +13,22 @@
 
 use crate::tokens::{self, Token};
 
-/// Most levels inside each other, as in Lua 5.1.
+/// Maximum number of nested syntax levels, as in Lua 5.1.
 const LEVELS_MAX: usize = 200;
-/// The greatest depth. Luau allows one chain of about this length.
+/// Maximum depth of the syntax tree. Luau allows one chain of operators of about this length.
 const DEPTH_MAX: usize = 1200;
 
 const TOO_DEEP: &str = "chunk has too many syntax levels";
 
 #[derive(Debug, Default)]
 struct Level {
-    /// The operators and suffixes of the present expression.
+    /// Number of operators and suffixes in the current expression.
     chain: usize,
     /// The depth of the deepest level inside the present expression.
     inner: usize,
     /// The depth of the deepest expression that has ended.
     deepest: usize,
-    /// Each `elseif` is a node below the one before.
+    /// Number of `elseif` branches. Each nests one node deeper than the one before.
     branches: usize,
     /// The level is a bracket, so it holds no statements.
     is_bracket: bool,
@@ -129,7 +129,8 @@ fn close(level: &mut Level, outer: &mut Vec<Level>) {
     }
 }
 
-/// The next token. A byte that Lua 5.1 does not know counts as an operator, and Luau judges it.
+/// Takes the next token. A byte that is invalid in Lua 5.1 counts as an operator, and is left for
+/// Luau to check.
 fn next<'a>(code: &mut &'a [u8]) -> Result<Option<Token<'a>>, &'static str> {
     if let Some(token) = tokens::next(code) {
         return Ok(token);
@@ -152,7 +153,7 @@ enum Class {
     Separates,
     Operator,
     Name,
-    /// A string after a value is a call.
+    /// A literal. A string literal after a value is a function call.
     Literal,
 }
 

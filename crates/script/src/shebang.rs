@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts() {
+    fn a_scripts_shebang_gives_its_flags() {
         assert_eq!(script(b"return 1"), Ok((None, &b"return 1"[..])));
         assert_eq!(script(b"#!lua\nreturn 1"), Ok((Some(Flags(0)), &b"\nreturn 1"[..])));
         let (flags, _) = script(b"#!lua  flags=no-writes,allow-oom\nx").unwrap();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn libraries() {
+    fn a_librarys_shebang_gives_its_name() {
         assert_eq!(library(b"#!LUA name=l_1\nx"), Ok(("l_1".to_owned(), &b"\nx"[..])));
         for (text, error) in [
             (&b"x"[..], "ERR Missing library metadata"),

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_and_zero_bytes() {
+    fn escapes_and_zero_bytes_are_rewritten_for_luau() {
         for (code, expected) in [
             ("return 'a'", Some("return 'a'")),
             (r"return '\x41\\x\65'", Some(r"return 'x41\\x\65'")),

@@ -18,7 +18,8 @@ use crate::shebang::Flags;
 /// Maximum scripts cached by EVAL, as in Redis 7.4 and Valkey.
 pub const EVAL_MAX: usize = 500;
 
-/// Most bytes in the sources of those scripts. The newest one is kept whatever its size.
+/// Maximum total source bytes of the scripts cached by EVAL. The newest script is kept whatever its
+/// size.
 const EVAL_BYTES_MAX: usize = 64 << 20;
 
 /// A script's SHA1, as 40 hexadecimal digits.
@@ -79,12 +80,12 @@ impl Scripts {
 
     fn make_room(&mut self, keep: &Sha) {
         loop {
-            let passing = || self.by_sha.values().filter(|s| !s.loaded.load(Ordering::Relaxed));
-            let bytes: usize = passing().map(|script| script.source.len()).sum();
-            if passing().count() <= EVAL_MAX && bytes <= EVAL_BYTES_MAX {
+            let evictable = || self.by_sha.values().filter(|s| !s.loaded.load(Ordering::Relaxed));
+            let bytes: usize = evictable().map(|script| script.source.len()).sum();
+            if evictable().count() <= EVAL_MAX && bytes <= EVAL_BYTES_MAX {
                 return;
             }
-            let oldest = passing()
+            let oldest = evictable()
                 .filter(|script| script.sha != *keep)
                 .min_by_key(|script| (script.used.load(Ordering::Relaxed), script.sha))
                 .map(|script| script.sha);
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_that_eval_brought_make_room() {
+    fn scripts_cached_by_eval_are_evicted() {
         let mut scripts = Scripts::default();
         let kept = scripts.add(script(0, true));
         let first = scripts.add(script(1, false));

@@ -89,7 +89,8 @@ fn number_len(text: &[u8]) -> usize {
 
 fn short_string(text: &[u8]) -> Option<(Option<&[u8]>, usize)> {
     let quote = text[0];
-    let (mut at, mut plain) = (1, true);
+    let mut at = 1;
+    let mut plain = true;
     loop {
         match *text.get(at)? {
             b'\\' => {

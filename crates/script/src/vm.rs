@@ -81,7 +81,7 @@ pub trait Host: 'static {
     fn cpu_seconds(&self) -> f64;
 }
 
-/// State shared by the native functions and the runner.
+/// State shared by the native functions and the code that runs a script.
 pub(crate) struct Shared<H> {
     /// The running script's host.
     pub(crate) host: Option<H>,
@@ -91,7 +91,7 @@ pub(crate) struct Shared<H> {
     pub(crate) out: Vec<u8>,
     /// The RESP version of command replies, as set by `redis.setresp`.
     pub(crate) protocol: Protocol,
-    /// The server whose texts of numbers the commands get.
+    /// The server whose formatting of numbers is used for command arguments.
     pub(crate) compat: Compat,
     /// The generator behind `math.random`.
     pub(crate) random: Random,
@@ -100,9 +100,25 @@ pub(crate) struct Shared<H> {
     /// The interpreter's memory at the last check, in bytes.
     used: usize,
     /// The reason the script is being ended, with source and line.
-    ended: Option<(&'static str, String, i64)>,
+    ended: Option<Interruption>,
     /// The error message for an exhausted instruction budget.
     exhausted: &'static str,
+}
+
+/// The reason why a script was stopped, and its position at that time.
+struct Interruption {
+    text: &'static str,
+    source: String,
+    line: i64,
+}
+
+/// The way to call a script or function.
+#[derive(Debug, Clone, Copy)]
+pub struct Callee<'a> {
+    /// The calling convention.
+    pub entry: Entry,
+    /// The script's SHA1 or the function's name, for error messages.
+    pub name: &'a [u8],
 }
 
 /// A compiled script, or a library's function.
@@ -284,8 +300,8 @@ impl<H: Host> Vm<H> {
         self.lua.used_memory()
     }
 
-    /// Collects the garbage of a script that has left much. Returns whether the rest is so close to
-    /// the limit that the interpreter must be replaced.
+    /// Whether the interpreter's memory is so close to the limit that the interpreter must be
+    /// replaced. First collects the garbage, if a script has left much.
     pub fn is_exhausted(&self) -> bool {
         let limit = self.limits.memory;
         let used = self.lua.used_memory();
@@ -336,8 +352,8 @@ impl<H: Host> Vm<H> {
         self.begin(None, Some(LOAD_INSTRUCTIONS), "ERR FUNCTION LOAD timeout");
         let result = self.register(&chunk);
         let (_, ended) = self.end();
-        let failed = |text: &[u8]| Err(wording::of_registering(self.names.compat, text));
-        if let Some((text, ..)) = ended {
+        let failed = |text: &[u8]| Err(wording::reword_registration_error(self.names.compat, text));
+        if let Some(Interruption { text, .. }) = ended {
             return failed(text.as_bytes());
         }
         match result {
@@ -376,17 +392,17 @@ impl<H: Host> Vm<H> {
         if ok { registered(&functions).map(Ok) } else { Ok(Err(value)) }
     }
 
-    /// Runs a script or function and writes its reply on success. `name` identifies it in error
-    /// messages. The host is returned after the run.
+    /// Runs a script or function and writes its reply on success. Returns the host.
     pub fn run(
         &mut self,
         host: H,
         function: &Function,
-        (entry, name): (Entry, &[u8]),
+        callee: Callee<'_>,
         keys: &[&[u8]],
         args: &[&[u8]],
         reply: &mut Reply<'_>,
     ) -> (Option<H>, Done) {
+        let Callee { entry, name } = callee;
         let instructions = (self.limits.instructions > 0).then_some(self.limits.instructions);
         let over = "ERR Script used more than script-instruction-limit instructions";
         self.begin(Some(host), instructions, over);
@@ -402,7 +418,7 @@ impl<H: Host> Vm<H> {
         });
         let (host, ended) = self.end();
         let done = match (ended, result) {
-            (Some((text, source, line)), _) => Done::Failed {
+            (Some(Interruption { text, source, line }), _) => Done::Failed {
                 text: self.located(text.as_bytes(), name, &source, line),
                 counted: false,
             },
@@ -428,7 +444,8 @@ impl<H: Host> Vm<H> {
     ) -> mlua::Result<(bool, Value)> {
         let list =
             |items: &[&[u8]]| self.lua.create_sequence_from(items.iter().map(|item| text(item)));
-        let (keys, args) = (list(keys)?, list(args)?);
+        let keys = list(keys)?;
+        let args = list(args)?;
         self.use_globals(entry)?;
         match entry {
             Entry::Script => {
@@ -523,7 +540,7 @@ impl<H: Host> Vm<H> {
         luau::take_steps();
     }
 
-    fn end(&self) -> (Option<H>, Option<(&'static str, String, i64)>) {
+    fn end(&self) -> (Option<H>, Option<Interruption>) {
         let mut shared = self.shared.borrow_mut();
         // A call with a bad argument has left the earlier ones here.
         shared.args.clear();
@@ -532,8 +549,8 @@ impl<H: Host> Vm<H> {
     }
 }
 
-/// The steps of the collector depend on memory addresses, so they differ between two runs of a seed.
-/// A simulation therefore collects only between scripts.
+/// Stops automatic garbage collection in a simulation, which collects only between scripts. The
+/// collector's steps depend on memory addresses, so they would differ between two runs of a seed.
 fn stop_collector_in_simulation(lua: &Lua) {
     if ochre_os::simulation::is_on() {
         lua.gc_stop();
@@ -587,11 +604,11 @@ fn watch<H: Host>(lua: &Lua, shared: &Rc<RefCell<Shared<H>>>) {
         if shared.ended.is_none() {
             let Some(text) = shared.stop(lua.used_memory()) else { return Ok(()) };
             let (source, line) = api::interrupted(lua);
-            shared.ended = Some((text, source, line));
+            shared.ended = Some(Interruption { text, source, line });
         }
         // Raise the error at every later safe point, so that `pcall` cannot suppress it.
         luau::add_steps(luau::WINDOW as usize);
-        Err(mlua::Error::runtime(shared.ended.as_ref().map_or("", |(text, ..)| text)))
+        Err(mlua::Error::runtime(shared.ended.as_ref().map_or("", |ended| ended.text)))
     });
     lua.set_app_data(Look(Rc::clone(&look)));
     lua.set_interrupt(move |lua| look(lua).map(|()| VmState::Continue));

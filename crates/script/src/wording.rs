@@ -36,7 +36,7 @@ pub fn of(compat: Compat, text: &str) -> Cow<'_, str> {
 }
 
 /// Rewords an error given as bytes. Invalid UTF-8 is left unchanged.
-pub(crate) fn of_bytes(compat: Compat, text: &[u8]) -> Vec<u8> {
+pub(crate) fn reword_bytes(compat: Compat, text: &[u8]) -> Vec<u8> {
     match std::str::from_utf8(text) {
         Ok(text) => of(compat, text).into_owned().into_bytes(),
         Err(_) => text.to_vec(),
@@ -44,9 +44,10 @@ pub(crate) fn of_bytes(compat: Compat, text: &[u8]) -> Vec<u8> {
 }
 
 /// The reply to a FUNCTION LOAD whose code has ended with the error `text`.
-pub(crate) fn of_registering(compat: Compat, text: &[u8]) -> Vec<u8> {
-    let text = of_bytes(compat, text);
+pub(crate) fn reword_registration_error(compat: Compat, text: &[u8]) -> Vec<u8> {
+    let text = reword_bytes(compat, text);
     if compat == Compat::Valkey9 {
+        // The error has passed through Lua code as a string, so only its text identifies it.
         if let Some(rest) = text.strip_prefix(b"ERR Library names") {
             return [b"ERR Function names", rest].concat();
         }
@@ -58,7 +59,7 @@ pub(crate) fn of_registering(compat: Compat, text: &[u8]) -> Vec<u8> {
 }
 
 /// Rewords a Luau error message as Lua 5.1 would; `None` if no change is needed.
-pub(crate) fn of_luau(text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn reword_luau_error(text: &[u8]) -> Option<Vec<u8>> {
     const READ_ONLY: &str = "attempt to modify a readonly table";
     let text = std::str::from_utf8(text).ok()?;
     if let Some(place) = text.strip_suffix(READ_ONLY) {
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_valkey_differs() {
+    fn errors_are_reworded_for_valkey() {
         let text = "ERR redis.log() requires two arguments or more.";
         assert_eq!(of(Compat::Redis8, text), text);
         assert_eq!(of(Compat::Valkey9, text), "ERR server.log() requires two arguments or more.");
@@ -91,9 +92,10 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_registering_functions() {
+    fn registration_errors_follow_the_emulated_server() {
         let of = |compat, text: &str| {
-            String::from_utf8_lossy(&of_registering(compat, text.as_bytes())).into_owned()
+            String::from_utf8_lossy(&reword_registration_error(compat, text.as_bytes()))
+                .into_owned()
         };
         let name = "ERR Library names can only contain letters";
         let prefix = "ERR Error registering functions: ";
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn luau_speaks_as_lua() {
+    fn luau_errors_are_reworded_as_in_lua_5_1() {
         for (text, expected) in [
             ("a:1: attempt to modify a readonly table", "a:1: Attempt to modify a readonly table"),
             (
@@ -114,8 +116,8 @@ mod tests {
             ("attempt to compare nil < number", "attempt to compare nil with number"),
             ("attempt to compare table <= table", "attempt to compare two table values"),
         ] {
-            assert_eq!(of_luau(text.as_bytes()).as_deref(), Some(expected.as_bytes()));
+            assert_eq!(reword_luau_error(text.as_bytes()).as_deref(), Some(expected.as_bytes()));
         }
-        assert_eq!(of_luau(b"a:1: boo"), None);
+        assert_eq!(reword_luau_error(b"a:1: boo"), None);
     }
 }

@@ -13,17 +13,17 @@ use ochre_types::geohash::{self, Position};
 use ochre_vector::index::Space;
 
 use crate::postings::{self, Posting};
-use crate::schema::{Field, FieldMask, Flag, Kind, Place, Schema};
+use crate::schema::{Field, FieldMask, Flag, Kind, Schema, Selector};
 use crate::shapes::Shape;
 use crate::source::{Raw, Source};
 use crate::text::{self, Language};
 use crate::value::Value;
 use crate::words::shown;
 
-/// The distance in words between two texts of one field, so that no phrase spans them.
+/// The gap in word positions between two values of one field, so that no phrase spans both.
 const VALUE_GAP: u32 = 100;
 
-/// The share of its field's weight that a stem has.
+/// The weight of a stem, as a fraction of its field's weight.
 const STEM_SHARE: f32 = 0.2;
 
 /// The groups of each word that has synonyms.
@@ -37,7 +37,7 @@ pub(crate) struct Analysis {
     pub(crate) len: u32,
     pub(crate) score: f32,
     pub(crate) payload: Option<Box<[u8]>>,
-    /// One for each field of the schema.
+    /// The indexed value of each field of the schema.
     pub(crate) fields: Vec<FieldValue>,
     /// The number of the last word.
     position: u32,
@@ -81,12 +81,13 @@ pub(crate) fn analyse(
     source: &Source,
 ) -> Result<Option<Analysis>, Failure> {
     if let Some(filter) = &schema.filter {
-        let row = Vec::from_iter(filter.inputs.iter().map(|place| source.value(key, place, 1)));
+        let row =
+            Vec::from_iter(filter.inputs.iter().map(|selector| source.value(key, selector, 1)));
         if !filter.expression.evaluate(&row).is_ok_and(|verdict| verdict.is_true()) {
             return Ok(None);
         }
     }
-    let special = |place: &Option<Place>| source.raw(place.as_ref()?).first().copied();
+    let special = |selector: &Option<Selector>| source.raw(selector.as_ref()?).first().copied();
     let language = special(&schema.language_field).and_then(|raw| Language::named(raw.text()?));
     let mut analysis = Analysis {
         score: special(&schema.score_field).and_then(|raw| raw.number()).unwrap_or(schema.score)
@@ -96,7 +97,7 @@ pub(crate) fn analyse(
     };
     let words = Vocabulary { schema, synonyms, language: language.unwrap_or(schema.language) };
     for (at, field) in schema.fields.iter().enumerate() {
-        let value = analysis.field(field, source.raw(&field.place), &words);
+        let value = analysis.field(field, source.raw(&field.selector), &words);
         analysis.fields.push(value.map_err(|why| (at, why))?);
     }
     Ok(Some(analysis))
@@ -143,17 +144,21 @@ impl Analysis {
             .map(|it| if field.has(Flag::Unf) { it.into() } else { text::lower(it).into() });
         let is_indexed = !field.has(Flag::NoIndex);
         Ok(match field.kind {
+            Kind::Text { .. } | Kind::Tag { .. } if !is_indexed => {
+                FieldValue::Text(sortable, Vec::new())
+            }
             Kind::Text { .. } => {
-                for (at, text) in texts().enumerate().filter(|_| is_indexed) {
-                    self.position =
-                        self.position.saturating_add(if at > 0 { VALUE_GAP } else { 0 });
+                for (at, text) in texts().enumerate() {
+                    if at > 0 {
+                        self.position = self.position.saturating_add(VALUE_GAP);
+                    }
                     self.text(field, text?, words);
                 }
                 FieldValue::Text(sortable, Vec::new())
             }
             Kind::Tag { separator } => {
                 let mut all = Vec::new();
-                for raw in values.iter().filter(|_| is_indexed) {
+                for raw in &values {
                     let text = match raw.node().map(Node::kind) {
                         Some(JsonKind::Bool(true)) => b"true",
                         Some(JsonKind::Bool(false)) => &b"false"[..],
@@ -204,23 +209,29 @@ impl Analysis {
                 return;
             }
             let position = self.position.saturating_add(1);
+            // The parts of a Chinese word share the position of that word.
             if !is_part {
-                (self.position, self.len) = (position, self.len.saturating_add(weight));
+                self.position = position;
+                self.len = self.len.saturating_add(weight);
             }
             let is_stemmed = !field.has(Flag::NoStem) && word.len() >= text::STEMMED_MIN;
-            let stem = is_stemmed.then(|| words.language.stem(&word)).flatten();
-            let stem =
-                stem.filter(|stem| *stem != word).map(|stem| text::marked(text::STEM, &stem));
-            let sound =
-                (is_phonetic && word.len() >= text::SOUNDED_MIN).then(|| text::sound(&word));
-            let groups = words.synonyms.get(&word).into_iter().flatten();
-            let groups = groups.map(|group| text::marked(text::SYNONYM, group));
-            stem.into_iter().for_each(|stem| {
-                self.add(stem, position, ((weight as f32 * STEM_SHARE) as u32).max(1), bit);
-            });
-            for term in groups.chain(sound.flatten()).chain([word]) {
-                self.add(term, position, weight, bit);
+            if is_stemmed
+                && let Some(stem) = words.language.stem(&word)
+                && stem != word
+            {
+                let stem_weight = ((weight as f32 * STEM_SHARE) as u32).max(1);
+                self.add(text::marked(text::STEM, &stem), position, stem_weight, bit);
             }
+            for group in words.synonyms.get(&word).into_iter().flatten() {
+                self.add(text::marked(text::SYNONYM, group), position, weight, bit);
+            }
+            if is_phonetic
+                && word.len() >= text::SOUNDED_MIN
+                && let Some(sound) = text::sound(&word)
+            {
+                self.add(sound, position, weight, bit);
+            }
+            self.add(word, position, weight, bit);
         });
     }
 
@@ -240,7 +251,7 @@ fn tags(field: &Field, separator: Option<u8>, text: &[u8]) -> impl Iterator<Item
         .map(|tag| tag_term(field, tag))
 }
 
-/// The form in which a field's index has a tag.
+/// Normalizes a tag to the form that the field's index stores.
 pub(crate) fn tag_term(field: &Field, tag: &[u8]) -> Vec<u8> {
     if field.has(Flag::CaseSensitive) { tag.to_vec() } else { text::lower(tag) }
 }
@@ -251,16 +262,23 @@ fn point(text: &[u8]) -> Result<Position, String> {
     let [Some(longitude), Some(latitude)] = Vec::from_iter(parts.take(3).map(parse_f64))[..] else {
         return Err("Invalid geo string".to_owned());
     };
-    let at = Some(Position { longitude, latitude }).filter(|at| at.is_on_map());
-    Ok(geohash::decode(geohash::encode(at.ok_or("Invalid geo coordinates")?) as f64))
+    let at = Position { longitude, latitude };
+    if !at.is_on_map() {
+        return Err("Invalid geo coordinates".to_owned());
+    }
+    Ok(geohash::decode(geohash::encode(at) as f64))
 }
 
 fn blob(space: &Space, raw: &Raw<'_>) -> Result<Vec<u8>, String> {
     let Some(array) = raw.node() else {
-        let (len, expected) = (raw.bytes().len(), space.bytes());
-        let wrong =
-            || format!("Could not add vector with blob size {len} (expected size {expected})");
-        return (len == expected).then(|| raw.bytes().to_vec()).ok_or_else(wrong);
+        let len = raw.bytes().len();
+        let expected = space.bytes();
+        if len != expected {
+            return Err(format!(
+                "Could not add vector with blob size {len} (expected size {expected})"
+            ));
+        }
+        return Ok(raw.bytes().to_vec());
     };
     let numbers: Option<Vec<f64>> = array.children().map(|it| Raw::Node(it).number()).collect();
     match numbers.filter(|numbers| is_array(&array) && numbers.len() == space.dim) {

@@ -26,7 +26,7 @@ use crate::lane::Prefixes;
 use crate::schema::Schema;
 use crate::words::{error, shown};
 
-/// The words of one saved definition. The first is its kind.
+/// One saved definition, as a list of strings. The first is its kind.
 pub(crate) type Record = Vec<Vec<u8>>;
 
 pub(crate) const INDEX: &[u8] = b"index";
@@ -36,7 +36,7 @@ pub(crate) const DICTIONARY: &[u8] = b"dictionary";
 
 /// The scan cursor of a shard that is done.
 const SCANNED: u64 = u64::MAX;
-/// The start of a timer that does not run.
+/// The start time that marks a temporary index's timer as stopped.
 const STOPPED: i64 = i64::MIN;
 
 /// An index: its definition, its data, and the progress of the scan that fills it.
@@ -49,7 +49,8 @@ pub(crate) struct Index {
     /// The scan's cursor in each shard. It moves when the keys before it are indexed.
     cursors: Box<[AtomicU64]>,
     shards_left: AtomicUsize,
-    /// Vectors that wait for their links, and those of them that writes have added.
+    /// Number of vectors not yet linked into the graph. `unlinked_writes` counts those that writes
+    /// have added.
     pub(crate) unlinked: AtomicUsize,
     pub(crate) unlinked_writes: AtomicUsize,
     /// A copy of [`Contents::bytes_per_document`], for eviction.
@@ -103,7 +104,7 @@ impl Index {
     }
 
     /// An empty index with the same definition.
-    pub(crate) fn anew(&self) -> Arc<Self> {
+    pub(crate) fn empty_copy(&self) -> Arc<Self> {
         Self::new(&self.name, Arc::clone(&self.schema), self.synonyms(), self.cursors.len())
     }
 
@@ -114,16 +115,19 @@ impl Index {
         }
     }
 
-    /// Milliseconds until a temporary index expires. Its timer does not run during its scan, because
-    /// queries wait for that.
+    /// Milliseconds until a temporary index expires. The timer is stopped during the initial scan,
+    /// because queries wait for the scan.
     pub(crate) fn left_ms(&self, steady_ms: i64) -> Option<i64> {
         let idle_max_ms = self.schema.idle_max_ms?;
         if self.is_scanning() {
             return Some(idle_max_ms.max(1));
         }
-        let since_ms =
-            self.idle_since_ms.compare_exchange(STOPPED, steady_ms, SeqCst, SeqCst).err();
-        let idle_ms = since_ms.map_or(0, |since_ms| (steady_ms - since_ms).max(0));
+        let idle_ms = match self.idle_since_ms.compare_exchange(STOPPED, steady_ms, SeqCst, SeqCst)
+        {
+            // The timer was stopped, and this call has started it.
+            Ok(_) => 0,
+            Err(since_ms) => (steady_ms - since_ms).max(0),
+        };
         Some((idle_max_ms - idle_ms).max(0))
     }
 
@@ -154,7 +158,7 @@ impl Index {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Catalog {
-    /// Changes whenever the prefixes do.
+    /// A version that changes whenever the indexes' key prefixes change.
     pub(crate) version: u64,
     pub(crate) prefixes: Prefixes,
     pub(crate) indexes: BTreeMap<Vec<u8>, Arc<Index>>,
@@ -185,14 +189,17 @@ impl Catalog {
                 put(&[SYNONYM, name, term], &mut groups.iter());
             }
         }
-        self.aliases.iter().for_each(|(alias, name)| put(&[ALIAS, alias, name], &mut [].iter()));
-        self.dictionaries
-            .iter()
-            .for_each(|(name, terms)| put(&[DICTIONARY, name], &mut terms.iter()));
+        for (alias, name) in &self.aliases {
+            put(&[ALIAS, alias, name], &mut [].iter());
+        }
+        for (name, terms) in &self.dictionaries {
+            put(&[DICTIONARY, name], &mut terms.iter());
+        }
         out
     }
 
-    /// Passes on commands that create all definitions in RediSearch, and that may be repeated.
+    /// Calls `each` with commands that recreate all definitions in RediSearch. The commands are
+    /// safe to repeat.
     pub(crate) fn as_commands(&self, mut each: impl FnMut(&[&[u8]])) {
         for (name, index) in &self.indexes {
             let mut words = Vec::from_iter(index.schema.words.iter().map(Vec::as_slice));
@@ -205,19 +212,25 @@ impl Catalog {
             }
             // The receiver has the keys already, and must index them.
             let skip = words.iter().position(|word| is(word, "skipinitialscan"));
-            skip.filter(|_| index.schema.skips_scan)
-                .into_iter()
-                .for_each(|at| _ = words.remove(at));
+            if index.schema.skips_scan
+                && let Some(at) = skip
+            {
+                words.remove(at);
+            }
             each(&[&[b"FT._CREATEIFNX", &name[..]], &words[..]].concat());
             for (term, groups) in index.synonyms().iter() {
-                groups
-                    .iter()
-                    .for_each(|it| each(&[b"FT.SYNUPDATE", name, it, b"SKIPINITIALSCAN", term]));
+                for group in groups {
+                    each(&[b"FT.SYNUPDATE", name, group, b"SKIPINITIALSCAN", term]);
+                }
             }
         }
-        self.aliases.iter().for_each(|(alias, name)| each(&[b"FT._ALIASADDIFNX", alias, name]));
+        for (alias, name) in &self.aliases {
+            each(&[b"FT._ALIASADDIFNX", alias, name]);
+        }
         for (name, terms) in &self.dictionaries {
-            terms.iter().for_each(|term| each(&[b"FT.DICTADD", name, term]));
+            for term in terms.iter() {
+                each(&[b"FT.DICTADD", name, term]);
+            }
         }
     }
 
@@ -226,8 +239,9 @@ impl Catalog {
         let owned = |words: &[&[u8]]| Vec::from_iter(words.iter().map(|word| word.to_vec()));
         match &Vec::from_iter(record.iter().map(Vec::as_slice))[..] {
             [INDEX, name, words @ ..] => {
-                let schema =
-                    Schema::parse(words).map_err(|why| error!("index {}: {why}", shown(name)))?;
+                let schema = Schema::parse(words)
+                    .map_err(ochre_command::ReplyError::from)
+                    .map_err(|why| error!("index {}: {why}", shown(name)))?;
                 self.indexes
                     .insert(name.to_vec(), Index::new(name, schema.into(), Arc::default(), shards));
             }

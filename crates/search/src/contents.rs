@@ -28,16 +28,17 @@ pub(crate) type DocId = u32;
 /// An id after all documents.
 pub(crate) const END: DocId = DocId::MAX;
 
-/// Bytes of a posting without its positions, about.
+/// Approximate bytes of a posting without its positions.
 const POSTING_BYTES: usize = 4;
 
 /// Postings by term or tag.
 pub(crate) type Terms = BTreeMap<Box<[u8]>, Postings>;
 
-/// The facts about a key that change without a new id.
+/// The metadata of an indexed key that can change while its document id stays the same.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Version {
-    /// The number of its last write, which orders equal results. 0 if a scan has found it.
+    /// The sequence number of the key's last write, which orders equal results. 0 if a scan has
+    /// found the key.
     pub(crate) write: u64,
     pub(crate) expiry: Option<Millis>,
     /// See [`crate::source::Source::fingerprint`].
@@ -50,11 +51,12 @@ pub(crate) struct Doc {
     pub(crate) version: Version,
     pub(crate) payload: Option<Box<[u8]>>,
     pub(crate) score: f32,
-    /// The sum of its words' weights.
+    /// The document's length: the sum of its words' weights.
     pub(crate) len: u32,
-    /// The frequency of its most frequent term.
+    /// The frequency of the document's most frequent term.
     pub(crate) frequency_max: u32,
-    /// The bytes of its slots and postings, about. They stay until the compaction after its removal.
+    /// Approximate bytes of the document's slots and postings. After its removal, they stay
+    /// allocated until the next compaction.
     bytes: u32,
 }
 
@@ -107,6 +109,8 @@ impl Cell {
 
 /// An integer that sorts as the number does.
 pub(crate) fn ordered(x: f64) -> u64 {
+    // Adding 0 turns -0 into 0. The bits of negative numbers sort backwards, so they are
+    // inverted.
     let bits = (x + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }
@@ -119,7 +123,7 @@ pub(crate) struct Column {
     /// The [`ordered`] numbers or latitudes, each with its document.
     pub(crate) numbers: BTreeSet<(u64, DocId)>,
     pub(crate) vectors: Option<VectorIndex>,
-    /// The document of each node.
+    /// The document of each vector node.
     pub(crate) owners: Vec<DocId>,
 }
 
@@ -150,8 +154,9 @@ impl Column {
             FieldValue::Missing => Cell::Missing,
             FieldValue::Text(sortable, tags) => {
                 let posting = Posting { frequency: 1, fields: 1, positions: &[] };
-                tags.into_iter()
-                    .for_each(|tag| self.tags.entry(tag.into()).or_default().push(id, posting));
+                for tag in tags {
+                    self.tags.entry(tag.into()).or_default().push(id, posting);
+                }
                 Cell::Text(sortable)
             }
             FieldValue::Numbers(all) if all.len() == 1 => Cell::Number(all[0]),
@@ -168,7 +173,9 @@ impl Column {
     /// Takes a document's cell out. Its vectors stay until [`Column::release`].
     fn take(&mut self, id: DocId) -> Cell {
         let cell = std::mem::take(&mut self.cells[id as usize]);
-        cell.numbers().for_each(|x| _ = self.numbers.remove(&(ordered(x), id)));
+        for number in cell.numbers() {
+            self.numbers.remove(&(ordered(number), id));
+        }
         cell
     }
 
@@ -179,7 +186,9 @@ impl Column {
             let owner = self.owners[from as usize];
             self.owners[to as usize] = owner;
             if let Cell::Vectors(stored) = &mut self.cells[owner as usize] {
-                stored.1.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+                for node in stored.1.iter_mut().filter(|node| **node == from) {
+                    *node = to;
+                }
             }
         });
         self.owners.truncate(vectors.len());
@@ -187,7 +196,9 @@ impl Column {
 
     fn release(&mut self, cell: &Cell) {
         if let Some(vectors) = &mut self.vectors {
-            cell.nodes().iter().for_each(|node| vectors.remove(*node));
+            for node in cell.nodes() {
+                vectors.remove(*node);
+            }
         }
     }
 }
@@ -197,11 +208,11 @@ pub(crate) struct Contents {
     pub(crate) docs: Vec<Option<Doc>>,
     pub(crate) ids: HashMap<Arc<[u8]>, DocId>,
     pub(crate) terms: Terms,
-    /// One for each field of the schema.
+    /// One column for each field of the schema.
     pub(crate) columns: Vec<Column>,
     /// The sum of the live documents' lengths.
     pub(crate) total_len: u64,
-    /// Bytes of their keys' names.
+    /// Bytes of the live documents' key names.
     pub(crate) key_bytes: usize,
     /// The sums of [`Doc::bytes`] over the live documents, and over the dead ones.
     live_bytes: usize,
@@ -221,11 +232,10 @@ impl Contents {
             },
             ..Column::default()
         });
-        let (ids, terms) = Default::default();
         Self {
             docs: vec![None],
-            ids,
-            terms,
+            ids: HashMap::default(),
+            terms: Terms::new(),
             columns: columns.collect(),
             total_len: 0,
             key_bytes: 0,
@@ -257,7 +267,7 @@ impl Contents {
         }
     }
 
-    /// Number of vectors that wait for their links.
+    /// Number of vectors not yet linked into the graph.
     pub(crate) fn unlinked(&self) -> usize {
         self.vectors().map(VectorIndex::unlinked).sum()
     }
@@ -266,7 +276,7 @@ impl Contents {
         self.columns.iter().filter_map(|column| column.vectors.as_ref())
     }
 
-    /// The bytes that the removal of an average document frees, about.
+    /// Approximate bytes freed by removing an average document.
     pub(crate) fn bytes_per_document(&self) -> usize {
         let in_use =
             |vectors: &VectorIndex| vectors.heap_bytes().saturating_sub(vectors.spare_bytes());
@@ -276,8 +286,10 @@ impl Contents {
 
     /// Adds a document in place of its previous version.
     pub(crate) fn insert(&mut self, key: Arc<[u8]>, version: Version, analysis: Analysis) {
-        let (id, old) = (self.docs.len() as DocId, self.forget(&key));
+        let id = self.docs.len() as DocId;
+        let old = self.forget(&key);
         for (column, value) in self.columns.iter_mut().zip(analysis.fields) {
+            debug_assert_eq!(column.cells.len(), id as usize, "a column has one cell for each id");
             let old = column.take(old);
             column.push(value, old);
         }
@@ -305,8 +317,9 @@ impl Contents {
         }
     }
 
-    /// Makes a key's id dead, and returns it. That is 0 if it has none.
+    /// Marks a key's document id as dead and returns the id, or 0 if the key has none.
     fn forget(&mut self, key: &[u8]) -> DocId {
+        debug_assert!(self.docs[0].is_none(), "slot 0 is unused");
         let id = self.ids.remove(key).unwrap_or(0);
         if let Some(doc) = self.docs[id as usize].take() {
             self.total_len -= u64::from(doc.len);
@@ -317,8 +330,10 @@ impl Contents {
         id
     }
 
-    /// Drops the dead ids if they are many. O(index) then. Call it after each change.
+    /// Drops the ids of removed documents if there are many, in O(index size). Call it after each
+    /// change.
     pub(crate) fn compact(&mut self) {
+        // More than a third of all ids are dead.
         if self.dead() * 2 > self.ids.len() {
             self.columns.iter_mut().for_each(Column::compact_vectors);
             self.renumber();
@@ -329,10 +344,15 @@ impl Contents {
     }
 
     fn renumber(&mut self) {
-        let mut live = 0..;
-        let mut number = |is_kept: bool| if is_kept { live.next().unwrap_or(END) } else { 0 };
-        let docs = self.docs.iter().enumerate();
-        let new: Vec<DocId> = docs.map(|(id, doc)| number(id == 0 || doc.is_some())).collect();
+        // The new id for each old one. Dead ids get 0.
+        let mut new: Vec<DocId> = vec![0; self.docs.len()];
+        let mut last_id = 0;
+        for (old_id, doc) in self.docs.iter().enumerate() {
+            if doc.is_some() {
+                last_id += 1;
+                new[old_id] = last_id;
+            }
+        }
         let renumber = |terms: &mut Terms| {
             terms.retain(|_, postings| {
                 postings.renumber(&new);
@@ -344,11 +364,16 @@ impl Contents {
             renumber(&mut column.tags);
             keep(&mut column.cells, &new);
             column.numbers = column.numbers.iter().map(|(x, id)| (*x, new[*id as usize])).collect();
-            column.owners.iter_mut().for_each(|id| *id = new[*id as usize]);
+            for id in &mut column.owners {
+                *id = new[*id as usize];
+            }
         }
         keep(&mut self.docs, &new);
-        self.ids.values_mut().for_each(|id| *id = new[*id as usize]);
+        for id in self.ids.values_mut() {
+            *id = new[*id as usize];
+        }
         self.ids.shrink_to_fit();
+        debug_assert_eq!(self.dead(), 0, "`ids` has exactly the live documents");
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct Expiring {
 }
 
 impl Expiring {
-    /// Sets the time of a key. `None` forgets the key.
+    /// Sets the time at which a hash's first field expires. `None` forgets the key.
     pub(crate) fn set(&mut self, name: &Arc<[u8]>, time: Option<Millis>) {
         if let Some((name, old)) = self.times.remove_entry(name) {
             self.by_time.remove(&(old, name));

@@ -14,7 +14,7 @@ use crate::words::{Words, error};
 
 /// The assumed size of a word with its separator, in bytes.
 const WORD_BYTES: usize = 6;
-/// Most words between two matches of one fragment.
+/// Maximum number of words between two matches of one fragment.
 const GAP_MAX: usize = 8;
 /// Longest tag or separator in bytes. Each may be repeated for every word.
 const MARK_MAX: usize = 256;
@@ -37,16 +37,20 @@ struct Summary<'a> {
 }
 
 fn mark<'a>(args: &mut Cursor<'a>, option: &str) -> Result<&'a [u8]> {
-    let mark = Some(args.word(option)?).filter(|mark| mark.len() <= MARK_MAX);
-    mark.ok_or_else(|| error!("Bad arguments for {option}"))
+    let mark = args.word(option)?;
+    if mark.len() > MARK_MAX {
+        return Err(error!("Bad arguments for {option}"));
+    }
+    Ok(mark)
 }
 
 impl<'a> Options<'a> {
     pub(crate) fn parse_highlight(&mut self, args: &mut Cursor<'a>) -> Result {
         let fields = if args.take("fields") { args.list("HIGHLIGHT")? } else { &[] };
-        let tags = match args.take("tags") {
-            true => [mark(args, "HIGHLIGHT")?, mark(args, "HIGHLIGHT")?],
-            false => [&b"<b>"[..], b"</b>"],
+        let tags = if args.take("tags") {
+            [mark(args, "HIGHLIGHT")?, mark(args, "HIGHLIGHT")?]
+        } else {
+            [&b"<b>"[..], b"</b>"]
         };
         self.highlight = Some((fields, tags));
         Ok(())
@@ -100,7 +104,8 @@ impl<'a> Highlighter<'a> {
         if !options.is_on() {
             return None;
         }
-        let (mut terms, mut patterns) = (BTreeSet::new(), Vec::new());
+        let mut terms = BTreeSet::new();
+        let mut patterns = Vec::new();
         query.root.each_wanted(&mut |clause| match clause {
             Clause::Term { text, .. } => drop(terms.insert(&text[..])),
             Clause::Words(pattern, _) => patterns.push(pattern),
@@ -123,56 +128,95 @@ impl<'a> Highlighter<'a> {
     /// The text of the TEXT field `name`, as the options ask for it.
     pub(crate) fn apply(&self, name: &[u8], text: &[u8]) -> Vec<u8> {
         let applies = |fields: &[&[u8]]| fields.is_empty() || fields.contains(&name);
-        let tags =
-            self.options.highlight.filter(|it| applies(it.0)).map_or([&b""[..]; 2], |it| it.1);
-        // Each match with the number of its word.
-        let (mut matches, mut count) = (Vec::<(Range<usize>, usize)>::new(), 0);
+        let tags = match self.options.highlight {
+            Some((fields, tags)) if applies(fields) => tags,
+            _ => [&b""[..]; 2],
+        };
+        let matches = self.find_matches(text);
+        if let Some((fields, summary)) = self.options.summary
+            && applies(fields)
+        {
+            return summary.apply(text, &matches, tags);
+        }
+        let mut out = Vec::new();
+        append_tagged(&mut out, text, 0..text.len(), &matches, tags);
+        out
+    }
+
+    /// The query's words in a text, in order and without overlaps.
+    fn find_matches(&self, text: &[u8]) -> Vec<Match> {
+        let mut matches = Vec::<Match>::new();
+        let mut word_number = 0;
         self.language.split(text, |range, is_part| {
-            count += usize::from(!is_part);
+            word_number += usize::from(!is_part);
             if token::goes_on(10 + 10 * self.patterns.len())
                 && self.is_wanted(&text::term(&text[range.clone()]))
             {
-                while matches.pop_if(|(last, _)| last.end > range.start).is_some() {}
-                matches.push((range, count));
+                // A Chinese word comes after its parts, and replaces them.
+                while matches.pop_if(|last| last.range.end > range.start).is_some() {}
+                matches.push(Match { range, word_number });
             }
         });
-        let tagged =
-            |out: &mut Vec<u8>, mut part: Range<usize>, matches: &[(Range<usize>, usize)]| {
-                for (found, _) in matches.iter().take_while(|_| token::goes_on(1)) {
-                    out.extend(
-                        [&text[part.start..found.start], tags[0], &text[found.clone()], tags[1]]
-                            .concat(),
-                    );
-                    part.start = found.end;
-                }
-                out.extend_from_slice(&text[part]);
-            };
-        let mut out = Vec::new();
-        let Some((_, summary)) = self.options.summary.filter(|it| applies(it.0)) else {
-            tagged(&mut out, 0..text.len(), &matches);
-            return out;
-        };
-        if matches.is_empty() {
-            let end = (summary.words + 1) * summary.fragments * WORD_BYTES;
-            let is_cut = |at: &usize| text.get(*at).is_none_or(|byte| is_separator(*byte));
-            return text[..(0..=end.min(text.len())).rfind(is_cut).unwrap_or(0)].to_vec();
+        matches
+    }
+}
+
+/// A word of the query in a text.
+struct Match {
+    /// The word's bytes in the text.
+    range: Range<usize>,
+    word_number: usize,
+}
+
+/// Appends a part of a text, with the opening and the closing tag around each match.
+fn append_tagged(
+    out: &mut Vec<u8>,
+    text: &[u8],
+    mut part: Range<usize>,
+    matches: &[Match],
+    tags: [&[u8]; 2],
+) {
+    let [open, close] = tags;
+    for Match { range, .. } in matches {
+        if !token::goes_on(1) {
+            break;
         }
-        let mut fragments = Vec::from_iter(matches.chunk_by(|a, b| b.1 - a.1 <= GAP_MAX + 1));
+        out.extend([&text[part.start..range.start], open, &text[range.clone()], close].concat());
+        part.start = range.end;
+    }
+    out.extend_from_slice(&text[part]);
+}
+
+impl Summary<'_> {
+    /// The fragments of a text that have the most matches. Without a match, the start of the text.
+    fn apply(&self, text: &[u8], matches: &[Match], tags: [&[u8]; 2]) -> Vec<u8> {
+        if matches.is_empty() {
+            let len_max = ((self.words + 1) * self.fragments * WORD_BYTES).min(text.len());
+            let ends_word = |at: &usize| text.get(*at).is_none_or(|byte| is_separator(*byte));
+            let len = (0..=len_max).rfind(ends_word).unwrap_or(0);
+            return text[..len].to_vec();
+        }
+        let are_close = |a: &Match, b: &Match| b.word_number - a.word_number <= GAP_MAX + 1;
+        let mut fragments = Vec::from_iter(matches.chunk_by(are_close));
         fragments.sort_by_key(|fragment| std::cmp::Reverse(fragment.len()));
-        fragments.truncate(summary.fragments);
-        fragments.sort_by_key(|fragment| fragment[0].1);
+        fragments.truncate(self.fragments);
+        fragments.sort_by_key(|fragment| fragment[0].word_number);
+
+        let mut out = Vec::new();
+        // The context of a fragment stops at the matches of its neighbours.
         let mut floor = 0;
         for (at, fragment) in fragments.iter().enumerate() {
-            let (first, last) = (&fragment[0], &fragment[fragment.len() - 1]);
-            let others = (last.1 - first.1 + 1).saturating_sub(fragment.len());
-            let margin = summary.words.saturating_sub(others) / 2 * WORD_BYTES;
-            let ceiling = fragments.get(at + 1).map_or(text.len(), |next| next[0].0.start);
-            let before = first.0.start.saturating_sub(margin).max(floor)..first.0.start;
-            let after = last.0.end..(last.0.end + margin + 1).min(ceiling);
-            let part = whole_words(text, before, after);
-            floor = last.0.end;
-            tagged(&mut out, part, fragment);
-            out.extend_from_slice(summary.separator);
+            let first = &fragment[0];
+            let last = &fragment[fragment.len() - 1];
+            let words_between =
+                (last.word_number - first.word_number + 1).saturating_sub(fragment.len());
+            let margin = self.words.saturating_sub(words_between) / 2 * WORD_BYTES;
+            let ceiling = fragments.get(at + 1).map_or(text.len(), |next| next[0].range.start);
+            let before = first.range.start.saturating_sub(margin).max(floor)..first.range.start;
+            let after = last.range.end..(last.range.end + margin + 1).min(ceiling);
+            floor = last.range.end;
+            append_tagged(&mut out, text, whole_words(text, before, after), fragment, tags);
+            out.extend_from_slice(self.separator);
         }
         out
     }
@@ -181,7 +225,8 @@ impl<'a> Highlighter<'a> {
 /// Joins the contexts around a fragment, without the word at each outer end, which may be cut.
 fn whole_words(text: &[u8], mut before: Range<usize>, after: Range<usize>) -> Range<usize> {
     let is_gap = |at: &usize| is_separator(text[*at]);
-    let (first, last) = (before.end, after.start);
+    let first = before.end;
+    let last = after.start;
     let start = before.find(is_gap).and_then(|_| before.find(|at| !is_gap(at))).unwrap_or(first);
     let gap = (last..after.end).rfind(is_gap);
     let end = gap.map_or(last, |gap| (last..gap).rfind(|at| !is_gap(at)).unwrap_or(last) + 1);

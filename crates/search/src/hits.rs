@@ -13,7 +13,7 @@ use crate::analysis::analyse;
 use crate::catalog::Index;
 use crate::contents::{Contents, Version};
 use crate::query::profile::Profile;
-use crate::query::run::{self, Found, Hit, Stored, Wanted};
+use crate::query::run::{self, Found, Hit, IndexView, Page, Stored, Wanted};
 use crate::query::{Query, Timer};
 use crate::service::Search;
 use crate::source::{Extra, Source};
@@ -32,7 +32,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Finds the results among all writes that were acknowledged so far.
+    /// Finds the query's results. They reflect all writes that were acknowledged so far.
     pub(crate) fn find(
         &self,
         search: &Search,
@@ -40,19 +40,19 @@ impl Request {
         mut profile: Option<&mut Profile>,
     ) -> Found {
         let server = data.env.server;
-        profile.iter_mut().for_each(|profile| profile.parsed_ns = server.ticks_ns());
+        if let Some(profile) = &mut profile {
+            profile.parsed_ns = server.ticks_ns();
+        }
         search.settle(data, Some(&self.index), || token::look().is_ok());
         let contents = self.index.contents.read();
-        profile.iter_mut().for_each(|profile| profile.settled_ns = server.ticks_ns());
+        if let Some(profile) = &mut profile {
+            profile.settled_ns = server.ticks_ns();
+        }
         let clock = || server.ticks_ns();
         let timer = Timer { clock: &clock, measures: profile.is_some() };
-        run::run(
-            (&self.index.schema, &contents),
-            (&self.query, &self.wanted),
-            data.env.expiry_now,
-            self.timeout_ms,
-            (&timer, profile),
-        )
+        let index =
+            IndexView { schema: &self.index.schema, contents: &contents, now: data.env.expiry_now };
+        run::run(index, &self.query, &self.wanted, self.timeout_ms, &timer, profile)
     }
 
     /// Copies the documents of some results, with one lock for each shard.
@@ -62,31 +62,41 @@ impl Request {
         hits: Vec<Hit>,
         extra: Extra<'_>,
     ) -> Vec<(Hit, Source)> {
-        let (schema, now, shards) = (&*self.index.schema, data.env.expiry_now, data.env.shards);
+        let schema = &*self.index.schema;
+        let now = data.env.expiry_now;
+        let shards = data.env.shards;
         let mut keys = Vec::from_iter(hits.iter().map(|hit| Key::new(&hit.key)).enumerate());
         keys.sort_unstable_by_key(|(_, key)| shards.of(key.hash));
         let mut sources = Vec::from_iter(hits.iter().map(|_| None));
         for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
             data.with_shard(shards.of(group[0].1.hash), |shard| {
                 for (at, key) in group.iter().take_while(|_| token::goes_on(100)) {
-                    sources[*at] = Source::copy(shard.db(0), *key, schema, extra, (now, now));
+                    sources[*at] = Source::copy(shard.db(0), *key, schema, extra, now, now);
                 }
             });
         }
-        let checked = |(hit, source): (Hit, Option<Source>)| match source? {
-            source if source.fingerprint(schema) == hit.fingerprint => Some((hit, source)),
-            source => Some((self.match_again(hit, &source)?, source)),
-        };
-        hits.into_iter().zip(sources).filter_map(checked).collect()
+        let mut current = Vec::new();
+        for (hit, source) in hits.into_iter().zip(sources) {
+            // No lock was held since the match, so the key may be gone or changed.
+            let Some(source) = source else { continue };
+            if source.fingerprint(schema) == hit.fingerprint {
+                current.push((hit, source));
+            } else if let Some(hit) = self.match_again(hit, &source) {
+                current.push((hit, source));
+            }
+        }
+        current
     }
 
-    /// Tests a changed document. It keeps its score, which depends on the other documents.
+    /// Checks whether a changed document still matches. The hit keeps its old score, which depends
+    /// on the other documents.
     fn match_again(&self, mut hit: Hit, source: &Source) -> Option<Hit> {
         let schema = &*self.index.schema;
         let analysis = analyse(schema, &self.index.synonyms(), &hit.key, source).ok()??;
         let mut contents = Contents::new(schema);
         contents.insert(Arc::clone(&hit.key), Version::default(), analysis);
-        let (values, limits) = (self.wanted.values.clone(), self.wanted.limits);
+        let values = self.wanted.values.clone();
+        let limits = self.wanted.limits;
         let wanted = Wanted {
             scorer: None,
             explains: false,
@@ -94,17 +104,11 @@ impl Request {
             limits,
             values,
             order: None,
-            page: (0, 1),
+            page: Page::first(1),
         };
-        let new = run::run(
-            (schema, &contents),
-            (&self.query, &wanted),
-            0,
-            0,
-            (&Timer { clock: &|| 0, measures: false }, None),
-        )
-        .hits
-        .pop()?;
+        let index = IndexView { schema, contents: &contents, now: 0 };
+        let no_timer = Timer { clock: &|| 0, measures: false };
+        let new = run::run(index, &self.query, &wanted, 0, &no_timer, None).hits.pop()?;
         for ((old, new), stored) in hit.values.iter_mut().zip(new.values).zip(&wanted.values) {
             if matches!(stored, Stored::Field(_) | Stored::Distance(_)) {
                 *old = new;

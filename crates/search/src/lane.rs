@@ -16,12 +16,12 @@ use ochre_base::memory::Uncounted;
 use ochre_keyspace::shard::{DbIndex, Follower};
 use ochre_os::sync::Mutex;
 
-/// The counters of all lanes together.
+/// Counters over all shards' queues of changed keys.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
     /// Number of writes so far.
     writes: AtomicU64,
-    /// Keys that are noted and not yet applied.
+    /// Number of changed keys that are queued and not yet indexed.
     pub(crate) backlog: AtomicU64,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Lane {
     pub(crate) turn: Mutex<()>,
     pub(crate) noted: AtomicU64,
     pub(crate) applied: AtomicU64,
-    /// The version of the catalog whose prefixes the shard follows.
+    /// The version of the catalog whose key prefixes the shard watches.
     pub(crate) follows: AtomicU64,
 }
 
@@ -41,17 +41,18 @@ struct List {
     notes: HashMap<Arc<[u8]>, Note>,
 }
 
-/// The facts about a listed key.
+/// The metadata of a key that is queued for indexing.
 #[derive(Debug)]
 pub(crate) struct Note {
-    /// The number of its last write.
+    /// The sequence number of the key's last write.
     pub(crate) write: u64,
     /// The memory that the indexes will free, because the key was evicted.
     pub(crate) freeing: Uncounted,
 }
 
 impl Lane {
-    /// Lists a key. `write` is the number of the write that has changed it, or 0 if time has.
+    /// Queues a key for indexing. `write` is the number of the write that changed it, or 0 for an
+    /// expiry.
     pub(crate) fn note(&self, name: &[u8], write: u64, totals: &Totals) {
         let mut list = self.list.lock();
         if let Some(last) = list.notes.get_mut(name) {
@@ -65,18 +66,20 @@ impl Lane {
         self.noted.fetch_add(1, SeqCst);
     }
 
-    /// Records that the indexes will free `bytes` when they take a listed key.
+    /// Records that the indexes will free `bytes` when they process a queued key.
     pub(crate) fn expect_freeing(&self, name: &[u8], bytes: usize) {
         if let Some(note) = self.list.lock().notes.get_mut(name) {
             note.freeing.set(bytes);
         }
     }
 
-    /// Takes the first key.
+    /// Takes the first key from the indexing queue.
     pub(crate) fn take(&self) -> Option<(Arc<[u8]>, Note)> {
         let mut list = self.list.lock();
         let name = list.names.pop_front()?;
         let taken = list.notes.remove_entry(&name);
+        debug_assert_eq!(list.names.len(), list.notes.len(), "a key is listed once");
+        // Free the memory that a burst of writes has left.
         if list.names.is_empty() && list.names.capacity() > 16 {
             *list = List::default();
         }
@@ -84,7 +87,7 @@ impl Lane {
     }
 }
 
-/// A shard's follower, which lists written keys in the shard's lane.
+/// Observes a shard's writes, and queues the written keys for indexing.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) lane: Arc<Lane>,
@@ -113,7 +116,7 @@ impl Prefixes {
         Self(all.into())
     }
 
-    /// Whether a key begins with one of them. O(log n).
+    /// Whether a key begins with one of the prefixes. O(log n).
     pub(crate) fn cover(&self, name: &[u8]) -> bool {
         let before = self.0.partition_point(|prefix| **prefix <= *name);
         self.0[..before].last().is_some_and(|prefix| name.starts_with(prefix))

@@ -43,7 +43,7 @@ mod words;
 
 use ochre_command::module::Module;
 
-/// The registration of this family.
+/// The module registration of the FT.* commands.
 pub static MODULE: Module = Module {
     listed: Some(("search", 80_800)),
     types: &[&suggestions::TYPE],

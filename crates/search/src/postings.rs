@@ -24,9 +24,13 @@ pub(crate) struct Posting<'a> {
 
 impl<'a> Posting<'a> {
     pub(crate) fn positions(self) -> impl Iterator<Item = u32> + 'a {
-        let (mut rest, mut position) = (self.positions, 0);
+        let mut rest = self.positions;
+        let mut position = 0;
         std::iter::from_fn(move || {
-            position += (!rest.is_empty()).then(|| take(&mut rest))? as u32;
+            if rest.is_empty() {
+                return None;
+            }
+            position += take(&mut rest) as u32;
             Some(position)
         })
     }
@@ -39,8 +43,10 @@ pub(crate) struct Postings {
     skips: Vec<(DocId, usize)>,
     last: DocId,
     count: u32,
-    /// The number of all positions, and their bytes. They saturate.
-    positions: (u32, u32),
+    /// The number of positions in all postings. Saturates.
+    positions: u32,
+    /// The bytes of all positions. Saturates.
+    position_bytes: u32,
 }
 
 /// Appends a number in LEB128.
@@ -74,11 +80,11 @@ impl Postings {
     }
 
     pub(crate) fn positions(&self) -> usize {
-        self.positions.0 as usize
+        self.positions as usize
     }
 
     pub(crate) fn position_bytes(&self) -> usize {
-        self.positions.1 as usize
+        self.position_bytes as usize
     }
 
     /// Appends the posting of a document whose id is larger than all others.
@@ -97,9 +103,10 @@ impl Postings {
             put(&mut self.bytes, number);
         }
         self.bytes.extend_from_slice(positions);
-        self.positions.0 = self.positions.0.saturating_add(posting.positions().count() as u32);
-        self.positions.1 = self.positions.1.saturating_add(positions.len() as u32);
-        (self.last, self.count) = (id, self.count + 1);
+        self.positions = self.positions.saturating_add(posting.positions().count() as u32);
+        self.position_bytes = self.position_bytes.saturating_add(positions.len() as u32);
+        self.last = id;
+        self.count += 1;
     }
 
     pub(crate) fn reader(&self) -> Reader<'_> {
@@ -110,12 +117,12 @@ impl Postings {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (DocId, Posting<'_>)> {
         let mut reader = self.reader();
         std::iter::from_fn(move || {
-            Some((reader.seek(reader.id.saturating_add(1)), reader.posting))
-                .filter(|it| it.0 != END)
+            let id = reader.seek(reader.id.saturating_add(1));
+            (id != END).then_some((id, reader.posting))
         })
     }
 
-    /// Gives each document the id that `ids` has at its old one, and drops those that get 0.
+    /// Changes each document's id to `ids[old_id]`, and drops the documents whose new id is 0.
     pub(crate) fn renumber(&mut self, ids: &[DocId]) {
         let mut kept = Self::default();
         for (id, posting) in self.iter().filter(|(id, _)| ids[*id as usize] != 0) {
@@ -144,8 +151,10 @@ impl Reader<'_> {
             let passed = self.skips.partition_point(|(before, _)| *before < target);
             let (before, offset) = self.skips[passed - 1];
             self.skips = &self.skips[passed..];
+            // The reader may be at that block already, and must not go back.
             if before > self.id {
-                (self.id, self.rest) = (before, &self.all[offset..]);
+                self.id = before;
+                self.rest = &self.all[offset..];
             }
         }
         while self.id < target {
@@ -154,7 +163,8 @@ impl Reader<'_> {
                 break;
             }
             self.id += take(&mut self.rest) as DocId;
-            let (frequency, fields) = (take(&mut self.rest) as u32, take(&mut self.rest));
+            let frequency = take(&mut self.rest) as u32;
+            let fields = take(&mut self.rest);
             let len = take(&mut self.rest) as usize;
             let positions = self.rest.split_off(..len).unwrap_or_default();
             self.posting = Posting { frequency, fields, positions };

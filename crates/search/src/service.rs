@@ -33,14 +33,17 @@ use crate::source::{Extra, Source};
 /// The aux field that holds the definitions.
 const AUX_NAME: &str = "ochre-module-search";
 
-/// Keys and bytes after which a batch ends. They bound the hold of a shard's lock.
+/// Maximum number of keys per indexing batch. With the byte limit, it bounds how long a shard stays
+/// locked.
 const BATCH_KEYS: usize = 32;
 const BATCH_BYTES: usize = 256 << 10;
 /// Steps of a scan in one batch. A step visits about ten keys.
 const BATCH_STEPS: usize = 50;
-/// Noted keys from which writers wait. A query may have to index that many.
+/// Writers wait when more keys than this are queued for indexing. A query may have to index that
+/// many.
 const BACKLOG_MAX: u64 = 1024;
-/// Unlinked vectors from which writers wait. A query measures its distance to each.
+/// Writers wait when more vectors than this are not yet linked into the graph. A query computes its
+/// distance to each of them.
 const UNLINKED_MAX: usize = 2000;
 
 /// The search state of one server.
@@ -48,7 +51,7 @@ pub(crate) struct Search {
     catalog: RwLock<Arc<Catalog>>,
     lanes: Box<[Arc<Lane>]>,
     totals: Arc<Totals>,
-    /// The lane at which the next background step begins to look.
+    /// The indexing queue that the next background step checks first.
     next_lane: AtomicUsize,
     /// The time of the latest query. Hash fields that have expired by then are not indexed.
     fields_now: AtomicI64,
@@ -57,12 +60,12 @@ pub(crate) struct Search {
     pub(crate) cursors: Cursors,
 }
 
-/// Copies of keys of one shard, with the lane's turn.
+/// Copies of one shard's keys, with the exclusive right to process that shard's indexing queue.
 struct Batch<'a> {
     _turn: MutexGuard<'a, ()>,
     shard: ShardId,
     changes: Vec<Change>,
-    /// Number of keys taken from the lane.
+    /// Number of keys taken from the shard's indexing queue.
     noted: u64,
     /// The memory that applying the batch will free.
     freeing: Uncounted,
@@ -135,7 +138,8 @@ impl Search {
         self.change(|catalog| catalog.indexes.remove(&index.name));
         // Without the last word, a replica deletes the documents of a temporary index by itself.
         let words = [b"FT._DROPINDEXIFX", &index.name[..], b"_FORCEKEEPDOCS"];
-        data.effect(words[..2 + usize::from(index.schema.idle_max_ms.is_some())].iter());
+        let len = if index.schema.idle_max_ms.is_some() { 3 } else { 2 };
+        data.effect(words[..len].iter());
         data.work.counts.dirty += 1;
     }
 
@@ -143,7 +147,8 @@ impl Search {
     pub(crate) fn follow(&self, catalog: &Catalog, id: ShardId, shard: &mut Shard) {
         let lane = &self.lanes[usize::from(id)];
         if lane.follows.swap(catalog.version, SeqCst) != catalog.version {
-            let (lane, totals) = (Arc::clone(lane), Arc::clone(&self.totals));
+            let lane = Arc::clone(lane);
+            let totals = Arc::clone(&self.totals);
             let listener = Listener { lane, totals, prefixes: catalog.prefixes.clone() };
             shard.follower = (!catalog.indexes.is_empty()).then(|| Arc::new(listener) as _);
         }
@@ -181,30 +186,33 @@ impl Search {
         {
             return;
         }
+        // The goals are fixed now, so later writes cannot keep the caller here.
         let goals = Vec::from_iter(self.lanes.iter().map(|lane| lane.noted.load(SeqCst)));
         for ((id, lane), goal) in (0..).zip(&self.lanes).zip(goals) {
             loop {
-                let scan = match lane.applied.load(SeqCst) < goal {
-                    true => None,
-                    false
-                        if index.is_some_and(|index| index.cursor(id).is_some()) && may_scan() =>
-                    {
-                        index
-                    }
-                    false => break,
+                // Noted keys come first: the caller needs them, but may cut the scan short.
+                let has_noted_keys = lane.applied.load(SeqCst) < goal;
+                let scan = if has_noted_keys {
+                    None
+                } else if index.is_some_and(|index| index.cursor(id).is_some()) && may_scan() {
+                    index
+                } else {
+                    break;
                 };
                 match data.with_shard(id, |shard| self.take(id, shard, scan)) {
                     Some(batch) => self.apply(batch),
+                    // Another thread is indexing this lane. Wait for it, and look again.
                     None => drop(lane.turn.lock()),
                 }
             }
         }
     }
 
-    /// Copies the next keys of the scan of `scan`, or else of the lane. Returns `None` if another
-    /// thread has the lane's turn.
+    /// Copies the next keys to index: from the scan of the index `scan`, or else from the shard's
+    /// queue. Returns `None` if another thread is processing that queue.
     fn take(&self, id: ShardId, shard: &mut Shard, scan: Option<&Arc<Index>>) -> Option<Batch<'_>> {
-        let (catalog, lane) = (self.catalog(), &self.lanes[usize::from(id)]);
+        let catalog = self.catalog();
+        let lane = &self.lanes[usize::from(id)];
         let _turn = lane.turn.try_lock()?;
         self.follow(&catalog, id, shard);
         let mut batch = Batch {
@@ -215,12 +223,21 @@ impl Search {
             freeing: Uncounted::default(),
             scan: None,
         };
-        let (db, mut bytes) = (shard.db(0), 0);
+        let db = shard.db(0);
+        let mut bytes = 0;
         // Expired keys count until they are deleted.
-        let times = (0, self.fields_now.load(SeqCst));
+        let keys_now = 0;
+        let fields_now = self.fields_now.load(SeqCst);
         // Returns whether the batch is full.
         let mut copy = |index: &Arc<Index>, name: &Arc<[u8]>, write| {
-            let source = Source::copy(db, Key::new(name), &index.schema, Extra::These(&[]), times);
+            let source = Source::copy(
+                db,
+                Key::new(name),
+                &index.schema,
+                Extra::These(&[]),
+                keys_now,
+                fields_now,
+            );
             bytes += source.as_ref().map_or(0, Source::len);
             batch.changes.push(Change {
                 index: Arc::clone(index),
@@ -236,7 +253,9 @@ impl Search {
                 let Some((name, note)) = lane.take() else { break };
                 batch.freeing.add(note.freeing.bytes());
                 let covering = catalog.indexes.values().filter(|index| index.schema.covers(&name));
-                covering.for_each(|index| is_full = copy(index, &name, note.write));
+                for index in covering {
+                    is_full = copy(index, &name, note.write);
+                }
                 batch.noted += 1;
             }
             return Some(batch);
@@ -259,7 +278,8 @@ impl Search {
 
     fn apply(&self, batch: Batch<'_>) {
         for change in batch.changes {
-            let (index, name) = (Arc::clone(&change.index), Arc::clone(&change.name));
+            let index = Arc::clone(&change.index);
+            let name = Arc::clone(&change.name);
             let field_expiry = change.source.as_ref().and_then(|source| source.field_expiry);
             // A query that is stopped must not leave a document half indexed.
             token::apart(|| change.apply());
@@ -267,7 +287,8 @@ impl Search {
             index.expiring.lock().set(&name, field_expiry);
         }
         self.lanes[usize::from(batch.shard)].applied.fetch_add(batch.noted, SeqCst);
-        self.totals.backlog.fetch_sub(batch.noted, SeqCst);
+        let backlog = self.totals.backlog.fetch_sub(batch.noted, SeqCst);
+        debug_assert!(backlog >= batch.noted, "a key is noted before it is applied");
         if let Some((index, cursor)) = batch.scan {
             index.advance(batch.shard, cursor);
         }
@@ -277,21 +298,32 @@ impl Search {
     fn index_some(&self, shards: &Shards, catalog: &Catalog) -> bool {
         let scanning = Vec::from_iter(catalog.indexes.values().filter(|index| index.is_scanning()));
         let first = self.next_lane.load(SeqCst);
-        (first..first + self.lanes.len()).any(|at| {
-            let (id, lane) =
-                ((at % self.lanes.len()) as ShardId, &self.lanes[at % self.lanes.len()]);
+        for at in first..first + self.lanes.len() {
+            let id = (at % self.lanes.len()) as ShardId;
+            let lane = &self.lanes[at % self.lanes.len()];
             let has_keys = lane.applied.load(SeqCst) < lane.noted.load(SeqCst);
             let scan = scanning.iter().copied().find(|index| index.cursor(id).is_some());
             if !has_keys && scan.is_none() && lane.follows.load(SeqCst) == catalog.version {
-                return false;
+                continue;
             }
             self.next_lane.store(usize::from(id) + 1, SeqCst);
             // A lane that is always busy must not starve the scan.
-            let jobs = [None].into_iter().chain(scan.map(Some));
-            let take =
-                |scan| shards.visit_soon(id, |shard| self.take(id, shard, scan)).ok().flatten();
-            jobs.filter_map(take).map(|batch| self.apply(batch)).count() > 0
-        })
+            let has_applied = self.try_batch(shards, id, None);
+            let has_scanned = scan.is_some() && self.try_batch(shards, id, scan);
+            if has_applied || has_scanned {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Takes and applies one batch. Returns false if the shard or its indexing queue is busy.
+    fn try_batch(&self, shards: &Shards, id: ShardId, scan: Option<&Arc<Index>>) -> bool {
+        let Ok(Some(batch)) = shards.visit_soon(id, |shard| self.take(id, shard, scan)) else {
+            return false;
+        };
+        self.apply(batch);
+        true
     }
 }
 
@@ -305,22 +337,30 @@ impl Change {
             let contents = index.contents.read();
             contents.ids.get(&name).and_then(|id| Some(contents.doc(*id)?.version))
         };
+        // A scan has no write number, and must not reset a known one.
         version.write = write.max(known.map_or(0, |known| known.write));
         if source.is_some() && known.is_some_and(|known| known.fingerprint == fingerprint) {
-            index.contents.write().doc_mut(&name).into_iter().for_each(|doc| doc.version = version);
+            // No indexed field has changed, so the document keeps its id.
+            if let Some(doc) = index.contents.write().doc_mut(&name) {
+                doc.version = version;
+            }
             return;
         }
         let analysis =
             source.map(|source| analyse(&index.schema, &index.synonyms(), &name, &source));
-        let analysis = analysis.transpose().unwrap_or_else(|(field, reason)| {
-            let mut statistics = index.statistics.lock();
-            let failures = statistics.failures.entry(field).or_default();
-            (failures.count, failures.reason, failures.key) =
-                (failures.count + 1, reason, name.to_vec());
-            statistics.last_failed = field;
-            None
-        });
-        let analysis = analysis.flatten();
+        let analysis = match analysis {
+            None => None,
+            Some(Ok(analysis)) => analysis,
+            Some(Err((field, reason))) => {
+                let mut statistics = index.statistics.lock();
+                let failures = statistics.failures.entry(field).or_default();
+                failures.count += 1;
+                failures.reason = reason;
+                failures.key = name.to_vec();
+                statistics.last_failed = field;
+                None
+            }
+        };
         if analysis.is_none() && known.is_none() {
             return;
         }
@@ -335,8 +375,8 @@ impl Change {
     }
 }
 
-/// Publishes the number of unlinked vectors, under the index's write lock. Those of a scan hold no
-/// writer back: after a restart they are all of the index.
+/// Publishes the number of unlinked vectors, under the index's write lock. Vectors found by a scan
+/// do not delay writers, because after a restart they are the whole index.
 fn count_unlinked(index: &Index, now: usize, is_write: bool) {
     let before = index.unlinked.swap(now, SeqCst);
     if is_write || now < before {
@@ -345,11 +385,12 @@ fn count_unlinked(index: &Index, now: usize, is_write: bool) {
     }
 }
 
-/// Links one vector of an index. Returns whether there was one.
+/// Links one pending vector into its index's graph. Returns whether there was one.
 fn link_one(index: &Index) -> bool {
     if index.unlinked.load(SeqCst) == 0 {
         return false;
     }
+    // The search for neighbours needs only the read lock, so queries go on meanwhile.
     let contents = index.contents.read();
     let mut columns = contents.columns.iter().enumerate();
     let plan = columns.find_map(|(at, column)| Some((at, column.vectors.as_ref()?.plan_link()?)));
@@ -380,9 +421,13 @@ impl Service for Search {
         let records =
             records.ok_or("the definitions of indexes cannot be read. Run FT.CREATE again.")?;
         let failures = self.change(|catalog| {
-            let failed =
-                records.iter().filter_map(|record| catalog.load(record, self.lanes.len()).err());
-            Vec::from_iter(failed.map(|why| why.to_string()))
+            let mut failures = Vec::new();
+            for record in &records {
+                if let Err(why) = catalog.load(record, self.lanes.len()) {
+                    failures.push(why.to_string());
+                }
+            }
+            failures
         });
         if failures.is_empty() { Ok(true) } else { Err(failures.join("; ")) }
     }
@@ -395,7 +440,9 @@ impl Service for Search {
     }
 
     fn rebuild(&self) {
-        self.change(|catalog| catalog.indexes.values_mut().for_each(|index| *index = index.anew()));
+        self.change(|catalog| {
+            catalog.indexes.values_mut().for_each(|index| *index = index.empty_copy());
+        });
     }
 
     fn is_on(&self) -> bool {
@@ -408,7 +455,8 @@ impl Service for Search {
     }
 
     fn work(&self, shards: &Shards) -> Work {
-        let (catalog, dropped) = (self.catalog(), self.dropped.lock().pop());
+        let catalog = self.catalog();
+        let dropped = self.dropped.lock().pop();
         let has_indexed = self.index_some(shards, &catalog);
         // Queries wait for a scan, but not for links.
         let may_link = |index: &Index| {
@@ -416,20 +464,31 @@ impl Service for Search {
                 || !index.is_scanning()
                 || index.unlinked_writes.load(SeqCst) > UNLINKED_MAX / 2
         };
-        let linked =
-            catalog.indexes.values().filter(|index| may_link(index) && link_one(index)).count();
-        match has_indexed || linked > 0 || dropped.is_some() {
-            true => Work::Done,
-            false if self.is_on() => Work::Idle,
-            false => Work::Off,
+        let mut has_linked = false;
+        for index in catalog.indexes.values() {
+            if may_link(index) {
+                has_linked |= link_one(index);
+            }
+        }
+        if has_indexed || has_linked || dropped.is_some() {
+            Work::Done
+        } else if self.is_on() {
+            Work::Idle
+        } else {
+            Work::Off
         }
     }
 
     fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool {
         let catalog = self.catalog();
         // A replica does not see the queries on its primary. Its timers begin at its promotion.
-        catalog.indexes.values().filter(|_| !is_primary).for_each(|index| index.touch());
-        is_primary && catalog.indexes.values().any(|index| index.left_ms(steady_ms) == Some(0))
+        if !is_primary {
+            for index in catalog.indexes.values() {
+                index.touch();
+            }
+            return false;
+        }
+        catalog.indexes.values().any(|index| index.left_ms(steady_ms) == Some(0))
     }
 
     fn expire(&self, data: &mut Data<'_>) {

@@ -30,7 +30,9 @@ mod built {
             let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= TEXT_MAX)?;
             // The parser recurses into collections.
             let kind = text.split('(').next()?.trim().to_ascii_uppercase();
-            matches!(&*kind, "POINT" | "POLYGON").then_some(())?;
+            if !matches!(&*kind, "POINT" | "POLYGON") {
+                return None;
+            }
             let shape = Geometry::try_from_wkt_str(text).ok()?;
             let is_moderate = |at: geo::Coord| at.x.abs() < 1e100 && at.y.abs() < 1e100;
             let is_usable =

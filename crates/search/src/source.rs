@@ -13,7 +13,7 @@ use ochre_json::node::{Kind, Node};
 use ochre_json::{Json, print};
 use ochre_keyspace::db::Db;
 
-use crate::schema::{KEY, Place, Schema};
+use crate::schema::{KEY, Schema, Selector};
 use crate::value::Value;
 
 /// A document at one moment.
@@ -37,7 +37,7 @@ type Bytes = Box<[u8]>;
 /// The fields of a hash that a copy has, besides those that the schema reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Extra<'a> {
-    These(&'a [Place]),
+    These(&'a [Selector]),
     All,
 }
 
@@ -55,10 +55,15 @@ impl Source {
         key: Key<'_>,
         schema: &Schema,
         extra: Extra<'_>,
-        (now, fields_now): (Millis, Millis),
+        now: Millis,
+        fields_now: Millis,
     ) -> Option<Self> {
-        let entry = Some(db.entry(db.find(key)?)).filter(|entry| entry.is_live(now))?;
-        let (stored, expiry) = (db.stored(&entry), entry.expiry);
+        let entry = db.entry(db.find(key)?);
+        if !entry.is_live(now) {
+            return None;
+        }
+        let stored = db.stored(&entry);
+        let expiry = entry.expiry;
         if schema.is_json {
             return Some(Self {
                 content: Content::Json(value_as::<Json>(stored).ok()?.clone()),
@@ -66,13 +71,14 @@ impl Source {
                 field_expiry: None,
             });
         }
-        let (view, now) = (stored.hash()?, fields_now as u64);
+        let view = stored.hash()?;
+        let now = fields_now as u64;
         let copy = |entry: ochre_types::packed::Entry<'_>| Box::from(entry.text(&mut [0; 20]));
         let fields = match extra {
             Extra::All => view.iter(now).map(|it| (copy(it.name), copy(it.value))).collect(),
             Extra::These(more) => {
-                let names = schema.places().chain(more).map(|place| &place.name[..]);
-                // Many places may name one field.
+                let names = schema.selectors().chain(more).map(|selector| &selector.name[..]);
+                // Many selectors may name one field.
                 BTreeSet::from_iter(names)
                     .into_iter()
                     .filter_map(|name| Some((name.into(), copy(view.value(name, now)?))))
@@ -80,6 +86,7 @@ impl Source {
             }
         };
         let field_expiry = match view.earliest_expiry() {
+            // That field has expired and is not in the copy, so the next one counts.
             Some(at) if at < now => view.iter(now).filter_map(|field| field.expire_at_ms).min(),
             earliest => earliest,
         };
@@ -101,25 +108,26 @@ impl Source {
         }
     }
 
-    /// The values at a place: one field, or the matches of a path.
-    pub(crate) fn raw(&self, place: &Place) -> Vec<Raw<'_>> {
+    /// The values that a selector finds: one field, or the matches of a path.
+    pub(crate) fn raw(&self, selector: &Selector) -> Vec<Raw<'_>> {
         match &self.content {
             Content::Hash(fields) => {
-                let field = fields.iter().find(|(name, _)| **name == *place.name);
+                let field = fields.iter().find(|(name, _)| **name == *selector.name);
                 Vec::from_iter(field.map(|(_, value)| Raw::Field(value)))
             }
             Content::Json(json) => {
-                let nodes = place.path.as_ref().and_then(|path| path.select(json.root()).ok());
+                let nodes = selector.path.as_ref().and_then(|path| path.select(json.root()).ok());
                 nodes.into_iter().flatten().map(Raw::Node).collect()
             }
         }
     }
 
-    /// A hash of all that the schema reads. If it is the same, so is the document's part of the index.
+    /// A hash of all values that the schema reads. An unchanged hash means that the document's
+    /// index entries are unchanged.
     pub(crate) fn fingerprint(&self, schema: &Schema) -> u64 {
         let mut parts = Vec::new();
-        for place in schema.places() {
-            let values = self.raw(place);
+        for selector in schema.selectors() {
+            let values = self.raw(selector);
             parts.extend(values.len().to_le_bytes());
             // A path may name one large value many times.
             let values =
@@ -129,26 +137,32 @@ impl Source {
         hash(&parts)
     }
 
-    /// The [`Source::value`] of each place. Fails if the query has stopped.
-    pub(crate) fn values(&self, key: &[u8], places: &[Place], dialect: u8) -> Result<Vec<Value>> {
-        let mut values = Vec::with_capacity(places.len());
-        for place in places {
-            let value = self.value(key, place, dialect);
+    /// The [`Source::value`] of each selector. Fails if the query has stopped.
+    pub(crate) fn values(
+        &self,
+        key: &[u8],
+        selectors: &[Selector],
+        dialect: u8,
+    ) -> Result<Vec<Value>> {
+        let mut values = Vec::with_capacity(selectors.len());
+        for selector in selectors {
+            let value = self.value(key, selector, dialect);
             token::spend(value.weight() / token::STEP_BYTES)?;
             values.push(value);
         }
         Ok(values)
     }
 
-    /// The value that a query gets for a place. From dialect 3 on, a path gives an array of all matches.
-    pub(crate) fn value(&self, key: &[u8], place: &Place, dialect: u8) -> Value {
-        if place.name == KEY {
+    /// The value that a query gets for a selector. From dialect 3 on, a path gives an array of
+    /// all matches.
+    pub(crate) fn value(&self, key: &[u8], selector: &Selector, dialect: u8) -> Value {
+        if selector.name == KEY {
             return Value::text(key);
         }
-        let values = self.raw(place);
+        let values = self.raw(selector);
         match values.first() {
             None => Value::Missing,
-            Some(Raw::Field(text)) if place.is_numeric => {
+            Some(Raw::Field(text)) if selector.is_numeric => {
                 parse_f64(text).map_or_else(|| Value::text(text), Value::Number)
             }
             Some(Raw::Field(text)) => Value::text(text),

@@ -48,7 +48,8 @@ fn name(text: &[u8]) -> Name {
 }
 
 /// Heap bytes of an entry. The map's nodes are about two thirds full.
-fn size((folded, text): &Name, entry: &Entry) -> usize {
+fn size(name: &Name, entry: &Entry) -> usize {
+    let (folded, text) = name;
     let strings = [folded, text, &entry.payload].map(|string| occupied(string.len()));
     size_of::<(Name, Entry)>() * 3 / 2 + strings.iter().sum::<usize>()
 }
@@ -62,9 +63,12 @@ impl Suggestions {
     pub(crate) fn add(&mut self, text: &[u8], score: impl FnOnce(f32) -> f32, payload: &[u8]) {
         let old = self.take(text);
         let score = score(old.as_ref().map_or(0.0, |old| old.score));
-        let payload =
-            old.filter(|_| payload.is_empty()).map_or_else(|| payload.into(), |old| old.payload);
-        let (name, entry) = (name(text), Entry { score, payload });
+        let payload = match old {
+            Some(old) if payload.is_empty() => old.payload,
+            _ => payload.into(),
+        };
+        let name = name(text);
+        let entry = Entry { score, payload };
         self.bytes += size(&name, &entry);
         Arc::make_mut(&mut self.entries).insert(name, entry);
     }
@@ -82,24 +86,28 @@ impl Suggestions {
     /// The best texts for a prefix. A score falls with the text's extra length, and with each typing
     /// error. O(texts with the prefix), or O(all) if `is_fuzzy`.
     pub(crate) fn best(&self, prefix: &[u8], is_fuzzy: bool, count: usize) -> Vec<Suggestion<'_>> {
-        let (folded, mut distance) = (lower(prefix), Distance::new(&lower(prefix), 1));
+        let folded = lower(prefix);
+        let mut distance = Distance::new(&lower(prefix), 1);
         let head = if is_fuzzy { &[][..] } else { &folded };
         let range = self.entries.range((head.into(), Box::default())..);
         let characters = |text| String::from_utf8_lossy(text).chars().count();
-        let rated = range.take_while(|((it, _), _)| it.starts_with(head)).filter_map(
-            |((it, text), entry)| {
-                let errors = if it.starts_with(&folded) { 0 } else { distance.to(it).1? };
-                let score = if **text == *prefix { EXACT_SCORE } else { entry.score };
-                let extra = characters(text).abs_diff(characters(prefix));
-                let score = (f64::from(score) * (-2.0 * errors as f64).exp()) as f32;
-                Some((
-                    &**text,
-                    (f64::from(score) / (1.0 + extra as f64).sqrt()) as f32,
-                    &*entry.payload,
-                ))
-            },
-        );
-        let mut all = Vec::from_iter(rated);
+        let mut all = Vec::new();
+        for ((candidate, text), entry) in range {
+            if !candidate.starts_with(head) {
+                break;
+            }
+            let errors = if candidate.starts_with(&folded) {
+                Some(0)
+            } else {
+                distance.to(candidate).prefix
+            };
+            let Some(errors) = errors else { continue };
+            let score = if **text == *prefix { EXACT_SCORE } else { entry.score };
+            let extra = characters(text).abs_diff(characters(prefix));
+            let score = (f64::from(score) * (-2.0 * errors as f64).exp()) as f32;
+            let score = (f64::from(score) / (1.0 + extra as f64).sqrt()) as f32;
+            all.push((&**text, score, &*entry.payload));
+        }
         all.sort_by(|a, b| b.1.total_cmp(&a.1));
         all.truncate(count);
         all
@@ -109,9 +117,12 @@ impl Suggestions {
 fn load(next: NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt> {
     let mut all = Suggestions::default();
     for _ in 0..next()?.integer()? {
-        let (mut text, score, mut payload) =
-            (next()?.string()?, next()?.double()?, next()?.string()?);
-        text.pop().and(payload.pop()).ok_or(Corrupt)?;
+        let mut text = next()?.string()?;
+        let score = next()?.double()?;
+        let mut payload = next()?.string()?;
+        // Both strings end with a NUL.
+        text.pop().ok_or(Corrupt)?;
+        payload.pop().ok_or(Corrupt)?;
         all.add(&text, |_| score as f32, &payload);
     }
     Ok(Box::new(all))

@@ -13,10 +13,11 @@ pub(crate) const STEM: u8 = b'+';
 pub(crate) const SOUND: u8 = b'<';
 pub(crate) const SYNONYM: u8 = b'~';
 
-/// Shortest word whose stem is indexed, and whose sound is, in bytes.
+/// Minimum length of a word whose stem is indexed, in bytes. `SOUNDED_MIN` is the minimum for its
+/// phonetic code.
 pub(crate) const STEMMED_MIN: usize = 4;
 pub(crate) const SOUNDED_MIN: usize = 3;
-/// Longest word that gets a stem or a sound, in bytes.
+/// Maximum length of a word that gets a stem or a phonetic code, in bytes.
 const ANALYSED_MAX: usize = 128;
 
 /// The stop words of an index that names none.
@@ -144,12 +145,15 @@ pub(crate) fn word_len(text: &[u8]) -> usize {
 
 /// Removes the backslash from each escaped character.
 pub(crate) fn unescape(text: &[u8]) -> Vec<u8> {
-    let mut is_escaped = false;
-    let keeps = |byte: &u8| {
-        is_escaped = *byte == b'\\' && !is_escaped;
-        !is_escaped
-    };
-    text.iter().copied().filter(keeps).collect()
+    let mut begins_escape = false;
+    let mut plain = Vec::new();
+    for &byte in text {
+        begins_escape = byte == b'\\' && !begins_escape;
+        if !begins_escape {
+            plain.push(byte);
+        }
+    }
+    plain
 }
 
 /// Text in lower case. In invalid UTF-8, only ASCII letters change.
@@ -165,7 +169,7 @@ pub(crate) fn term(word: &[u8]) -> Vec<u8> {
     if word.contains(&b'\\') { lower(&unescape(word)) } else { lower(word) }
 }
 
-/// A term with its mark.
+/// Prefixes a term with the byte that marks its kind.
 pub(crate) fn marked(mark: u8, term: &[u8]) -> Vec<u8> {
     [&[mark], term].concat()
 }
@@ -175,12 +179,15 @@ pub(crate) fn is_word(term: &[u8]) -> bool {
     !matches!(term.first(), None | Some(&(STEM | SOUND | SYNONYM)))
 }
 
-/// The term for a word's sound, by Double Metaphone. That knows ASCII letters only.
+/// The phonetic term for a word, by Double Metaphone, which handles only ASCII letters.
 pub(crate) fn sound(word: &[u8]) -> Option<Vec<u8>> {
     let letters = word.iter().take(ANALYSED_MAX).filter(|byte| byte.is_ascii_alphabetic());
     let letters = String::from_iter(letters.map(|byte| char::from(*byte)));
     let encoder = rphonetic::DoubleMetaphone::new(Some(32));
-    let code = (!letters.is_empty()).then(|| encoder.double_metaphone(&letters).primary())?;
+    if letters.is_empty() {
+        return None;
+    }
+    let code = encoder.double_metaphone(&letters).primary();
     (!code.is_empty()).then(|| marked(SOUND, code.as_bytes()))
 }
 
@@ -191,17 +198,28 @@ pub(crate) struct Distance {
     row: Vec<usize>,
 }
 
+/// The edit distances from a word to a text. Each is `None` above the maximum.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Edits {
+    /// The distance to the whole text.
+    pub(crate) whole: Option<usize>,
+    /// The least distance to a prefix of the text.
+    pub(crate) prefix: Option<usize>,
+}
+
 impl Distance {
     pub(crate) fn new(word: &[u8], max: usize) -> Self {
         Self { word: String::from_utf8_lossy(word).chars().collect(), max, row: Vec::new() }
     }
 
-    /// The distance to `other`, and the least one to a prefix of it. Each is `None` above the maximum.
-    pub(crate) fn to(&mut self, other: &[u8]) -> (Option<usize>, Option<usize>) {
+    /// Measures the distances to `other`.
+    pub(crate) fn to(&mut self, other: &[u8]) -> Edits {
         let Self { word, max, row } = self;
         if word.len() > (other.len() + *max).min(ANALYSED_MAX) {
-            return (None, None);
+            return Edits { whole: None, prefix: None };
         }
+        // `row[n]` is the distance from the first n characters of the word to the text read so
+        // far.
         row.clear();
         row.extend(0..=word.len());
         let within = |distance: usize| (distance <= *max).then_some(distance);
@@ -210,15 +228,18 @@ impl Distance {
             let mut diagonal = row[0];
             row[0] += 1;
             for (at, own) in word.iter().enumerate() {
-                let best = (diagonal + usize::from(*own != next)).min(row[at].min(row[at + 1]) + 1);
-                diagonal = std::mem::replace(&mut row[at + 1], best);
+                let substituted = diagonal + usize::from(*own != next);
+                let inserted_or_deleted = row[at].min(row[at + 1]) + 1;
+                diagonal = row[at + 1];
+                row[at + 1] = substituted.min(inserted_or_deleted);
             }
             least = least.min(row[word.len()]);
+            // The minimum of a row never falls, so no later row can be within the maximum.
             if row.iter().all(|distance| distance > max) {
                 break;
             }
         }
-        (within(row[word.len()]), within(least))
+        Edits { whole: within(row[word.len()]), prefix: within(least) }
     }
 }
 
@@ -228,7 +249,8 @@ mod tests {
 
     #[test]
     fn words_end_at_punctuation_unless_it_is_escaped() {
-        let (text, mut terms) = ("The e\\-mail,\nÄrger x_y\\".as_bytes(), Vec::new());
+        let text = "The e\\-mail,\nÄrger x_y\\".as_bytes();
+        let mut terms = Vec::new();
         Language::default().split(text, |range, _| terms.push(term(&text[range])));
         assert_eq!(terms.join(&b' '), "the e-mail ärger x_y".as_bytes());
     }
@@ -236,8 +258,8 @@ mod tests {
     #[test]
     fn distances_count_characters() {
         let mut distance = Distance::new("häus".as_bytes(), 1);
-        assert_eq!(distance.to(b"haus"), (Some(1), Some(1)));
-        assert_eq!(distance.to("häuser".as_bytes()), (None, Some(0)));
-        assert_eq!(distance.to(b"maus"), (None, None));
+        assert_eq!(distance.to(b"haus"), Edits { whole: Some(1), prefix: Some(1) });
+        assert_eq!(distance.to("häuser".as_bytes()), Edits { whole: None, prefix: Some(0) });
+        assert_eq!(distance.to(b"maus"), Edits { whole: None, prefix: None });
     }
 }

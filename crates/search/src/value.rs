@@ -27,7 +27,7 @@ impl Value {
         matches!(self, Self::Missing | Self::Null)
     }
 
-    /// The number, also of a text that is one.
+    /// The value as a number. Numeric text is parsed.
     pub(crate) fn number(&self) -> Option<f64> {
         match self {
             Self::Number(x) => Some(*x),
@@ -36,7 +36,7 @@ impl Value {
         }
     }
 
-    /// The text, also of a number.
+    /// The value as text. A number is formatted.
     pub(crate) fn to_text(&self) -> Option<Arc<[u8]>> {
         match self {
             Self::Text(text) => Some(Arc::clone(text)),
@@ -54,7 +54,7 @@ impl Value {
         }
     }
 
-    /// Bytes of memory, about. Shared texts count each time.
+    /// Approximate memory in bytes. Shared texts count each time.
     pub(crate) fn weight(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -78,7 +78,9 @@ impl Value {
             Self::Text(text) => reply.bulk(text),
             Self::Array(items) => {
                 reply.array(items.len());
-                items.iter().for_each(|item| item.write(reply));
+                for item in items.iter() {
+                    item.write(reply);
+                }
             }
         }
     }
@@ -121,7 +123,7 @@ impl PartialEq for Value {
 
 impl Eq for Value {}
 
-/// A whole number in full, and any other with 12 digits.
+/// Formats a number: an integer in full, other numbers with 12 digits.
 pub(crate) fn number_text(x: f64) -> String {
     if x as i64 as f64 == x { (x as i64).to_string() } else { significant(x, 12) }
 }
@@ -132,9 +134,12 @@ pub(crate) fn significant(x: f64, digits: usize) -> String {
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific.to_lowercase();
     };
-    let trimmed = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
+    let trimmed = |text: &str| {
+        if text.contains('.') {
+            text.trim_end_matches('0').trim_end_matches('.').to_owned()
+        } else {
+            text.to_owned()
+        }
     };
     match exponent.parse::<i32>().unwrap_or(0) {
         power if power < -4 || power >= digits as i32 => {

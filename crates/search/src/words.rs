@@ -34,7 +34,7 @@ fn bad(option: &str, why: &str) -> ReplyError {
 const NONE_LEFT: &str = "Expected an argument, but none provided";
 const NO_NUMBER: &str = "Could not convert argument to expected type";
 
-/// Takes the values of an option, whose name is for the error text.
+/// Reads the values of an option. The option's name is used in error texts.
 pub(crate) trait Words<'a> {
     fn word(&mut self, option: &str) -> Result<&'a [u8]>;
 

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_the_same_as_its_address() {
+    fn a_host_name_matches_its_resolved_address() {
         let by_name = Addr::new("a.example", 1, Some(&mut One)).unwrap();
         let by_ip = Addr::new("10.0.0.1", 1, None).unwrap();
         assert!(by_name.is_same(&by_ip));

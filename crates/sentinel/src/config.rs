@@ -4,8 +4,6 @@
 //! the rest. The written lines restore the same state, including epochs, votes, replicas and
 //! sentinels.
 
-use std::borrow::Cow;
-
 use ochre_base::num::parse_i64;
 
 use crate::addr::Addr;
@@ -28,11 +26,11 @@ pub struct Globals {
     pub announce_ip: String,
     /// `announce-port`; 0 for the port that is listened on.
     pub announce_port: u16,
-    /// `resolve-hostnames`
+    /// Whether an address may be a host name (`resolve-hostnames`).
     pub resolve_hostnames: bool,
-    /// `announce-hostnames`
+    /// Whether replies and events show host names instead of IPs (`announce-hostnames`).
     pub announce_hostnames: bool,
-    /// `deny-scripts-reconfig`
+    /// Whether SENTINEL SET refuses to change script paths (`deny-scripts-reconfig`).
     pub deny_scripts_reconfig: bool,
     /// `sentinel-user`; empty for none.
     pub sentinel_user: String,
@@ -60,11 +58,45 @@ impl Globals {
     }
 }
 
-/// The error message for a configuration line.
-pub type Wrong = Cow<'static, str>;
-
-const NO_SUCH: &str = "No such master with specified name.";
-const UNKNOWN: &str = "Unrecognized sentinel configuration statement.";
+/// The reason that a `sentinel` line of the configuration is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each error describes it")]
+pub enum LineError {
+    #[error("Unrecognized sentinel configuration statement.")]
+    Unknown,
+    #[error("No such master with specified name.")]
+    NoSuchPrimary,
+    #[error("A word is too long.")]
+    LongWord,
+    #[error("Malformed Sentinel id in myid option.")]
+    Id,
+    #[error("Please specify yes or no for the deny-scripts-reconfig options.")]
+    DenyScripts,
+    #[error("Please specify yes or no for the resolve-hostnames option.")]
+    ResolveHostnames,
+    #[error("Please specify yes or no for the announce-hostnames option.")]
+    AnnounceHostnames,
+    #[error("Quorum must be 1 or greater.")]
+    Quorum,
+    #[error("Invalid port number.")]
+    Port,
+    #[error("Wrong number in sentinel configuration statement.")]
+    Number,
+    #[error("negative or zero time parameter.")]
+    TimeNotPositive,
+    #[error("negative time parameter.")]
+    TimeNegative,
+    #[error("Can't resolve instance hostname.")]
+    Unresolved,
+    #[error("Notification script seems non existing or non executable.")]
+    NotificationScript,
+    #[error("Client reconfiguration script seems non existing or non executable.")]
+    ReconfigScript,
+    #[error("Same command renamed multiple times with rename-command.")]
+    RenamedTwice,
+    #[error(transparent)]
+    Monitor(#[from] Refusal),
+}
 
 /// The parsing pass in which a directive is applied.
 fn round(name: &str) -> u8 {
@@ -93,18 +125,18 @@ pub fn myid_of(lines: &[Vec<Vec<u8>>]) -> Option<String> {
 impl Sentinel {
     /// Loads configuration lines, each given as the words after `sentinel`. The error holds the
     /// index of the first invalid line and the reason.
-    pub fn load(&mut self, lines: &[Vec<Vec<u8>>]) -> Result<(), (usize, Wrong)> {
+    pub fn load(&mut self, lines: &[Vec<Vec<u8>>]) -> Result<(), (usize, LineError)> {
         for current in 0..3 {
             for (at, words) in lines.iter().enumerate() {
                 let words: Option<Vec<&str>> =
                     words.iter().map(|word| std::str::from_utf8(word).ok()).collect();
-                let Some(words) = words else { return Err((at, UNKNOWN.into())) };
+                let Some(words) = words else { return Err((at, LineError::Unknown)) };
                 let Some((name, args)) = words.split_first() else {
-                    return Err((at, UNKNOWN.into()));
+                    return Err((at, LineError::Unknown));
                 };
                 let name = name.to_ascii_lowercase();
                 if words.iter().any(|word| word.len() > TEXT_MAX) {
-                    return Err((at, "A word is too long.".into()));
+                    return Err((at, LineError::LongWord));
                 }
                 if round(&name) == current {
                     self.line(&name, args).map_err(|wrong| (at, wrong))?;
@@ -114,11 +146,11 @@ impl Sentinel {
         Ok(())
     }
 
-    fn line(&mut self, name: &str, args: &[&str]) -> Result<(), Wrong> {
+    fn line(&mut self, name: &str, args: &[&str]) -> Result<(), LineError> {
         let core = &mut self.core;
         match (name, args) {
             ("myid", [id]) if id.len() == 40 => core.globals.myid = (*id).to_owned(),
-            ("myid", [_]) => return Err("Malformed Sentinel id in myid option.".into()),
+            ("myid", [_]) => return Err(LineError::Id),
             ("current-epoch", [epoch]) => {
                 core.current_epoch = core.current_epoch.max(number(epoch)?);
             }
@@ -127,35 +159,34 @@ impl Sentinel {
             ("sentinel-user", [user]) => core.globals.sentinel_user = (*user).to_owned(),
             ("sentinel-pass", [pass]) => core.globals.sentinel_pass = (*pass).to_owned(),
             ("deny-scripts-reconfig", [word]) => {
-                core.globals.deny_scripts_reconfig = yes_no(word)
-                    .ok_or("Please specify yes or no for the deny-scripts-reconfig options.")?;
+                core.globals.deny_scripts_reconfig = yes_no(word).ok_or(LineError::DenyScripts)?;
             }
             ("resolve-hostnames", [word]) => {
-                core.globals.resolve_hostnames = yes_no(word)
-                    .ok_or("Please specify yes or no for the resolve-hostnames option.")?;
+                core.globals.resolve_hostnames = yes_no(word).ok_or(LineError::ResolveHostnames)?;
             }
             ("announce-hostnames", [word]) => {
-                core.globals.announce_hostnames = yes_no(word)
-                    .ok_or("Please specify yes or no for the announce-hostnames option.")?;
+                core.globals.announce_hostnames =
+                    yes_no(word).ok_or(LineError::AnnounceHostnames)?;
             }
             ("monitor", [name, host, port, quorum]) => {
                 let quorum = number::<u32>(quorum)?;
                 if quorum == 0 {
-                    return Err("Quorum must be 1 or greater.".into());
+                    return Err(LineError::Quorum);
                 }
-                let port = number::<u16>(port).map_err(|_| "Invalid port number.")?;
+                let port = number::<u16>(port).map_err(|_| LineError::Port)?;
                 let addr = load_addr(core, host, port)?;
-                self.monitor(name, addr, quorum).map_err(|refusal| match refusal {
-                    Refusal::Duplicate => "Duplicate master name.",
-                    Refusal::Name => "Invalid master name.",
-                    Refusal::TooMany => "Too many masters.",
-                })?;
+                self.monitor(name, addr, quorum)?;
             }
             (_, [primary, args @ ..]) => {
                 let found = self.primaries.get_mut(*primary);
-                return of_primary(core, found.ok_or(NO_SUCH)?, name, args);
+                return apply_primary_directive(
+                    core,
+                    found.ok_or(LineError::NoSuchPrimary)?,
+                    name,
+                    args,
+                );
             }
-            _ => return Err(UNKNOWN.into()),
+            _ => return Err(LineError::Unknown),
         }
         Ok(())
     }
@@ -228,9 +259,11 @@ impl Sentinel {
     }
 
     fn primary_lines(&self, primary: &Primary, out: &mut Lines) {
-        let (name, options) = (primary.name.as_str(), &primary.options);
+        let name = primary.name.as_str();
+        let options = &primary.options;
         let addr = primary.current_addr();
-        let (port, quorum) = (addr.port.to_string(), options.quorum.to_string());
+        let port = addr.port.to_string();
+        let quorum = options.quorum.to_string();
         out.put(&["monitor", name, self.core.written(addr), &port, &quorum]);
         let timing = &self.core.timing;
         for (option, value, default) in [
@@ -262,9 +295,10 @@ impl Sentinel {
         }
         for replica in primary.replicas.values() {
             // After a promotion the file names the new primary, and the old one among its replicas.
-            let known = match replica.node.addr.is_same(addr) {
-                true => &primary.node.addr,
-                false => &replica.node.addr,
+            let known = if replica.node.addr.is_same(addr) {
+                &primary.node.addr
+            } else {
+                &replica.node.addr
             };
             let port = known.port.to_string();
             out.put(&["known-replica", name, self.core.written(known), &port]);
@@ -286,22 +320,26 @@ impl Lines {
 }
 
 /// The reason a request to monitor a primary was refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each error describes it")]
+pub enum Refusal {
+    #[error("Duplicate master name.")]
     Duplicate,
+    #[error("Invalid master name.")]
     Name,
+    #[error("Too many masters.")]
     TooMany,
 }
 
-fn number<T: TryFrom<i64>>(text: &str) -> Result<T, Wrong> {
+fn number<T: TryFrom<i64>>(text: &str) -> Result<T, LineError> {
     let value = parse_i64(text.as_bytes()).and_then(|value| T::try_from(value).ok());
-    value.ok_or_else(|| "Wrong number in sentinel configuration statement.".into())
+    value.ok_or(LineError::Number)
 }
 
-fn positive(text: &str) -> Result<i64, Wrong> {
+fn positive(text: &str) -> Result<i64, LineError> {
     match parse_i64(text.as_bytes()) {
         Some(value) if value > 0 => Ok(value),
-        _ => Err("negative or zero time parameter.".into()),
+        _ => Err(LineError::TimeNotPositive),
     }
 }
 
@@ -314,22 +352,22 @@ pub(crate) fn yes_no(word: &str) -> Option<bool> {
 }
 
 /// Parses an address from the file. An unresolved name is kept, because it may resolve later.
-fn load_addr(core: &mut Core, host: &str, port: u16) -> Result<Addr, Wrong> {
+fn load_addr(core: &mut Core, host: &str, port: u16) -> Result<Addr, LineError> {
     match core.addr(host, port) {
         Some(addr) => Ok(addr),
         None if core.globals.resolve_hostnames => {
             Ok(Addr { host: host.to_owned(), ip: String::new(), port })
         }
-        None => Err("Can't resolve instance hostname.".into()),
+        None => Err(LineError::Unresolved),
     }
 }
 
-fn of_primary(
+fn apply_primary_directive(
     core: &mut Core,
     primary: &mut Primary,
     name: &str,
     args: &[&str],
-) -> Result<(), Wrong> {
+) -> Result<(), LineError> {
     let options = &mut primary.options;
     match (name, args) {
         ("down-after-milliseconds", [ms]) => options.down_after = positive(ms)?,
@@ -338,21 +376,19 @@ fn of_primary(
         ("master-reboot-down-after-period" | "primary-reboot-down-after-period", [ms]) => {
             let ms: i64 = number(ms)?;
             if ms < 0 {
-                return Err("negative time parameter.".into());
+                return Err(LineError::TimeNegative);
             }
             options.reboot_down_after = ms;
         }
         ("notification-script", [path]) => {
             if !core.host.is_executable(path) {
-                return Err("Notification script seems non existing or non executable.".into());
+                return Err(LineError::NotificationScript);
             }
             options.notification_script = Some((*path).to_owned());
         }
         ("client-reconfig-script", [path]) => {
             if !core.host.is_executable(path) {
-                return Err(
-                    "Client reconfiguration script seems non existing or non executable.".into()
-                );
+                return Err(LineError::ReconfigScript);
             }
             options.reconfig_script = Some((*path).to_owned());
         }
@@ -361,7 +397,7 @@ fn of_primary(
         ("rename-command", [old, new]) => {
             let old = old.to_ascii_lowercase();
             if options.renames.insert(old, (*new).to_owned()).is_some() {
-                return Err("Same command renamed multiple times with rename-command.".into());
+                return Err(LineError::RenamedTwice);
             }
         }
         ("config-epoch", [epoch]) => {
@@ -382,7 +418,7 @@ fn of_primary(
                 core.add_peer(primary, run_id, &addr);
             }
         }
-        _ => return Err(UNKNOWN.into()),
+        _ => return Err(LineError::Unknown),
     }
     Ok(())
 }
@@ -424,7 +460,7 @@ current-epoch 3";
 
     /// The written configuration loads back unchanged, in any line order.
     #[test]
-    fn lines_come_back() {
+    fn written_lines_restore_the_same_state() {
         let mut one = sentinel();
         one.load(&words(FILE)).unwrap();
         assert_eq!(one.current_epoch(), 7);
@@ -439,7 +475,7 @@ current-epoch 3";
     }
 
     #[test]
-    fn what_is_wrong_is_refused_with_its_line() {
+    fn an_invalid_line_is_refused_with_its_index() {
         for (text, at, wrong) in [
             ("monitor m 10.0.0.1 1 0", 0, "Quorum"),
             ("monitor m 10.0.0.1 70000 1", 0, "port"),
@@ -454,7 +490,7 @@ current-epoch 3";
         ] {
             let (found, text_found) = sentinel().load(&words(text)).unwrap_err();
             assert_eq!(found, at, "{text}");
-            assert!(text_found.contains(wrong), "{text}: {text_found}");
+            assert!(text_found.to_string().contains(wrong), "{text}: {text_found}");
         }
     }
 }

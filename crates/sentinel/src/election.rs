@@ -27,15 +27,12 @@ pub(crate) enum Hurry {
 pub(crate) fn ask(core: &mut Core, primary: &mut Primary, hurry: Hurry) {
     let now = core.now;
     let period = core.timing.ask_period;
-    let epoch = match primary.is_failing_over() {
-        true => primary.failover.epoch,
-        false => core.current_epoch,
-    };
-    let candidate = match primary.is_failing_over() {
-        true => core.globals.myid.clone(),
-        false => "*".to_owned(),
-    };
+    let epoch = if primary.is_failing_over() { primary.failover.epoch } else { core.current_epoch };
+    // With `*` in place of a run ID, the request asks for no vote.
+    let candidate =
+        if primary.is_failing_over() { core.globals.myid.clone() } else { "*".to_owned() };
     for (run_id, peer) in &mut primary.sentinels {
+        // An old answer counts neither for the quorum nor as a vote.
         if now - peer.answered_at > period * 5 {
             peer.says_down = false;
             peer.leader.clear();
@@ -63,10 +60,9 @@ pub(crate) fn ask(core: &mut Core, primary: &mut Primary, hurry: Hurry) {
 /// Records another sentinel's reply: whether it considers the primary down, and its latest vote.
 pub(crate) fn answered(core: &mut Core, primary: &mut Primary, run_id: &str, value: &Value) {
     let Some([down, leader, epoch]) = value.items() else { return };
-    let (Some(down), Some(leader), Some(epoch)) = (down.integer(), leader.bytes(), epoch.integer())
-    else {
-        return;
-    };
+    let Some(down) = down.integer() else { return };
+    let Some(leader) = leader.bytes() else { return };
+    let Some(epoch) = epoch.integer() else { return };
     let Some(peer) = primary.sentinels.get_mut(run_id) else { return };
     peer.answered_at = core.now;
     peer.says_down = down == 1;

@@ -53,7 +53,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
 
 fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
     let Some(down_since) = primary.odown_since else { return false };
-    if primary.is_failing_over() || core.now - down_since < place(core, primary) * PLACE {
+    if primary.is_failing_over() || core.now - down_since < rank(core, primary) * DELAY_PER_RANK {
         return false;
     }
     let Some(started) = primary.failover.started_at else { return true };
@@ -74,12 +74,12 @@ fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
 }
 
 /// Delay per rank before a sentinel starts a failover: enough for its predecessor to request votes.
-const PLACE: Millis = 120;
+const DELAY_PER_RANK: Millis = 120;
 
 /// This sentinel's rank by run ID among the responsive ones. Staggering by rank avoids a split
 /// vote, which would delay the retry by twice `failover-timeout`. The first starts immediately, and
 /// the others wait only for its vote request.
-fn place(core: &Core, primary: &Primary) -> Millis {
+fn rank(core: &Core, primary: &Primary) -> Millis {
     let before = |run_id: &str| run_id < core.globals.myid.as_str();
     let peers = primary.sentinels.iter();
     peers.filter(|(run_id, peer)| before(run_id) && !peer.node.is_down()).count() as Millis
@@ -96,22 +96,22 @@ pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
     warn(core, primary, "+try-failover");
     // Nothing happens in TILT mode. An announcement would stop clients' writes for all that time.
     if cause == Cause::Down || core.tilt_since.is_some() {
-        go(core, primary, Step::WaitStart);
+        enter_step(core, primary, Step::WaitStart);
     } else {
         announce(core, primary);
     }
 }
 
-/// Takes the first step of a leader.
+/// Announces the failover as its leader, and goes on to select a replica.
 fn announce(core: &mut Core, primary: &mut Primary) {
     if core.simulated.after_election {
         core.out.push(Output::Crash);
     }
     warn(core, primary, "+failover-state-select-slave");
-    go(core, primary, Step::SelectReplica);
+    enter_step(core, primary, Step::SelectReplica);
 }
 
-fn go(core: &Core, primary: &mut Primary, step: Step) {
+fn enter_step(core: &Core, primary: &mut Primary, step: Step) {
     primary.failover.step = step;
     primary.failover.step_at = core.now;
 }
@@ -121,12 +121,12 @@ fn warn(core: &mut Core, primary: &Primary, name: &str) {
     core.event(Level::Warning, name, text, primary.options.notification_script.as_ref());
 }
 
-fn warn_of(core: &mut Core, primary: &Primary, name: &str, key: &str) {
+fn warn_of_replica(core: &mut Core, primary: &Primary, name: &str, key: &str) {
     let text = core.describe_replica(primary, key);
     core.event(Level::Warning, name, text, primary.options.notification_script.as_ref());
 }
 
-fn tell_of(core: &mut Core, primary: &Primary, name: &str, key: &str) {
+fn notice_of_replica(core: &mut Core, primary: &Primary, name: &str, key: &str) {
     let text = core.describe_replica(primary, key);
     core.event(Level::Notice, name, text, None);
 }
@@ -145,7 +145,7 @@ pub(crate) fn give_up(core: &mut Core, primary: &mut Primary) {
     {
         replica.promoted = false;
     }
-    go(core, primary, Step::None);
+    enter_step(core, primary, Step::None);
 }
 
 fn wait_start(core: &mut Core, primary: &mut Primary) {
@@ -180,13 +180,13 @@ fn select(core: &mut Core, primary: &mut Primary) {
         abort(core, primary, "-failover-abort-no-good-slave");
         return;
     };
-    warn_of(core, primary, "+selected-slave", &key);
+    warn_of_replica(core, primary, "+selected-slave", &key);
     if let Some(replica) = primary.replicas.get_mut(&key) {
         replica.promoted = true;
     }
     primary.failover.promoted = Some(key.clone());
-    tell_of(core, primary, "+failover-state-send-slaveof-noone", &key);
-    go(core, primary, Step::SendPromotion);
+    notice_of_replica(core, primary, "+failover-state-send-slaveof-noone", &key);
+    enter_step(core, primary, Step::SendPromotion);
 }
 
 /// Refreshes all replicas' offsets. Those from before the primary failed may be seconds old and
@@ -211,7 +211,7 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
         && core.now - primary.failover.step_at < core.timing.ping_period
         && !core.has(Mutation::StaleOffsets)
         && primary.replicas.values().any(|replica| {
-            answers(core, replica) && replica.node.info_at.is_none_or(|at| at < since)
+            is_healthy(core, replica) && replica.node.info_at.is_none_or(|at| at < since)
         })
 }
 
@@ -223,14 +223,16 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
 pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     // A primary that gives way still has its data. Its successor must have more.
     let is_gone = crate::health::is_silent(core, primary.node.link, primary.options.down_after);
-    let holders =
-        primary.replicas.values().filter(|one| one.holds_out && (!is_gone || answers(core, one)));
+    let holders = primary
+        .replicas
+        .values()
+        .filter(|one| one.holds_out && (!is_gone || is_healthy(core, one)));
     let least =
         holders.map(|one| one.offset).max().filter(|_| !core.has(Mutation::ElectAnyReplica));
     let has_enough = |one: &&Replica| {
-        one.holds_out
-            || Some(one.offset) > least
-            || one.node.role == Role::Primary && Some(one.offset) == least
+        let Some(least) = least else { return true };
+        let is_primary = one.node.role == Role::Primary;
+        one.holds_out || one.offset > least || (is_primary && one.offset == least)
     };
     let all = || {
         primary.replicas.values().filter(|one| is_candidate(core, primary, one)).filter(has_enough)
@@ -249,15 +251,16 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         (!is_promoted(replica), rank)
     };
     let candidates = all();
-    let best = match core.has(Mutation::WrongReplica) {
-        true => candidates.max_by_key(order),
-        false => candidates.min_by_key(order),
+    let best = if core.has(Mutation::WrongReplica) {
+        candidates.max_by_key(order)
+    } else {
+        candidates.min_by_key(order)
     };
     best.map(|best| best.node.addr.key())
 }
 
 /// Whether a replica is in good health.
-fn answers(core: &Core, replica: &Replica) -> bool {
+fn is_healthy(core: &Core, replica: &Replica) -> bool {
     let node = &replica.node;
     let avail = core.links.get(&node.link).map_or(0, |link| link.avail_at);
     !node.is_down()
@@ -276,7 +279,7 @@ fn is_candidate(core: &Core, primary: &Primary, replica: &Replica) -> bool {
     let link_down_max = primary.options.down_after * 10 + down_ms;
     let info_max =
         if primary.node.is_down() { timing.ping_period * 5 } else { timing.info_period * 3 };
-    answers(core, replica)
+    is_healthy(core, replica)
         && replica.node.info_at.is_some_and(|at| core.now - at <= info_max)
         && replica.link_down_ms <= link_down_max
 }
@@ -327,15 +330,16 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
         Cause::Down | Cause::Forced => point_at(core, primary, &key, None),
     };
     if sent {
-        tell_of(core, primary, "+failover-state-wait-promotion", &key);
+        notice_of_replica(core, primary, "+failover-state-wait-promotion", &key);
         primary.failover.has_paused = primary.failover.cause == Cause::Coordinated;
-        go(core, primary, Step::WaitPromotion);
+        enter_step(core, primary, Step::WaitPromotion);
     } else if core.now - primary.failover.step_at > primary.options.failover_timeout {
         abort(core, primary, "-failover-abort-slave-timeout");
     }
 }
 
-/// The time from the end of a coordinated handover until the old primary's clients are disconnected, at most.
+/// Maximum time from the end of a coordinated handover until the old primary's clients are
+/// disconnected.
 const DISCONNECTION_MS: Millis = 5000;
 
 /// The longest wait for other sentinels to confirm the new primary, before the writers are disconnected.
@@ -373,8 +377,8 @@ fn release_writers(core: &mut Core, primary: &mut Primary) {
     }
 }
 
-/// Asks the live primary to hand over to a replica: it stops writes, waits until the replica has everything, and only
-/// then lets it take over.
+/// Asks the live primary to hand over to a replica. The primary pauses writes, and lets the replica
+/// take over once it has caught up.
 fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     let Some(replica) = primary.replicas.get(key) else { return false };
     let addr = &replica.node.addr;
@@ -438,9 +442,9 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     {
         settle_role(core, &primary.options, replica.node.link);
     }
-    go(core, primary, Step::Reconfigure);
+    enter_step(core, primary, Step::Reconfigure);
     core.persist();
-    warn_of(core, primary, "+promoted-slave", key);
+    warn_of_replica(core, primary, "+promoted-slave", key);
     if core.simulated.after_promotion {
         core.out.push(Output::Crash);
     }
@@ -460,7 +464,9 @@ fn say_hello_soon(core: &Core, primary: &mut Primary) {
     let nodes = std::iter::once(&mut primary.node)
         .chain(primary.replicas.values_mut().map(|replica| &mut replica.node))
         .chain(primary.sentinels.values_mut().map(|peer| &mut peer.node));
-    nodes.for_each(|node| node.hello_sent_at = at);
+    for node in nodes {
+        node.hello_sent_at = at;
+    }
 }
 
 /// Makes the other replicas follow the promoted replica, `parallel-syncs` at a time.
@@ -482,7 +488,7 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
                 if let Some(replica) = primary.replicas.get_mut(key) {
                     replica.reconf = Reconf::Done;
                 }
-                tell_of(core, primary, "-slave-reconf-sent-timeout", key);
+                notice_of_replica(core, primary, "-slave-reconf-sent-timeout", key);
             }
             Reconf::None
                 if busy < primary.options.parallel_syncs as usize
@@ -491,7 +497,7 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
             {
                 busy += 1;
                 mark_sent(core, primary, key);
-                tell_of(core, primary, "+slave-reconf-sent", key);
+                notice_of_replica(core, primary, "+slave-reconf-sent", key);
             }
             _ => {}
         }
@@ -530,12 +536,12 @@ fn detect_end(core: &mut Core, primary: &mut Primary, others: &[String], to: &Ad
             });
             if is_open && point_at(core, primary, key, Some(to)) {
                 mark_sent(core, primary, key);
-                tell_of(core, primary, "+slave-reconf-sent-be", key);
+                notice_of_replica(core, primary, "+slave-reconf-sent-be", key);
             }
         }
     }
     warn(core, primary, "+failover-end");
-    go(core, primary, Step::UpdateConfig);
+    enter_step(core, primary, Step::UpdateConfig);
 }
 
 /// Completes the failover by recording the promoted replica as the primary.

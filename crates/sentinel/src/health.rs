@@ -29,7 +29,7 @@ pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
 /// Updates the down state of a primary, its replicas and its sentinels.
 pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
     let script = primary.options.notification_script.clone();
-    let mut told: Vec<(bool, Who)> = Vec::new();
+    let mut changes: Vec<(bool, Instance)> = Vec::new();
     let wrong_role = primary.node.role == Role::Replica
         && core.now - primary.node.role_at
             > primary.options.down_after + core.timing.info_period * 2;
@@ -41,26 +41,26 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
         || wrong_role
         || rebooting
         || has_lost_data(core, primary);
-    if turn(core, &mut primary.node, down) {
-        told.push((down, Who::Primary));
+    if set_down(core, &mut primary.node, down) {
+        changes.push((down, Instance::Primary));
     }
     for (key, replica) in &mut primary.replicas {
         let down = is_silent(core, replica.node.link, after);
-        if turn(core, &mut replica.node, down) {
-            told.push((down, Who::Replica(key.clone())));
+        if set_down(core, &mut replica.node, down) {
+            changes.push((down, Instance::Replica(key.clone())));
         }
     }
     for (run_id, peer) in &mut primary.sentinels {
         let down = is_silent(core, peer.node.link, after);
-        if turn(core, &mut peer.node, down) {
-            told.push((down, Who::Sentinel(run_id.clone())));
+        if set_down(core, &mut peer.node, down) {
+            changes.push((down, Instance::Sentinel(run_id.clone())));
         }
     }
-    for (down, who) in told {
+    for (down, who) in changes {
         let text = match who {
-            Who::Primary => core.describe_primary(primary),
-            Who::Replica(key) => core.describe_replica(primary, &key),
-            Who::Sentinel(run_id) => core.describe_peer(primary, &run_id),
+            Instance::Primary => core.describe_primary(primary),
+            Instance::Replica(key) => core.describe_replica(primary, &key),
+            Instance::Sentinel(run_id) => core.describe_peer(primary, &run_id),
         };
         let name = if down { "+sdown" } else { "-sdown" };
         core.event(Level::Warning, name, text, script.as_ref());
@@ -81,7 +81,7 @@ fn has_lost_data(core: &mut Core, primary: &Primary) -> bool {
     })
 }
 
-enum Who {
+enum Instance {
     Primary,
     Replica(String),
     Sentinel(String),
@@ -100,7 +100,7 @@ pub(crate) fn is_silent(core: &Core, id: LinkId, down_after: Millis) -> bool {
 }
 
 /// Updates a node's SDOWN state. Returns true if it changed.
-fn turn(core: &Core, node: &mut Node, down: bool) -> bool {
+fn set_down(core: &Core, node: &mut Node, down: bool) -> bool {
     if node.is_down() == down {
         return false;
     }

@@ -131,9 +131,11 @@ fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     if !core.add_peer(primary, message.run_id, &addr) {
         return;
     }
-    if let (Some((leader, epoch)), Some(peer)) = (votes, primary.sentinels.get_mut(message.run_id))
+    if let Some((leader, epoch)) = votes
+        && let Some(peer) = primary.sentinels.get_mut(message.run_id)
     {
-        (peer.leader, peer.leader_epoch) = (leader, epoch);
+        peer.leader = leader;
+        peer.leader_epoch = epoch;
     } else {
         let text = core.describe_peer(primary, message.run_id);
         core.event(Level::Notice, "+sentinel", text, None);
@@ -168,9 +170,10 @@ fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
         // A newer configuration keeps the old primary, which overrides this sentinel's promotion.
         let is_overtaken =
             primary.is_failing_over() && primary.failover.epoch <= message.config_epoch;
-        match is_overtaken {
-            true => core.move_primary(primary, addr),
-            false => core.persist_soon(),
+        if is_overtaken {
+            core.move_primary(primary, addr);
+        } else {
+            core.persist_soon();
         }
         return;
     }

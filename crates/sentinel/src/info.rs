@@ -38,7 +38,8 @@ struct Facts<'a> {
 
 fn facts(text: &str) -> Facts<'_> {
     let mut facts = Facts::default();
-    let (mut host, mut port) = ("", 0);
+    let mut host = "";
+    let mut port = 0;
     for line in text.lines() {
         let Some((name, value)) = line.split_once(':') else { continue };
         match name {
@@ -77,7 +78,8 @@ fn is_numbered(name: &str) -> bool {
 fn replica_of(value: &str) -> Option<(&str, u16)> {
     let field =
         |name: &str| value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
-    let (host, port) = (field("ip")?, field("port")?.parse().ok()?);
+    let host = field("ip")?;
+    let port = field("port")?.parse().ok()?;
     (!host.is_empty() && port != 0).then_some((host, port))
 }
 
@@ -93,37 +95,44 @@ pub(crate) fn received(
     match target {
         Target::Primary(name) => {
             if let Some(primary) = primaries.get_mut(name) {
-                of_primary(core, primary, &facts, &text);
+                apply_primary_info(core, primary, &facts, &text);
             }
         }
         Target::Replica(name, key) => {
             if let Some(primary) = primaries.get_mut(name) {
-                of_replica(core, primary, key, &facts, &text);
+                apply_replica_info(core, primary, key, &facts, &text);
             }
         }
         Target::Sentinel(..) => {}
     }
 }
 
-/// Records the INFO fields common to all servers. Returns whether the run ID and the role changed.
-fn note(core: &Core, node: &mut Node, facts: &Facts<'_>, text: &str) -> (bool, bool) {
+/// The differences between an INFO reply and the one before.
+struct Changes {
+    /// The server has another run ID.
+    restarted: bool,
+    role_changed: bool,
+}
+
+/// Records the INFO fields common to all servers.
+fn note(core: &Core, node: &mut Node, facts: &Facts<'_>, text: &str) -> Changes {
     text.clone_into(&mut node.info_text);
     node.info_at = Some(core.now);
     node.failover_since = facts.in_failover.then(|| node.failover_since.unwrap_or(core.now));
     let restarted = !node.run_id.is_empty() && node.run_id != facts.run_id;
     facts.run_id.clone_into(&mut node.run_id);
-    let changed = facts.role.is_some_and(|role| role != node.role);
+    let role_changed = facts.role.is_some_and(|role| role != node.role);
     if let Some(role) = facts.role
-        && changed
+        && role_changed
     {
         node.role = role;
         node.role_at = core.now;
     }
-    (restarted, changed)
+    Changes { restarted, role_changed }
 }
 
-fn of_primary(core: &mut Core, primary: &mut Primary, facts: &Facts<'_>, text: &str) {
-    let (restarted, changed) = note(core, &mut primary.node, facts, text);
+fn apply_primary_info(core: &mut Core, primary: &mut Primary, facts: &Facts<'_>, text: &str) {
+    let Changes { restarted, role_changed } = note(core, &mut primary.node, facts, text);
     if restarted {
         if primary.options.reboot_down_after > 0 {
             primary.rebooted_at = Some(core.now);
@@ -131,7 +140,7 @@ fn of_primary(core: &mut Core, primary: &mut Primary, facts: &Facts<'_>, text: &
         let text = core.describe_primary(primary);
         core.event(Level::Notice, "+reboot", text, None);
     }
-    if changed {
+    if role_changed {
         let text = core.describe_primary(primary);
         role_event(core, text, primary.node.role, Role::Primary);
     }
@@ -154,11 +163,17 @@ fn role_event(core: &mut Core, text: String, now: Role, expected: Role) {
     core.event(Level::Verbose, name, text, None);
 }
 
-fn of_replica(core: &mut Core, primary: &mut Primary, key: &str, facts: &Facts<'_>, text: &str) {
+fn apply_replica_info(
+    core: &mut Core,
+    primary: &mut Primary,
+    key: &str,
+    facts: &Facts<'_>,
+    text: &str,
+) {
     let now = core.now;
     let Some(replica) = primary.replicas.get_mut(key) else { return };
-    let (restarted, changed) = note(core, &mut replica.node, facts, text);
-    if changed && facts.role == Some(Role::Replica) {
+    let Changes { restarted, role_changed } = note(core, &mut replica.node, facts, text);
+    if role_changed && facts.role == Some(Role::Replica) {
         replica.follows_at = now;
     }
     if let Some((host, port)) = facts.follows
@@ -185,7 +200,7 @@ fn of_replica(core: &mut Core, primary: &mut Primary, key: &str, facts: &Facts<'
         let text = core.describe_replica(primary, key);
         core.event(Level::Notice, "+reboot", text, None);
     }
-    if changed {
+    if role_changed {
         let text = core.describe_replica(primary, key);
         role_event(core, text, role, Role::Replica);
     }
@@ -213,6 +228,7 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     if is_promoted || core.has(Mutation::NeverDemote) {
         return;
     }
+    // Another sentinel may have promoted it. Its hello messages get time to arrive.
     let wait = core.timing.publish_period * 4;
     let Some(replica) = primary.replicas.get(key) else { return };
     let since = core.now - replica.node.role_at;
@@ -225,7 +241,7 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
-/// Corrects a replica that follows a server other than the primary, or is stuck in a FAILOVER.
+/// Corrects a replica that replicates the wrong server, or is stuck in a FAILOVER.
 fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
     let Some(replica) = primary.replicas.get(key) else { return };
     if is_at(core, &replica.follows, &primary.node.addr) && replica.node.failover_since.is_none() {
@@ -254,7 +270,8 @@ fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
     };
     let Some(replica) = primary.replicas.get(key) else { return };
     let follows = is_at(core, &replica.follows, &promoted);
-    let (from, link_up) = (replica.reconf, replica.link_up);
+    let from = replica.reconf;
+    let link_up = replica.link_up;
     let mut told = Vec::new();
     let mut reconf = from;
     if reconf == Reconf::Sent && follows {
@@ -274,7 +291,7 @@ fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
-/// Whether the primary that a server reports following matches `addr`.
+/// Whether the primary that a replica reports has the address `addr`.
 pub(crate) fn is_at(core: &mut Core, follows: &(String, u16), addr: &Addr) -> bool {
     if follows.1 != addr.port {
         return false;
@@ -304,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_of_both_roles() {
+    fn info_of_a_primary_and_of_a_replica_is_parsed() {
         let primary = "run_id:abc\r\nrole:master\r\nconnected_slaves:2\r\n\
             slave0:ip=10.0.0.1,port=6379,state=online,offset=1,lag=0\r\nslave1:ip=,port=0\r\n\
             slave_read_only:1\r\nmaster_repl_offset:77\r\n";

@@ -143,6 +143,7 @@ impl Core {
 
     /// Adopts another sentinel's higher epoch. A vote in that epoch is persisted separately.
     pub(crate) fn learn_epoch(&mut self, epoch: u64) {
+        debug_assert!(epoch >= self.current_epoch, "the epoch never goes back");
         self.current_epoch = epoch;
         self.persist_soon();
         self.event(Level::Warning, "+new-epoch", epoch.to_string(), None);
@@ -228,7 +229,7 @@ impl Core {
     /// Creates the state and links for a monitored primary.
     pub(crate) fn make_primary(&mut self, name: &str, addr: Addr, options: Options) -> Primary {
         let mut node = Node::new(addr, Role::Primary, self.now);
-        self.give_links(&mut node, |kind| (kind, Target::Primary(name.to_owned())));
+        self.give_links(&mut node, Target::Primary(name.to_owned()));
         Primary {
             name: name.to_owned(),
             node,
@@ -253,16 +254,10 @@ impl Core {
         }
     }
 
-    fn give_links(&mut self, node: &mut Node, target: impl Fn(Kind) -> (Kind, Target)) {
-        let addr = node.addr.clone();
-        for kind in [Kind::Command, Kind::Subscription] {
-            let (kind, target) = target(kind);
-            let id = self.add_link(kind, target, &addr);
-            match kind {
-                Kind::Command => node.link = id,
-                Kind::Subscription => node.subscription = Some(id),
-            }
-        }
+    /// Creates the command link and the subscription link of a server.
+    fn give_links(&mut self, node: &mut Node, target: Target) {
+        node.link = self.add_link(Kind::Command, target.clone(), &node.addr);
+        node.subscription = Some(self.add_link(Kind::Subscription, target, &node.addr));
     }
 
     /// Adds a replica unless it is known, is the primary itself, or there are too many; true when it is new.
@@ -275,10 +270,7 @@ impl Core {
             return false;
         }
         let mut replica = Replica::new(addr.clone(), self.now);
-        let name = primary.name.clone();
-        self.give_links(&mut replica.node, |kind| {
-            (kind, Target::Replica(name.clone(), key.clone()))
-        });
+        self.give_links(&mut replica.node, Target::Replica(primary.name.clone(), key.clone()));
         primary.replicas.insert(key, replica);
         true
     }
@@ -386,7 +378,8 @@ impl Core {
     fn describe(&self, primary: &Primary, kind: &str, id: Option<&str>, addr: &Addr) -> String {
         let host = self.shown(addr);
         let id = id.map_or_else(|| format!("{host}:{}", addr.port), str::to_owned);
-        let (at, to) = (self.shown(&primary.node.addr), primary.node.addr.port);
+        let at = self.shown(&primary.node.addr);
+        let to = primary.node.addr.port;
         format!("{kind} {id} {host} {} @ {} {at} {to}", addr.port, primary.name)
     }
 
@@ -400,9 +393,10 @@ impl Core {
         if host.len() > crate::TEXT_MAX {
             return None;
         }
-        match self.globals.resolve_hostnames {
-            true => Addr::new(host, port, Some(&mut *self.host)),
-            false => Addr::new(host, port, None),
+        if self.globals.resolve_hostnames {
+            Addr::new(host, port, Some(&mut *self.host))
+        } else {
+            Addr::new(host, port, None)
         }
     }
 }
@@ -464,7 +458,8 @@ impl Sentinel {
         self.core.mutation = mutation;
     }
 
-    /// Reports whether the state could be stored. Its own votes count only then.
+    /// Reports whether the state was persisted. This sentinel's own votes count only after a
+    /// success.
     pub fn stored(&mut self, is_stored: bool) {
         self.core.is_unsaved = !is_stored;
     }
@@ -591,7 +586,8 @@ impl Sentinel {
                 }
             }
             Purpose::Coordinate(name) => {
-                if let (Some(error), Some(primary)) = (value.error(), self.primaries.get_mut(&name))
+                if let Some(error) = value.error()
+                    && let Some(primary) = self.primaries.get_mut(&name)
                 {
                     failover::refused(core, primary, &String::from_utf8_lossy(error));
                 }

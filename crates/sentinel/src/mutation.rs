@@ -29,7 +29,7 @@ pub enum Mutation {
     IgnorePromoted,
     /// Keeps a primary that has restarted without its data.
     TrustEmptyStart,
-    /// Replaces a primary that gives way by a replica that is behind it.
+    /// Replaces a primary that steps down with a replica that lags behind it.
     ElectAnyReplica,
 }
 

@@ -104,11 +104,11 @@ pub enum Reconf {
 pub struct Replica {
     /// The common instance state.
     pub node: Node,
-    /// `slave_priority`
+    /// Rank for promotion: the lowest wins, and 0 forbids it (`slave_priority`).
     pub priority: i64,
-    /// `slave_repl_offset`
+    /// The replica's replication offset (`slave_repl_offset`).
     pub offset: u64,
-    /// `replica_announced`
+    /// Whether SENTINEL REPLICAS lists the replica (`replica_announced`).
     pub announced: bool,
     /// The primary that the replica reports.
     pub follows: (String, u16),
@@ -237,19 +237,19 @@ pub struct Failover {
 pub struct Options {
     /// Number of sentinels that must agree that the primary is down.
     pub quorum: u32,
-    /// `down-after-milliseconds`
+    /// Silence after which an instance counts as down (`down-after-milliseconds`).
     pub down_after: Millis,
     /// `failover-timeout`, milliseconds.
     pub failover_timeout: Millis,
-    /// `parallel-syncs`
+    /// Number of replicas that switch to a new primary at a time (`parallel-syncs`).
     pub parallel_syncs: u32,
-    /// `notification-script`
+    /// Path of the script that runs for each warning event (`notification-script`).
     pub notification_script: Option<String>,
-    /// `client-reconfig-script`
+    /// Path of the script that runs when the primary changes (`client-reconfig-script`).
     pub reconfig_script: Option<String>,
-    /// `auth-user`
+    /// User for logging in to the primary and its replicas (`auth-user`).
     pub auth_user: Option<String>,
-    /// `auth-pass`
+    /// Password for logging in to the primary and its replicas (`auth-pass`).
     pub auth_pass: Option<String>,
     /// `rename-command`: maps lowercase command names to their names on the servers.
     pub renames: BTreeMap<String, String>,

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn each_line_in_its_place() {
+    fn a_rewrite_keeps_the_position_of_each_line() {
         check(
             "# a\nsentinel monitor m 1.1.1.1 1 2\nport 1\nsentinel known-slave m 2.2.2.2 2\n\
              sentinel known-sentinel m 3.3.3.3 3 x\n",

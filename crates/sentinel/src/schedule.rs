@@ -22,7 +22,7 @@ enum Part {
 
 /// The shorter INFO interval used during failures and failovers, in milliseconds.
 const INFO_PERIOD_BUSY: Millis = 1000;
-/// Time for which that interval applies after the link to a primary was closed, in milliseconds.
+/// Milliseconds for which the shorter INFO interval applies after the link to a primary was closed.
 const AFTER_CLOSE: Millis = 10_000;
 
 /// Runs the periodic work for one primary and its instances.
@@ -71,11 +71,11 @@ impl Round<'_> {
             return;
         }
         if part != Part::Sentinel {
-            self.ask_info(core, node, lags || part == Part::Replica && self.busy);
+            self.ask_info(core, node, lags || (part == Part::Replica && self.busy));
         }
         ping(core, node.link, self.options);
         // A FAILOVER pauses PUBLISH, and with it all later commands on the link.
-        let is_paused = node.failover_since.is_some() || part == Part::Primary && self.has_paused;
+        let is_paused = node.failover_since.is_some() || (part == Part::Primary && self.has_paused);
         if now - node.hello_sent_at > core.timing.publish_period && !is_paused {
             let text = self.hello.encode(core, node.link);
             let name = renamed(self.options, part, "publish");
@@ -86,9 +86,10 @@ impl Round<'_> {
     }
 
     fn ask_info(&self, core: &mut Core, node: &mut Node, often: bool) {
-        let period = match often {
-            true => INFO_PERIOD_BUSY.min(core.timing.info_period),
-            false => core.timing.info_period,
+        let period = if often {
+            INFO_PERIOD_BUSY.min(core.timing.info_period)
+        } else {
+            core.timing.info_period
         };
         let due = |at: Option<Millis>, period| at.is_none_or(|at| core.now - at > period);
         if due(node.info_at, period) && due(node.info_sent_at, period.min(INFO_PERIOD_BUSY)) {
@@ -150,7 +151,8 @@ fn check_link(core: &mut Core, id: LinkId, down_after: Millis) {
 /// Reconnects a silent subscription, which should at least receive this sentinel's own hellos.
 fn check_subscription(core: &mut Core, id: LinkId) {
     let now = core.now;
-    let (reconnect, publish) = (core.timing.min_link_reconnect_period, core.timing.publish_period);
+    let reconnect = core.timing.min_link_reconnect_period;
+    let publish = core.timing.publish_period;
     let is_silent = core.links.get(&id).is_some_and(|link| {
         link.state != State::Closed
             && now - link.opened_at > reconnect
@@ -163,7 +165,8 @@ fn check_subscription(core: &mut Core, id: LinkId) {
 
 /// Opens a link that is closed, at most once in a ping period.
 fn reopen(core: &mut Core, id: LinkId) {
-    let (now, period) = (core.now, core.timing.ping_period);
+    let now = core.now;
+    let period = core.timing.ping_period;
     let Some(link) = core.links.get_mut(&id) else { return };
     let is_due = link.tried_at.is_none_or(|at| now - at >= period);
     if link.state != State::Closed || !is_due || link.addr.port == 0 {
@@ -182,7 +185,8 @@ fn reopen(core: &mut Core, id: LinkId) {
     link.state = State::Connecting;
     link.opened_at = now;
     link.activity_at = now;
-    let (ip, port) = (link.addr.ip.clone(), link.addr.port);
+    let ip = link.addr.ip.clone();
+    let port = link.addr.port;
     core.out.push(Output::Open { link: id, ip, port });
 }
 
@@ -193,7 +197,8 @@ pub(crate) fn greet(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: 
     link.state = State::Open;
     link.opened_at = now;
     link.activity_at = now;
-    let (kind, target) = (link.kind, link.target.clone());
+    let kind = link.kind;
+    let target = link.target.clone();
     let options = match &target {
         Target::Primary(name) | Target::Replica(name, _) => {
             primaries.get(name).map(|primary| &primary.options)

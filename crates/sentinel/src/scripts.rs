@@ -107,6 +107,7 @@ pub(crate) fn tick(core: &mut Core) {
                 free -= 1;
                 job.running_since = Some(now);
                 job.tries += 1;
+                debug_assert!(job.tries <= TRIES_MAX);
                 job.killed = false;
                 core.out.push(Output::Run { job: job.id, argv: job.argv.clone() });
             }

@@ -20,7 +20,7 @@ pub(crate) fn scratch_folder(what: &str) -> PathBuf {
 
 /// The place where a thread of the test bench stops.
 pub(crate) struct Stop {
-    /// Points to pass before the stop; `None` for no stop.
+    /// Number of preemption points to pass before the thread stops; `None` for no stop.
     pub(crate) after: Option<u32>,
     /// Blocks until the thread may go on. Returns the next value of `after`.
     pub(crate) wait: Box<dyn Fn() -> Option<u32>>,

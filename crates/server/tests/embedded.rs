@@ -46,10 +46,11 @@ impl Drop for Folder {
 }
 
 #[test]
-fn servers_stand_side_by_side() {
+fn several_servers_run_independently_in_one_process() {
     let one = Ochre::start().unwrap();
     let other = Ochre::with(&["--databases", "3", "--io-threads", "2"]).unwrap();
-    let (mut to_one, mut to_other) = (connect(&one), connect(&other));
+    let mut to_one = connect(&one);
+    let mut to_other = connect(&other);
     text(&mut to_one, &["SET", "key", "one"]);
     text(&mut to_other, &["SET", "key", "other"]);
     assert_eq!(text(&mut to_one, &["GET", "key"]).as_deref(), Some("one"));
@@ -62,15 +63,18 @@ fn servers_stand_side_by_side() {
 }
 
 #[test]
-fn time_passes_when_the_test_says_so() {
-    let (ochre, other) = (Ochre::start().unwrap(), Ochre::start().unwrap());
-    let (mut client, mut to_other) = (connect(&ochre), connect(&other));
+fn advance_moves_the_clock_of_the_server() {
+    let ochre = Ochre::start().unwrap();
+    let other = Ochre::start().unwrap();
+    let mut client = connect(&ochre);
+    let mut to_other = connect(&other);
     for client in [&mut client, &mut to_other] {
         text(client, &["SET", "lease", "x", "EX", "3600"]);
         text(client, &["SET", "longer", "x", "EX", "7200"]);
     }
     // Keep commands running, so that event loop iterations overlap the clock jump.
-    let (stop, mut busy) = (AtomicBool::new(false), connect(&ochre));
+    let stop = AtomicBool::new(false);
+    let mut busy = connect(&ochre);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
@@ -166,7 +170,7 @@ fn a_server_is_dropped_under_load() {
 }
 
 #[test]
-fn an_error_stays_with_its_server() {
+fn a_fatal_error_stops_only_its_own_server() {
     let folder = Folder::new("full");
     let files = folder.0.join("appendonlydir");
     std::fs::create_dir(&files).unwrap();
@@ -174,7 +178,8 @@ fn an_error_stays_with_its_server() {
     let file = files.join("appendonly.aof.1.incr.aof");
     std::os::unix::fs::symlink("/dev/full", file).unwrap();
     let options = ["--appendonly", "yes", "--appendfsync", "always", "--dir", folder.path()];
-    let (ochre, other) = (Ochre::with(&options).unwrap(), Ochre::start().unwrap());
+    let ochre = Ochre::with(&options).unwrap();
+    let other = Ochre::start().unwrap();
     let mut client = connect(&ochre);
     let done: RedisResult<()> = cmd("SET").arg("a").arg(1).exec(&mut client);
     assert!(done.is_err());

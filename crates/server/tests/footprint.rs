@@ -37,10 +37,11 @@ fn use_one() -> (u128, u128) {
 }
 
 #[test]
-fn a_dropped_server_leaves_next_to_nothing() {
+fn a_dropped_server_leaks_almost_nothing() {
     // The first server initializes shared state.
     use_one();
-    let (before, used) = (count(), ochre_base::memory::used());
+    let before = count();
+    let used = ochre_base::memory::used();
     let times: Vec<_> = (0..SERVERS).map(|_| use_one()).collect();
     assert_eq!(count(), before, "threads and open files");
     let left = ochre_base::memory::used().saturating_sub(used) / SERVERS;

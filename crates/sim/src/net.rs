@@ -140,7 +140,8 @@ impl Net {
     /// Takes the next message that has arrived at one end by `now`.
     pub fn arrived(&mut self, id: ConnId, to: End, now: Time) -> Arrival {
         let Some(conn) = self.conns.get_mut(&id) else { return Arrival::Nothing };
-        let (from, at) = (conn.nodes[to.other() as usize], conn.nodes[to as usize]);
+        let from = conn.nodes[to.other() as usize];
+        let at = conn.nodes[to as usize];
         if self.sides[from] != self.sides[at] {
             return Arrival::Stalled;
         }

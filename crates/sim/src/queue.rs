@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn by_time_then_by_order() {
+    fn events_are_ordered_by_time_then_by_insertion() {
         let mut queue = Queue::default();
         queue.at(5, 'c');
         queue.at(3, 'a');

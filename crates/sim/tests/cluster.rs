@@ -32,7 +32,8 @@ struct Totals {
 /// Runs histories on all CPUs until one breaks a rule.
 fn histories(seeds: Range<u64>, mutation: Option<Mutation>) -> (Option<(u64, Outcome)>, Totals) {
     let next = AtomicU64::new(seeds.start);
-    let (found, totals) = (Mutex::new(None), Totals::default());
+    let found = Mutex::new(None);
+    let totals = Totals::default();
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from).min(8) {
             scope.spawn(|| {
@@ -72,13 +73,14 @@ fn no_history_breaks_a_rule() {
     if let Some((seed, outcome)) = found {
         panic!("OCHRE_SIM_SEED={seed}: {:?}", outcome.violation);
     }
-    let (failovers, moves) = (totals.failovers.into_inner(), totals.moves.into_inner());
+    let failovers = totals.failovers.into_inner();
+    let moves = totals.moves.into_inner();
     assert!(failovers as u64 > count / 2 && moves as u64 > count / 10, "too little happened");
 }
 
 /// A seed determines its run.
 #[test]
-fn histories_repeat() {
+fn the_same_seed_gives_the_same_history() {
     for seed in 0..3 {
         assert_eq!(run(seed, None, false), run(seed, None, false));
     }

@@ -18,13 +18,24 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs histories on two threads until `stop` returns true. Returns that run and the totals.
+/// The result of running a range of seeds.
+struct Search {
+    /// The seed and outcome of the history that stopped the search.
+    found: Option<(u64, Outcome)>,
+    /// The number of seeds taken.
+    ran: u64,
+    /// The number of failovers in all histories.
+    switches: u64,
+}
+
+/// Runs histories in parallel until `stop` returns true.
 fn histories(
     seeds: Range<u64>,
     mutation: Option<Mutation>,
     stop: impl Fn(&Outcome) -> bool + Sync,
-) -> (Option<(u64, Outcome)>, u64, u64) {
-    let (next, switches) = (AtomicU64::new(seeds.start), AtomicU64::new(0));
+) -> Search {
+    let next = AtomicU64::new(seeds.start);
+    let switches = AtomicU64::new(0);
     let found = std::sync::Mutex::new(None);
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from).min(8) {
@@ -44,7 +55,7 @@ fn histories(
         }
     });
     let ran = next.load(Ordering::Relaxed).min(seeds.end) - seeds.start;
-    (found.into_inner().unwrap(), ran, switches.load(Ordering::Relaxed))
+    Search { found: found.into_inner().unwrap(), ran, switches: switches.load(Ordering::Relaxed) }
 }
 
 #[test]
@@ -57,7 +68,7 @@ fn no_history_breaks_a_rule() {
     }
     let count = variable("OCHRE_SIM_SEEDS").unwrap_or(SEEDS);
     let from = variable("OCHRE_SIM_FROM").unwrap_or(0);
-    let (found, ran, switches) =
+    let Search { found, ran, switches } =
         histories(from..from + count, None, |outcome| outcome.violation.is_some());
     println!("{ran} histories, {switches} failovers");
     if let Some((seed, outcome)) = found {
@@ -68,7 +79,7 @@ fn no_history_breaks_a_rule() {
 
 /// A seed determines its run.
 #[test]
-fn histories_repeat() {
+fn the_same_seed_gives_the_same_history() {
     for seed in 0..20 {
         assert_eq!(run(seed, None, false), run(seed, None, false));
     }
@@ -93,7 +104,7 @@ fn planted_bugs_are_found() {
         (Mutation::IgnorePromoted, &["V9"], 1362),
         (Mutation::TrustEmptyStart, &["V9"], 0),
     ] {
-        let (found, ran, _) =
+        let Search { found, ran, .. } =
             histories(from..from + 4000, Some(mutation), |outcome| outcome.violation.is_some());
         let Some((seed, outcome)) = found else { panic!("{mutation:?} was not found in {ran}") };
         let violation = outcome.violation.unwrap();

@@ -19,14 +19,14 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects. `timeout` limits that, and each later wait.
+    /// Connects to a node. `timeout` limits the connection attempt and each later wait.
     pub(crate) fn connect(node: NodeId, timeout: Duration) -> io::Result<Self> {
         let socket = Socket::connect(address(node), None, timeout)?;
         socket.set_write_timeout(Some(timeout))?;
         Ok(Self { connection: ochre_net::client::Client::new(Stream::Tcp(socket)), timeout })
     }
 
-    /// Sends commands, one a line, with blanks between the words. `""` is an empty word.
+    /// Sends commands, one per line, with spaces between the arguments. `""` is an empty argument.
     pub(crate) fn send(&mut self, lines: &str) -> io::Result<()> {
         let mut bytes = Vec::new();
         for line in lines.lines() {

@@ -29,7 +29,7 @@ impl Dice {
         choices[self.below(choices.len())]
     }
 
-    /// Returns `None` if there is no choice.
+    /// Picks a random item; `None` if `choices` is empty.
     pub(crate) fn any<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
         choices.get(self.below(choices.len())).copied()
     }

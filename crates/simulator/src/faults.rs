@@ -15,11 +15,11 @@ use crate::run::{Run, join, spawn};
 use crate::world::{NodeId, host};
 use crate::{millis, seconds};
 
-/// The time between two looks at all nodes.
+/// The interval at which all nodes are polled.
 const LOOK: Duration = millis(25);
 /// The time after SIGTERM at which the service manager sends SIGKILL.
 const GRACE: Duration = seconds(30);
-/// The most faults in one run.
+/// Maximum number of faults in one run.
 const FAULTS_MAX: usize = 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,9 +32,10 @@ pub(crate) enum Fault {
     /// A kill, and a start with the data files of an earlier time.
     OldFiles,
     Pause,
-    /// No packet passes between the victims and all other nodes.
+    /// No packet passes between the affected nodes and all other nodes.
     Isolation,
-    /// Packets between the victims and some other nodes are held, often in one direction only.
+    /// Packets between the affected nodes and some others are held back, often in one direction
+    /// only.
     Partition,
     SlowDisk,
     FailingDisk,
@@ -42,7 +43,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// The words between the victim and the fault's length.
+    /// The text that describes the fault in the history, between the node and the duration.
     fn description(self) -> &'static str {
         match self {
             Self::Terminate => "gets SIGTERM, and stays down for",
@@ -59,7 +60,7 @@ impl Fault {
         }
     }
 
-    /// All kinds. The most fruitful ones are listed twice.
+    /// All kinds of faults. Those that find the most bugs are listed twice.
     pub(crate) const ALL: &[Self] = &[
         Self::Terminate,
         Self::Terminate,
@@ -155,7 +156,7 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
     join(threads);
 }
 
-/// Replaces the victims of the last fault, unless they are struck again.
+/// Chooses the nodes for the next fault: new ones, or those of the last fault again.
 fn choose_victims(run: &Run, dice: &mut Dice, victims: &mut Vec<NodeId>) {
     let nodes = run.plan.nodes();
     match dice.below(10) {

@@ -26,12 +26,12 @@ pub(crate) enum Role {
 /// The role and the data of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct State {
-    /// The time at which it was first seen.
+    /// The time at which this state was first seen.
     pub(crate) time: Duration,
     pub(crate) role: Role,
     /// The last entry of each journal.
     pub(crate) last: [EntryId; JOURNALS],
-    /// For each journal, whether the server takes its slot for its own, or imports it.
+    /// For each journal, whether the server claims or imports the journal's slot.
     pub(crate) claims: [bool; JOURNALS],
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Life {
     /// The data files were removed or replaced before the next process began.
     pub(crate) lost_files: bool,
     pub(crate) log: Vec<Line>,
-    /// A server's states, from the end of its start on.
+    /// The server's observed states since the end of its startup.
     pub(crate) states: Vec<State>,
 }
 
@@ -71,7 +71,7 @@ impl Life {
         self.lines(text).any(|line| span.start <= line.time && line.time <= span.end)
     }
 
-    /// The node that this replica has last tried to follow by `time`.
+    /// The node that this replica has last tried to replicate, as of `time`.
     pub(crate) fn primary_at(&self, time: Duration) -> Option<NodeId> {
         let line = self.lines("Connecting to MASTER").rfind(|line| line.time <= time)?;
         crate::world::node_at(line.text.rsplit(' ').next()?)
@@ -132,7 +132,7 @@ pub(crate) struct Violation {
 pub(crate) struct History {
     pub(crate) lives: Vec<Life>,
     pub(crate) troubles: Vec<Trouble>,
-    /// The faults and the operator's commands, in words.
+    /// Descriptions of the faults and of the operator's commands.
     pub(crate) actions: Vec<Line>,
     pub(crate) blocks: Vec<Block>,
     /// The file with the votes of each node, at the time of each decision.
@@ -154,7 +154,7 @@ impl History {
         self.lives.iter().rfind(|it| it.node == life.node && it.span.start < life.span.start)
     }
 
-    /// The troubles that overlap `span`.
+    /// The disruptions of nodes that overlap `span`.
     pub(crate) fn troubles_in(&self, span: Range<Duration>) -> impl Iterator<Item = &Trouble> {
         self.troubles
             .iter()
@@ -165,7 +165,7 @@ impl History {
         self.troubles_in(span).any(|it| it.node == node && causes.contains(&it.cause))
     }
 
-    /// The time within `span` in which two nodes may not have answered each other, at most.
+    /// An upper bound on the time within `span` in which two nodes did not answer each other.
     pub(crate) fn silence(&self, pair: [NodeId; 2], span: Range<Duration>) -> Duration {
         const CAUSES: [Cause; 3] = [Cause::Down, Cause::Stopped, Cause::SlowDisk];
         let troubles =

@@ -39,7 +39,7 @@ pub(crate) enum Outcome {
     #[default]
     Unknown,
     Refused,
-    /// The entry is the journal's `position`th.
+    /// The write was acknowledged, as entry number `position` of its journal.
     Confirmed {
         time: Duration,
         position: usize,
@@ -50,15 +50,16 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Entry {
     pub(crate) journal: usize,
-    /// The process that it was sent to.
+    /// The process that the entry was sent to.
     pub(crate) life: LifeId,
     pub(crate) sent: Duration,
     pub(crate) outcome: Outcome,
-    /// WAITAOF has confirmed it.
+    /// WAITAOF has confirmed the entry.
     pub(crate) is_synced: bool,
-    /// The replicas that WAIT has counted for it.
+    /// The number of replicas that WAIT has reported for the entry.
     pub(crate) replicas: usize,
-    /// The time at which it was first seen in a server's memory. The next two fields are set then.
+    /// The time at which the entry was first seen in a server's memory. The next two fields are set
+    /// then.
     pub(crate) seen: Option<Duration>,
     pub(crate) parent: EntryId,
     /// The number of entries up to and including this one.
@@ -111,7 +112,7 @@ impl Journals {
         last == entry
     }
 
-    /// An entry in words.
+    /// Describes an entry for messages.
     pub(crate) fn describe(&self, id: EntryId) -> String {
         let Entry { journal, position, sent, .. } = self.entries[id];
         match id {

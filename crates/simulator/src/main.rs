@@ -113,7 +113,7 @@ fn run_child(seed: u64, options: &Options) -> Result<Report> {
     Ok(report)
 }
 
-/// Runs seeds until there are none left, or nobody listens.
+/// Runs seeds until none are left, or the receiver of the reports is gone.
 fn work(
     options: &Options,
     seeds: &Mutex<dyn Iterator<Item = u64> + Send>,
@@ -235,7 +235,9 @@ impl Totals {
         println!("{} {:?}", self.progress(), self.seeds);
         if self.failures == 0 {
             println!("Seeds that have reached each rare path:");
-            self.reached.iter().for_each(|(name, count)| println!("{count:8} {name}"));
+            for (name, count) in &self.reached {
+                println!("{count:8} {name}");
+            }
         }
     }
 }

@@ -26,7 +26,7 @@ pub enum Topology {
     Single,
     /// A primary with replicas. Only the operator changes the roles.
     Replicas,
-    /// The same, with sentinels.
+    /// A primary with replicas, monitored by sentinels.
     Sentinel,
     /// A cluster.
     Cluster,
@@ -63,7 +63,8 @@ impl Persistence {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Server {
     pub(crate) persistence: Persistence,
-    /// Without restart protection, a server answers its replicas as Redis and Valkey do.
+    /// Whether restart protection is on. Without it, a server answers its replicas as Redis and
+    /// Valkey do.
     pub(crate) is_protected: bool,
     /// The server has too few databases for some writes of its primary, and so diverges.
     pub(crate) is_misconfigured: bool,
@@ -75,7 +76,8 @@ pub(crate) struct Server {
 pub(crate) struct Plan {
     pub(crate) topology: Topology,
     pub(crate) system: Settings,
-    /// The first nodes. The sentinels follow.
+    /// The settings of each server. Servers have the lowest node numbers, and sentinels come after
+    /// them.
     pub(crate) servers: Vec<Server>,
     pub(crate) sentinels: Range<NodeId>,
     /// The number of primaries at the beginning, which are the first servers.
@@ -219,7 +221,9 @@ fn choose_servers(count: usize, dice: &mut Dice) -> Vec<Server> {
     };
     let mut servers = vec![usual; count];
     if dice.one_in(4) {
-        servers.iter_mut().for_each(|server| server.persistence = dice.pick(KINDS));
+        for server in &mut servers {
+            server.persistence = dice.pick(KINDS);
+        }
     }
     servers[0].is_protected = !dice.one_in(8);
     servers[count - 1].is_misconfigured = count > 2 && dice.one_in(6);

@@ -58,10 +58,10 @@ const ROUTINE: &[&str] = &[
     "+failover-state",
     "+slave",
 ];
-/// The most log lines in a short history.
+/// Maximum number of log lines in a short history.
 const LINES_SHOWN: usize = 45;
 
-/// How much of the history a report tells.
+/// The amount of history that a report includes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Detail {
     /// For a failure: all faults and orders, and the last lines of the logs without repetitions.
@@ -84,7 +84,7 @@ pub struct Report {
     pub reached: Vec<String>,
     /// The simulated time, in whole seconds.
     pub seconds: u64,
-    /// Equal for equal histories.
+    /// A fingerprint that is equal for identical histories.
     pub fingerprint: String,
 }
 

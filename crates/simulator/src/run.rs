@@ -33,9 +33,9 @@ const CLIENTS: usize = 3;
 pub(crate) struct Run {
     pub(crate) world: &'static World,
     pub(crate) plan: Plan,
-    /// The way in which each node starts after its next end.
+    /// The way in which each node restarts after its next exit.
     pub(crate) restarts: Mutex<Vec<Restart>>,
-    /// The clients go on working.
+    /// Whether the clients should keep sending commands.
     pub(crate) is_busy: AtomicBool,
 }
 
@@ -66,7 +66,9 @@ pub(crate) fn spawn(work: impl FnOnce() + Send + 'static) -> JoinHandle {
 }
 
 pub(crate) fn join(threads: impl IntoIterator<Item = JoinHandle>) {
-    threads.into_iter().for_each(|thread| thread.join().expect("a panic ends the simulator"));
+    for thread in threads {
+        thread.join().expect("a panic ends the simulator");
+    }
 }
 
 impl Run {
@@ -79,7 +81,7 @@ impl Run {
             self.world.add(&self.plan.sentinel_file());
         }
         assembled.context("the servers cannot be put together")?;
-        self.retry(millis(500), || checks::agreement::of_roles(self))
+        self.retry(millis(500), || checks::agreement::check_roles(self))
             .context("before any fault")?;
 
         spawn(|| faults::supervise(self));
@@ -91,7 +93,7 @@ impl Run {
         self.world.note("the faults have ended".to_owned());
         let recover = || {
             operator::repair(self)?;
-            checks::agreement::of_roles(self)
+            checks::agreement::check_roles(self)
         };
         let recovered = self.retry(seconds(1), recover);
         self.is_busy.store(false, Ordering::Relaxed);
@@ -102,7 +104,7 @@ impl Run {
             recover()?;
             workload::write_everywhere(self, dice)?;
             thread::sleep(millis(300));
-            checks::agreement::of_data(self)
+            checks::agreement::check_data(self)
         })
     }
 

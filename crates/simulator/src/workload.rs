@@ -32,7 +32,8 @@ const APPENDS: &[&str] = &[
     "EVAL redis.call('SPOP',KEYS[2])return(redis.call('APPEND',KEYS[1],ARGV[1])) 2 @ @set $",
 ];
 
-/// Other work. `#` stands for a small number, and `$` for a text. Replicas must end up with the same.
+/// Command templates besides the journal appends. `#` stands for a small number, and `$` for a
+/// text. Replicas must end up with the same data.
 const OTHER_WORK: &[&str] = &[
     "SET @cache# $ PX #700",
     "SET @cache# $ EX 1000",
@@ -89,7 +90,7 @@ struct Connection {
 struct User {
     run: &'static Run,
     connections: BTreeMap<NodeId, Connection>,
-    /// The server that it believes to have each journal.
+    /// For each journal, the server that this client believes to have it.
     servers: [NodeId; JOURNALS],
     /// The last error of each server.
     errors: BTreeMap<NodeId, String>,

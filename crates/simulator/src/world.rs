@@ -73,7 +73,7 @@ struct Node {
     /// The newest process.
     life: LifeId,
     engine: Option<&'static OnceLock<&'static Engine>>,
-    /// That process has loaded its data.
+    /// The node's newest process has loaded its data.
     is_ready: bool,
 }
 
@@ -242,7 +242,7 @@ impl World {
         self.history().actions.push(Line { time: self.now(), text });
     }
 
-    /// Records that a node is in trouble from now on, for `length`.
+    /// Records that a node is disrupted from now on, for `length`.
     pub(crate) fn note_trouble(&self, node: NodeId, cause: Cause, length: Duration) {
         let span = self.now()..self.now() + length;
         self.history().troubles.push(Trouble { node, cause, span });
@@ -264,7 +264,10 @@ impl World {
     pub(crate) fn role(&self, node: NodeId) -> Option<Role> {
         let life = self.life(node);
         let life = &self.history().lives[life];
-        life.states.last().filter(|_| life.exit.is_none()).map(|state| state.role)
+        if life.exit.is_some() {
+            return None;
+        }
+        life.states.last().map(|state| state.role)
     }
 
     /// Records the file in which each node keeps its votes.
@@ -310,7 +313,7 @@ impl World {
         if history.lives[node.life].exit.is_some() {
             return;
         }
-        let engine = node.engine.filter(|_| node.is_ready).and_then(OnceLock::get);
+        let engine = if node.is_ready { node.engine.and_then(OnceLock::get) } else { None };
         let state = engine.and_then(|engine| look(engine, node.life, history, self.now()));
         let life = &mut history.lives[node.life];
         if let Some(state) = state
@@ -366,7 +369,8 @@ fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) ->
     Some(state)
 }
 
-/// The value of a string in database 0; `None` if a slow command may have taken it out.
+/// The value of a string in database 0; `None` if a slow command may have detached the key from its
+/// shard.
 fn string<'a>(shard: &'a Shard, key: Key<'_>) -> Option<&'a [u8]> {
     if shard.has_detached() {
         return None;

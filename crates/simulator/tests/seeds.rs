@@ -18,7 +18,7 @@ fn simulate(options: &str) -> (bool, String) {
 }
 
 #[test]
-fn seeds_pass_and_repeat() {
+fn seeds_pass_and_are_reproducible() {
     let (has_passed, text) = simulate("--from 0 --count 50 --twice");
     assert!(has_passed, "{text}");
 }

@@ -70,7 +70,7 @@ pub fn login_options() -> &'static [&'static str] {
     of(&[]).1
 }
 
-/// Says whether clients log in at a manually started server, which has the [`login_options`].
+/// Sets whether clients log in at a manually started server, which has the [`login_options`].
 pub fn set_login(port: u16, is_required: bool) {
     if is_required { note(port, of(&[]).0) } else { forget(port) }
 }
@@ -85,7 +85,8 @@ pub(crate) fn forget(port: u16) {
     servers().remove(&port);
 }
 
-/// Unregisters the server in `dir`. If it has ended earlier, its port may belong to another by now.
+/// Unregisters `port` only for the server in `dir`. If that server has exited earlier, another may
+/// have the port by now.
 pub(crate) fn forget_own(port: u16, dir: &std::path::Path) {
     servers().retain(|other, access| *other != port || access.owner.as_deref() != Some(dir));
 }

@@ -58,7 +58,7 @@ impl Child {
         }
     }
 
-    /// Sends a signal, such as `-STOP`. That one has taken effect when this returns.
+    /// Sends a signal, such as `-STOP`. A `-STOP` has taken effect when this returns.
     pub fn signal(&self, name: &str) {
         let Self::Simulated(simulation, process) = *self else {
             return signal_real(self.id(), name);
@@ -81,8 +81,9 @@ fn signal_real(pid: u32, name: &str) {
     }
     // The other threads run on until the kernel has scheduled the one that got the signal.
     wait_until("all threads have stopped", || {
-        let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
-        let mut states = tasks.map(|task| std::fs::read_to_string(task.path().join("stat")));
-        states.all(|state| state.is_ok_and(|text| text.contains(") T "))).then_some(())
+        let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return false };
+        let mut states =
+            tasks.flatten().map(|task| std::fs::read_to_string(task.path().join("stat")));
+        states.all(|state| state.is_ok_and(|text| text.contains(") T ")))
     });
 }

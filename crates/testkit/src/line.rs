@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_as_redis_cli_reads_them() {
+    fn lines_are_split_as_in_redis_cli() {
         assert_eq!(words("  SET k  v "), [b"SET".to_vec(), b"k".to_vec(), b"v".to_vec()]);
         assert_eq!(words(r#""a\x00\"b" 'c d'"#), [b"a\0\"b".to_vec(), b"c d".to_vec()]);
         assert_eq!(words(r#"x "" y<ab*3>z <"#).len(), 4);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn quoting_reads_back() {
+    fn quoted_arguments_are_read_back_unchanged() {
         let args: Vec<Vec<u8>> =
             vec![b"".to_vec(), b"plain".to_vec(), (0..=255).collect(), b"a<b*2>".to_vec()];
         assert_eq!(words(&quoted(&args)), args);

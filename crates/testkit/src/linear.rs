@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_one_moment() {
+    fn transactions_must_be_atomic() {
         let body = vec![Op::Get(0), Op::Set(0, 7), Op::Get(0)];
         let history = |first| {
             [

@@ -61,7 +61,8 @@ pub enum Norm {
     Deep,
     /// Allows integers to differ by up to this amount.
     Near(i64),
-    /// Lets dates and very long TTLs that are [`Norm::Near`] differ by so many milliseconds more.
+    /// Adds this many milliseconds to the tolerance of [`Norm::Near`], for dates and very long
+    /// TTLs.
     Aged(i64),
     /// Compares numbers to 15 digits.
     Float,
@@ -81,7 +82,8 @@ pub enum Norm {
 #[derive(Debug)]
 pub struct Pair {
     ours: Server,
-    /// `None` if the transcript answers.
+    /// The Redis or Valkey server to compare with; `None` if its replies come from a recorded
+    /// transcript.
     theirs: Option<Server>,
     their_name: String,
     transcript: Option<Arc<Mutex<Transcript>>>,
@@ -103,8 +105,8 @@ impl Pair {
         Pair::new(oracle, options, own, None)
     }
 
-    /// Like [`Pair::start_as`], but the reference may be a transcript in `folder`, which needs no
-    /// installed server. The test must send it the same commands in every run.
+    /// Like [`Pair::start_as`], but the other server's replies may come from a transcript in
+    /// `folder`, so it need not be installed. The test must send the same commands in every run.
     pub fn recorded(folder: &Path, oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
         Pair::new(oracle, options, own, Some(Transcript::next(folder, oracle)))
     }
@@ -134,13 +136,13 @@ impl Pair {
         &mut self.ours
     }
 
-    /// The reference server.
+    /// The Redis or Valkey server that Ochre is compared with.
     pub fn theirs(&mut self) -> &mut Server {
         assert!(self.transcript.is_none(), "a recorded pair has only `Pair::client`");
         self.theirs.as_mut().expect("a real server")
     }
 
-    /// The name of the reference server.
+    /// The name of the server that Ochre is compared with.
     pub fn their_name(&self) -> &str {
         &self.their_name
     }
@@ -187,7 +189,7 @@ impl Pair {
             self.remember("", line);
             return self.directive(rest);
         }
-        let (name, mark, rest) = client_prefix(line);
+        let ClientStep { client: name, mark, command: rest } = client_prefix(line);
         match mark {
             '>' => {
                 self.remember(name, rest);
@@ -201,7 +203,8 @@ impl Pair {
                 let (norms, rest) = normalisers(rest);
                 let other = rest.strip_prefix("=?> ");
                 let (ours, theirs) = self.client(name);
-                let (ours, theirs) = (ours.try_reply(), theirs.try_reply());
+                let ours = ours.try_reply();
+                let theirs = theirs.try_reply();
                 match (ours, theirs) {
                     (Ok(ours), Ok(_)) if Some(&*show(&ours)) == other => {}
                     (Ok(ours), Ok(theirs)) => self.compare(&ours, &theirs, &norms),
@@ -240,7 +243,7 @@ impl Pair {
                 for server in std::iter::once(&self.ours).chain(&self.theirs) {
                     let mut control = server.client();
                     wait_until(&format!("{} has {rest} blocked", server.name()), || {
-                        (control.info("clients", "blocked_clients") == rest).then_some(())
+                        control.info("clients", "blocked_clients") == rest
                     });
                 }
             }
@@ -254,8 +257,7 @@ impl Pair {
                 for client in std::iter::once(ours).chain(is_real.then_some(theirs)) {
                     wait_until(text, || {
                         let value = client.cmd(&args);
-                        (value.integer().map(|n| n.to_string()).as_deref() == Some(expected))
-                            .then_some(())
+                        value.integer().map(|n| n.to_string()).as_deref() == Some(expected)
                     });
                 }
                 self.client("a").1.transcript = transcript;
@@ -373,17 +375,28 @@ impl Pair {
     }
 }
 
+/// A step, split after its client prefix.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ClientStep<'a> {
+    /// The client's name; `a` if the step has no prefix.
+    pub(crate) client: &'a str,
+    /// `:` sends and reads the reply, `>` only sends, `<` only reads.
+    pub(crate) mark: char,
+    /// The text after the prefix.
+    pub(crate) command: &'a str,
+}
+
 /// Parses a step's client prefix: `b: `, `b> ` or `b<`.
-pub(crate) fn client_prefix(line: &str) -> (&str, char, &str) {
+pub(crate) fn client_prefix(line: &str) -> ClientStep<'_> {
     let end = line.find(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit());
     if let Some(end) = end.filter(|&end| end > 0 && end <= 3) {
         let mark = line[end..].chars().next().unwrap_or(' ');
         let rest = &line[end + mark.len_utf8()..];
         if ":><".contains(mark) && (rest.is_empty() || rest.starts_with(' ')) {
-            return (&line[..end], mark, rest.trim_start());
+            return ClientStep { client: &line[..end], mark, command: rest.trim_start() };
         }
     }
-    ("a", ':', line)
+    ClientStep { client: "a", mark: ':', command: line }
 }
 
 /// Parses the leading `~` normalisers of a step.
@@ -417,7 +430,8 @@ fn normalisers(mut text: &str) -> (Vec<Norm>, &str) {
 
 /// Whether two replies are equal after applying `norms`.
 pub fn same(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {
-    let (mut ours, mut theirs) = (ours.clone(), theirs.clone());
+    let mut ours = ours.clone();
+    let mut theirs = theirs.clone();
     for norm in norms {
         match norm {
             Norm::Any => return true,
@@ -432,7 +446,9 @@ pub fn same(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {
             Norm::Pairs => [&mut ours, &mut theirs].into_iter().for_each(sort_pairs),
             Norm::Deep => [&mut ours, &mut theirs].into_iter().for_each(sort_deep),
             Norm::Except(name) => {
-                [&mut ours, &mut theirs].into_iter().for_each(|it| blank(it, name));
+                for it in [&mut ours, &mut theirs] {
+                    blank(it, name);
+                }
             }
             Norm::Near(_) | Norm::Aged(_) | Norm::Float => {}
         }
@@ -542,19 +558,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prefixes_and_normalisers() {
-        assert_eq!(client_prefix("b: GET k"), ("b", ':', "GET k"));
-        assert_eq!(client_prefix("b> BLPOP k 0"), ("b", '>', "BLPOP k 0"));
-        assert_eq!(client_prefix("b<"), ("b", '<', ""));
-        assert_eq!(client_prefix("GET a:b"), ("a", ':', "GET a:b"));
-        assert_eq!(client_prefix("get k"), ("a", ':', "get k"));
+    fn client_prefixes_and_normalisers_are_parsed() {
+        assert_eq!(
+            client_prefix("b: GET k"),
+            ClientStep { client: "b", mark: ':', command: "GET k" }
+        );
+        assert_eq!(
+            client_prefix("b> BLPOP k 0"),
+            ClientStep { client: "b", mark: '>', command: "BLPOP k 0" }
+        );
+        assert_eq!(client_prefix("b<"), ClientStep { client: "b", mark: '<', command: "" });
+        assert_eq!(
+            client_prefix("GET a:b"),
+            ClientStep { client: "a", mark: ':', command: "GET a:b" }
+        );
+        assert_eq!(client_prefix("get k"), ClientStep { client: "a", mark: ':', command: "get k" });
         let (norms, rest) = normalisers("~near 20 ~unordered TTL k");
         assert_eq!(norms, [Norm::Near(20), Norm::Unordered]);
         assert_eq!(rest, "TTL k");
     }
 
     #[test]
-    fn comparison_leaves_out_only_what_it_is_told() {
+    fn comparison_ignores_only_the_requested_differences() {
         let bulk = |s: &str| Value::Bulk(s.into());
         let array = |s: &[&str]| Value::Array(s.iter().map(|s| bulk(s)).collect());
         assert!(!same(&array(&["a", "b"]), &array(&["b", "a"]), &[]));

@@ -37,7 +37,7 @@ pub fn free_port() -> u16 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn no_port_comes_twice() {
+    fn no_port_is_assigned_twice() {
         let ports = std::collections::BTreeSet::from_iter((0..1000).map(|_| super::free_port()));
         assert_eq!(ports.len(), 1000);
     }

@@ -272,10 +272,7 @@ impl Client {
 
     /// Reads more bytes, first consuming any pending AUTH reply.
     fn more(&mut self, deadline: Instant) -> io::Result<Filled> {
-        match self.logs_in {
-            true => self.pass_login(deadline),
-            false => self.fill(deadline),
-        }
+        if self.logs_in { self.pass_login(deadline) } else { self.fill(deadline) }
     }
 
     /// Discards the reply to AUTH. A `maxclients` error in its place is kept.
@@ -322,7 +319,7 @@ enum Filled {
 }
 
 /// Polls `done` until it returns a value. Panics after [`PATIENCE`].
-pub fn wait_until<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         if let Some(value) = done() {
@@ -331,4 +328,9 @@ pub fn wait_until<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
         sleep(Duration::from_millis(2));
     }
+}
+
+/// Polls until `holds` returns true. Panics like [`wait_for`].
+pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    wait_for(what, || if holds() { Some(()) } else { None });
 }

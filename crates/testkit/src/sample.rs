@@ -94,7 +94,9 @@ pub fn fill_with(client: &mut Client, size: usize, chosen: impl Fn(&str) -> bool
         let commands = batch.iter().flat_map(|it| it.lines()).filter(is_chosen);
         let commands = Vec::from_iter(commands);
         let mut bytes = Vec::new();
-        commands.iter().for_each(|command| push_command(&mut bytes, &line::words(command)));
+        for command in &commands {
+            push_command(&mut bytes, &line::words(command));
+        }
         client.send_raw(&bytes);
         for command in commands {
             let reply = client.reply();
@@ -103,7 +105,8 @@ pub fn fill_with(client: &mut Client, size: usize, chosen: impl Fn(&str) -> bool
     }
 }
 
-/// The bytes that make the choices. Once they are used up, each choice is the first.
+/// Input bytes that drive the generator's choices. Once they are used up, the first option is
+/// always chosen.
 #[derive(Debug)]
 pub struct Choices<'a>(pub &'a [u8]);
 
@@ -133,7 +136,7 @@ impl Choices<'_> {
     }
 }
 
-/// A row of the command table.
+/// One command of the server's command table.
 #[derive(Debug)]
 pub struct Row {
     /// The name, with a bar before a subcommand.
@@ -161,7 +164,7 @@ fn items(value: Option<&Value>) -> &[Value] {
     value.and_then(Value::items).unwrap_or_default()
 }
 
-/// The rows of all data commands, by name.
+/// The descriptions of all data commands, by name.
 pub fn rows(client: &mut Client) -> Vec<Row> {
     let docs = client.line("COMMAND DOCS");
     let mut rows = Vec::new();
@@ -198,10 +201,12 @@ pub fn rows(client: &mut Client) -> Vec<Row> {
 }
 
 impl Row {
-    /// Makes one command of this row.
+    /// Generates one invocation of this command.
     pub fn command(&self, choices: &mut Choices<'_>) -> Vec<Vec<u8>> {
         let mut words = Vec::from_iter(self.name.split('|').map(Vec::from));
-        self.arguments.iter().for_each(|argument| self.expand(argument, choices, &mut words));
+        for argument in &self.arguments {
+            self.expand(argument, choices, &mut words);
+        }
         words
     }
 

@@ -20,7 +20,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use crate::line::{show, words};
-use crate::oracle::client_prefix;
+use crate::oracle::{ClientStep, client_prefix};
 use crate::raw::wait_until;
 use crate::time::sleep;
 use crate::{Client, Server, Value};
@@ -71,7 +71,7 @@ fn step(target: &mut impl Target, line: &str) -> Result<(), String> {
         return Ok(());
     }
     let (line, expected) = line.split_once(" ==> ").map_or((line, None), |(a, b)| (a, Some(b)));
-    let (client, mark, command) = client_prefix(line);
+    let ClientStep { client, mark, command } = client_prefix(line);
     if mark != '<' {
         target.send(client, &words(command));
     }
@@ -129,7 +129,7 @@ impl Target for Process {
     fn await_blocked(&mut self, count: u64) {
         let control = self.client("control");
         wait_until(&format!("{count} clients are blocked"), || {
-            (control.info("clients", "blocked_clients") == count.to_string()).then_some(())
+            control.info("clients", "blocked_clients") == count.to_string()
         });
     }
 }

@@ -141,7 +141,7 @@ fn newer_source(binary: &Path) -> Option<String> {
     sources.split_whitespace().skip(1).find(is_newer).map(str::to_owned)
 }
 
-/// Finds a program in the directory of peer binaries or in PATH.
+/// Finds a program in the directory of Redis and Valkey binaries or in PATH.
 pub fn peer_binary(name: &str) -> Option<PathBuf> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/peers/bin"));
     let dir = std::env::var_os("PEERS_DIR").map(PathBuf::from).or_else(home);
@@ -355,7 +355,8 @@ impl Drop for Server {
         let ended = self.child.try_wait().ok().flatten();
         self.kill();
         if thread::panicking() {
-            let (name, port) = (&self.name, self.port);
+            let name = &self.name;
+            let port = self.port;
             let state = ended.map_or("running".into(), |status| status.to_string());
             eprintln!("---- log of {name} (port {port}, {state}) ----\n{}", self.log_tail());
         }

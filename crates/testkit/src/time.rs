@@ -5,7 +5,7 @@ use std::time::Duration;
 
 pub use ochre_os::thread::sleep;
 
-/// A reading of the monotonic clock, as `std::time::Instant` is one.
+/// A reading of the monotonic clock, like `std::time::Instant`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instant(Duration);
 

@@ -23,7 +23,7 @@ use crate::{Program, Value};
 
 const STALE: &str = "Record it again: `cargo xtask install`, then `cargo xtask test NAME`.";
 
-/// The replies of one reference server.
+/// The recorded replies of one Redis or Valkey server.
 #[derive(Debug)]
 pub(crate) struct Transcript {
     path: PathBuf,
@@ -103,7 +103,9 @@ impl Transcript {
         }
         let mut bytes = Vec::new();
         let head = [now_ms(), self.hash as i64].map(Value::Integer);
-        head.iter().chain(&self.replies).for_each(|value| encode(value, &mut bytes));
+        for value in head.iter().chain(&self.replies) {
+            encode(value, &mut bytes);
+        }
         std::fs::create_dir_all(self.path.parent().expect("a folder")).expect("a new folder");
         std::fs::write(&self.path, miniz_oxide::deflate::compress_to_vec_zlib(&bytes, 9))
             .expect("a new file");
@@ -148,10 +150,14 @@ fn encode(value: &Value, out: &mut Vec<u8>) {
         Value::Verbatim { format, text } => reply.verbatim(*format, text),
     }
     if let Value::Array(items) | Value::Set(items) | Value::Push(items) = value {
-        items.iter().for_each(|item| encode(item, out));
+        for item in items {
+            encode(item, out);
+        }
     }
     if let Value::Map(pairs) | Value::Attributed { attribute: pairs, .. } = value {
-        pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|item| encode(item, out));
+        for item in pairs.iter().flat_map(|(key, value)| [key, value]) {
+            encode(item, out);
+        }
     }
     if let Value::Attributed { value, .. } = value {
         encode(value, out);

@@ -78,7 +78,7 @@ impl Aggregator {
         }
     }
 
-    /// Whether a sample with this value exists for the aggregator.
+    /// Whether the aggregator counts a sample with this value.
     #[inline]
     pub(crate) fn takes(self, value: f64) -> bool {
         !value.is_nan() || self.counts_nan()
@@ -156,14 +156,20 @@ impl Accumulator {
             Avg => self.add_to_average(value),
             Min => self.min = lower(self.min, value),
             Max => self.max = higher(self.max, value),
-            Range => (self.min, self.max) = (lower(self.min, value), higher(self.max, value)),
+            Range => {
+                self.min = lower(self.min, value);
+                self.max = higher(self.max, value);
+            }
             First if self.count > 0 => {}
             First | Last => self.kept = sample,
             StdP | StdS | VarP | VarS => {
                 self.sum += value;
                 self.squares += value * value;
             }
-            Twa if self.count == 0 => (self.since, self.kept) = (sample.time, sample),
+            Twa if self.count == 0 => {
+                self.since = sample.time;
+                self.kept = sample;
+            }
             Twa => {
                 let width = self.kept.time.abs_diff(sample.time) as f64;
                 self.sum += (self.kept.value + value) * width / 2.0;
@@ -180,9 +186,11 @@ impl Accumulator {
             self.sum = sum;
             return;
         }
-        let (old, new) = (self.count as f64, self.count as f64 + 1.0);
+        let old = self.count as f64;
+        let new = self.count as f64 + 1.0;
         let mean = if self.is_mean { self.sum } else { self.sum / old };
-        (self.sum, self.is_mean) = (mean * (old / new) + value / new, true);
+        self.sum = mean * (old / new) + value / new;
+        self.is_mean = true;
     }
 
     /// Extends the line of `twa` from the sample `inside` to the bucket's `edge`, towards the
@@ -209,7 +217,8 @@ impl Accumulator {
             (Count | CountAll | CountNan, _) => {}
             (Sum | Avg, Some(sum)) if is_exact => self.sum += sum,
             (Min | Max | Range, _) => {
-                (self.min, self.max) = (lower(self.min, block.min), higher(self.max, block.max));
+                self.min = lower(self.min, block.min);
+                self.max = higher(self.max, block.max);
             }
             (First, _) if self.count > 0 => {}
             (First, _) => self.kept = block.first,
@@ -241,7 +250,8 @@ impl Accumulator {
     }
 
     fn population_variance(&self) -> f64 {
-        let (sum, count) = (self.sum, self.count as f64);
+        let sum = self.sum;
+        let count = self.count as f64;
         let mean = sum / count;
         (self.squares - 2.0 * sum * sum / count + mean * mean * count) / count
     }
@@ -287,34 +297,41 @@ impl Accumulator {
     pub(crate) fn load(aggregator: Aggregator, next: NextPart<'_>) -> Result<Self, Corrupt> {
         let time = |part: Part<'_>| Time::try_from(part.integer()?).map_err(|_| Corrupt);
         // Some aggregators do not save their count.
-        let mut it = Self { count: 1, ..Self::new(aggregator) };
+        let mut state = Self { count: 1, ..Self::new(aggregator) };
         match aggregator {
-            Count | CountAll => it.count = next()?.double()? as u64,
-            Sum | CountNan => it.sum = next()?.double()?,
+            Count | CountAll => state.count = next()?.double()? as u64,
+            Sum | CountNan => state.sum = next()?.double()?,
             Avg => {
-                (it.sum, it.count) = (next()?.double()?, next()?.double()? as u64);
-                it.is_mean = next()?.integer()? != 0;
+                state.sum = next()?.double()?;
+                state.count = next()?.double()? as u64;
+                state.is_mean = next()?.integer()? != 0;
             }
-            Min | Max | Range => (it.max, it.min) = (next()?.double()?, next()?.double()?),
+            Min | Max | Range => {
+                state.max = next()?.double()?;
+                state.min = next()?.double()?;
+            }
             First => {
-                it.kept.value = next()?.double()?;
-                it.count = (next()?.integer()? == 0).into();
+                state.kept.value = next()?.double()?;
+                state.count = (next()?.integer()? == 0).into();
             }
-            Last => it.kept.value = next()?.double()?,
+            Last => state.kept.value = next()?.double()?,
             StdP | StdS | VarP | VarS => {
-                (it.sum, it.squares) = (next()?.double()?, next()?.double()?);
-                it.count = next()?.integer()?;
+                state.sum = next()?.double()?;
+                state.squares = next()?.double()?;
+                state.count = next()?.integer()?;
             }
             Twa => {
-                it.sum = next()?.double()?;
-                it.kept = Sample { time: time(next()?)?, value: next()?.double()? };
-                let (_start, _end) = (next()?.integer()?, next()?.integer()?);
-                it.since = time(next()?)?;
-                let (_last, _is_first) = (next()?.integer()?, next()?.integer()?);
-                it.count = next()?.integer()?;
+                state.sum = next()?.double()?;
+                state.kept = Sample { time: time(next()?)?, value: next()?.double()? };
+                let _start = next()?.integer()?;
+                let _end = next()?.integer()?;
+                state.since = time(next()?)?;
+                let _last = next()?.integer()?;
+                let _is_first = next()?.integer()?;
+                state.count = next()?.integer()?;
                 let _is_reversed = next()?.integer()?;
             }
         }
-        Ok(it)
+        Ok(state)
     }
 }

@@ -29,7 +29,7 @@ pub(crate) enum Encoding {
     Uncompressed,
 }
 
-/// What is known about a block without decoding it.
+/// Statistics of a block, which a query reads without decoding it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Summary {
     pub(crate) count: usize,
@@ -78,6 +78,10 @@ impl Block {
             max: values().fold(f64::MIN, higher),
             exact_sum: is_exact.then(|| values().sum()),
         };
+        debug_assert!(
+            summary.count == 1 || summary.first.time < summary.last.time,
+            "times increase"
+        );
         let sealed = if encoding == Encoding::Compressed { seal(samples) } else { None };
         Self { summary, body: sealed.unwrap_or_else(|| Body::Plain(samples.into())) }
     }

@@ -18,10 +18,10 @@ use ochre_types::module::{Corrupt, NextPart, Part};
 
 use crate::sample::{Sample, Time};
 
-/// The width of the change of a step, by the number of ones before it.
+/// The bit width of a timestamp's delta of deltas, indexed by the number of one bits before it.
 const WIDTHS: [u32; 7] = [0, 5, 8, 11, 15, 32, 64];
 
-/// What the next sample is encoded against.
+/// The previous sample and window, against which the next sample is encoded.
 struct State {
     time: Time,
     step: Time,
@@ -65,33 +65,41 @@ pub(crate) fn save(samples: &[Sample], put: &mut dyn FnMut(Part<'_>)) {
         state.leading.into(),
         state.trailing.into(),
     ];
-    header.into_iter().for_each(|number| put(Part::Integer(number)));
+    for number in header {
+        put(Part::Integer(number));
+    }
     put(Part::String(data.into()));
 }
 
 fn write_time(bits: &mut Writer, state: &mut State, time: Time) {
     let step = time - state.time;
     let change = step - state.step;
-    (state.time, state.step) = (time, step);
+    state.time = time;
+    state.step = step;
     let fits = |width: &u32| sign_extended(change as u64, *width) == change;
     let ones = WIDTHS.iter().position(fits).unwrap_or(6) as u32;
+    // A zero ends the ones, unless there are six.
     bits.put((1 << ones) - 1, 6.min(ones + 1));
     bits.put(change as u64, WIDTHS[ones as usize]);
 }
 
 fn write_value(bits: &mut Writer, state: &mut State, value: u64) {
-    let difference = value ^ std::mem::replace(&mut state.value, value);
+    let difference = value ^ state.value;
+    state.value = value;
     bits.put((difference != 0).into(), 1);
     if difference == 0 {
         return;
     }
-    let (leading, trailing) = (31.min(difference.leading_zeros()), difference.trailing_zeros());
+    // The count of leading zeros has five bits.
+    let leading = 31.min(difference.leading_zeros());
+    let trailing = difference.trailing_zeros();
     let fits = leading >= state.leading && trailing >= state.trailing;
     // A new window costs 11 bits.
     let keeps_window = fits && state.window() <= 64 - leading - trailing + 11;
     bits.put((!keeps_window).into(), 1);
     if !keeps_window {
-        (state.leading, state.trailing) = (leading, trailing);
+        state.leading = leading;
+        state.trailing = trailing;
         bits.put(leading.into(), 5);
         bits.put((state.window() - 1).into(), 6);
     }
@@ -162,8 +170,11 @@ struct Writer {
 impl Writer {
     /// Appends the lowest `width` bits, at most 64.
     fn put(&mut self, bits: u64, width: u32) {
-        let (bits, used) = (lowest(bits, width), (self.count % 64) as u32);
-        if let Some(word) = self.words.last_mut().filter(|_| used > 0) {
+        let bits = lowest(bits, width);
+        let used = (self.count % 64) as u32;
+        if used > 0
+            && let Some(word) = self.words.last_mut()
+        {
             *word |= bits << used;
         }
         self.count += u64::from(width);
@@ -185,7 +196,8 @@ impl Reader<'_> {
         let end = self.at + width as usize;
         let bytes = self.data.get(self.at / 8..end.div_ceil(8)).ok_or(Corrupt)?;
         let bits = bytes.iter().rfold(0, |bits, byte| bits << 8 | u128::from(*byte));
-        let skipped = std::mem::replace(&mut self.at, end) % 8;
+        let skipped = self.at % 8;
+        self.at = end;
         Ok(lowest((bits >> skipped) as u64, width))
     }
 }

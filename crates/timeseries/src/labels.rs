@@ -17,7 +17,8 @@ use ochre_base::memory::occupied;
 
 use crate::block::ARC_BYTES;
 
-/// The hash under which every series is listed. The engine locks companions only for listed values.
+/// The label hash under which every series is listed. The engine locks a value's related keys only
+/// if the value has a label.
 const EVERY_SERIES: u64 = u64::from_be_bytes(*b"TSDBTYPE");
 
 /// Pairs of a name and a value. A clone shares them.
@@ -45,7 +46,7 @@ impl Labels {
         std::iter::from_fn(move || Some((word()?, word()?)))
     }
 
-    /// The numbers under which the database lists the series.
+    /// The label hashes under which the database lists the series.
     pub(crate) fn hashes(&self) -> Vec<u64> {
         self.iter().map(|(name, value)| pair_hash(name, value)).chain([EVERY_SERIES]).collect()
     }
@@ -73,10 +74,13 @@ impl<'a> Condition<'a> {
     /// Parses `name=value`, `name=(value,..)` or `name=`, or the same with `!=`. As in
     /// RedisTimeSeries, a value ends at the next character of the operator.
     fn parse(text: &'a [u8]) -> Option<Self> {
+        if !text.contains(&b'=') {
+            return None;
+        }
         let is_negated = text.windows(2).any(|pair| pair == b"!=");
         let operator: &[u8] = if is_negated { b"!=" } else { b"=" };
         let mut words = text.split(|byte| operator.contains(byte)).filter(|it| !it.is_empty());
-        let name = words.next().filter(|_| text.contains(&b'='))?;
+        let name = words.next()?;
         let mut values = match words.next() {
             None => return Some(Self { name, values: None, is_wanted: is_negated }),
             Some(b"()") => Vec::new(),
@@ -101,7 +105,7 @@ impl<'a> Condition<'a> {
 pub(crate) struct Filter<'a>(Vec<Condition<'a>>);
 
 impl<'a> Filter<'a> {
-    /// `None` if an expression is malformed.
+    /// Parses the expressions of a filter; `None` if one is malformed.
     pub(crate) fn parse(expressions: &[&'a [u8]]) -> Option<Self> {
         expressions.iter().map(|text| Condition::parse(text)).collect::<Option<_>>().map(Self)
     }

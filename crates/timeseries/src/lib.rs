@@ -29,7 +29,7 @@ mod tests;
 
 use ochre_command::module::Module;
 
-/// The registration of this family.
+/// The module registration of the TS.* commands.
 pub static MODULE: Module = Module {
     listed: Some(("timeseries", 80_800)),
     types: &[&series::SERIES, &series::SERIES_COUNTING_NAN],

@@ -31,20 +31,21 @@ use crate::series::{CHUNK_BYTES, Ignore, Policy, Series, Settings};
 const UNCOMPRESSED: u64 = 1;
 const COMPRESSED: u64 = 2;
 
-/// The start of the open bucket of a rule that has none.
+/// The saved bucket start of a compaction rule that has no open bucket.
 const NOT_OPEN: u64 = u64::MAX;
 
 const PLAIN_SAMPLE_BYTES: usize = 16;
 
-/// The assumed size of a compressed sample. The number of chunks precedes them, so they are cut by
-/// their number of samples. RedisTimeSeries takes chunks of any size.
+/// The assumed size of a compressed sample, in bytes. The chunk count is saved before the chunks,
+/// so they are split by sample count. RedisTimeSeries accepts chunks of any size.
 const COMPRESSED_SAMPLE_BYTES: usize = 4;
 
 type Put<'a> = &'a mut dyn FnMut(Part<'_>);
 
 /// Passes the parts of a series to `put`.
 pub(crate) fn save(series: &Series, put: Put<'_>) {
-    let (samples, floor) = (series.samples(), series.floor());
+    let samples = series.samples();
+    let floor = series.floor();
     let count = samples.count_from(floor);
     put(Part::String(series.links.name().into()));
     save_header(series, count, put);
@@ -76,7 +77,8 @@ pub(crate) fn digest(series: &Series, put: Put<'_>) {
 }
 
 fn save_header(series: &Series, count: usize, put: Put<'_>) {
-    let (settings, last) = (series.settings(), series.samples().last().unwrap_or_default());
+    let settings = series.settings();
+    let last = series.samples().last().unwrap_or_default();
     put(Integer(settings.retention as u64));
     put(Integer(settings.chunk_bytes));
     put(Integer(match series.samples().encoding() {
@@ -128,7 +130,8 @@ pub(crate) fn load(next: NextPart<'_>) -> Result<Series, Corrupt> {
         0 => Encoding::Compressed,
         _ => Encoding::Uncompressed,
     };
-    let (_last_time, _last_value) = (next()?.integer()?, next()?.double()?);
+    let _last_time = next()?.integer()?;
+    let _last_value = next()?.double()?;
     let _count = next()?.integer()?;
     let policy = match next()?.integer()? {
         0 => None,
@@ -187,7 +190,9 @@ fn load_plain(
     next: NextPart<'_>,
     mut visit: impl FnMut(Sample) -> Result<(), Corrupt>,
 ) -> Result<(), Corrupt> {
-    let (_first_time, count, _bytes) = (next()?.integer()?, next()?.integer()?, next()?.integer()?);
+    let _first_time = next()?.integer()?;
+    let count = next()?.integer()?;
+    let _bytes = next()?.integer()?;
     let data = next()?.string()?;
     let pairs = data.as_chunks::<8>().0.as_chunks::<2>().0;
     let pairs = usize::try_from(count).ok().and_then(|count| pairs.get(..count)).ok_or(Corrupt)?;

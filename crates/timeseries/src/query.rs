@@ -119,7 +119,8 @@ impl Query {
     }
 
     fn scan(&self, input: Input<'_>, sink: &mut impl Sink) -> Result<(), Stop> {
-        let (from, to) = (self.from.max(input.floor), self.to);
+        let from = self.from.max(input.floor);
+        let to = self.to;
         // A client may have written beyond the open bucket.
         let is_newest = |it: &Sample| input.samples.last().is_none_or(|last| last.time < it.time);
         let latest = input.latest.filter(is_newest);
@@ -224,7 +225,8 @@ impl Sink for Buckets<'_> {
 impl Buckets<'_> {
     /// Closes the open bucket, and opens that of `sample`.
     fn open_bucket(&mut self, sample: Sample) -> Result<(), Stop> {
-        let (query, bucket) = (self.query, self.aggregation.grid.bucket(sample.time));
+        let query = self.query;
+        let bucket = self.aggregation.grid.bucket(sample.time);
         let (previous, gap_start) = match self.open.take() {
             Some(open) => (Some(open.latest), self.close(open, Some(sample))),
             None => (self.neighbors(bucket).0, Some(query.order.pair(query.from, query.to).0)),
@@ -243,7 +245,8 @@ impl Buckets<'_> {
         let query = self.query;
         let (gap_start, line) = match self.open.take() {
             Some(open) => {
-                let (latest, next) = (open.latest, self.neighbors(open.bucket).1);
+                let latest = open.latest;
+                let next = self.neighbors(open.bucket).1;
                 (self.close(open, next), (Some(latest), next))
             }
             None => {
@@ -292,9 +295,11 @@ impl Buckets<'_> {
         while self.aggregation.reports_empty
             && self.results.len() < self.query.count
             && let Some(time) = start.filter(|it| gap.contains(it))
-            && let bucket = self.aggregation.grid.bucket(time)
-            && Some(bucket) != stop
         {
+            let bucket = self.aggregation.grid.bucket(time);
+            if Some(bucket) == stop {
+                break;
+            }
             token::check()?;
             token::reserve(size_of_val(self.results.as_slice()))?;
             let value = match self.aggregation.aggregator {
@@ -316,10 +321,11 @@ impl Buckets<'_> {
         query.order.pair(bucket.first.max(query.from), bucket.end().min(query.to))
     }
 
-    /// The nearest numbers on both sides of a bucket's part of the range, in the query's order.
-    /// Only `twa` looks at them, and no filter applies to them.
+    /// The nearest non-NaN samples on both sides of a bucket's part of the range, in the query's
+    /// order. Only `twa` uses them, and no filter applies to them.
     fn neighbors(&self, bucket: Bucket) -> (Option<Sample>, Option<Sample>) {
-        let (query, Input { samples, floor, .. }) = (self.query, self.input);
+        let query = self.query;
+        let Input { samples, floor, .. } = self.input;
         if self.aggregation.aggregator != Aggregator::Twa {
             return (None, None);
         }

@@ -22,7 +22,7 @@ use crate::samples::Samples;
 /// The name of a key.
 pub(crate) type Name = Arc<[u8]>;
 
-/// What a rule does to its destination.
+/// A change to the samples of a rule's destination.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
     Put(Sample),
@@ -35,7 +35,7 @@ pub(crate) enum Change {
 pub(crate) struct Rule {
     pub(crate) destination: Name,
     pub(crate) grid: Grid,
-    /// `None` until the source gets a sample.
+    /// The bucket being aggregated; `None` until the source gets a sample.
     pub(crate) open: Option<Bucket>,
     /// The state of the open bucket.
     pub(crate) state: Accumulator,
@@ -66,7 +66,7 @@ impl Source<'_> {
 }
 
 impl Rule {
-    /// The time of the newest sample that exists for this rule.
+    /// The time of the newest sample that this rule's aggregator counts.
     fn newest(&self, newest: Newest) -> Option<Time> {
         if self.state.aggregator().counts_nan() { newest.sample } else { newest.number }
     }
@@ -90,14 +90,16 @@ impl Rule {
             }
             closed = self.latest();
             let bucket = self.grid.bucket(sample.time);
-            (self.open, self.state) = (Some(bucket), Accumulator::new(self.state.aggregator()));
+            self.open = Some(bucket);
+            self.state = Accumulator::new(self.state.aggregator());
             self.state.add_edge(bucket.first, sample, || previous);
         }
         self.state.add(sample);
         closed.map(Change::Put)
     }
 
-    /// Follows a late sample, or one that has replaced `old`. O(N) in the samples of its bucket.
+    /// Updates the rule after a late sample, or one that has replaced `old`. O(N) in the samples of
+    /// its bucket.
     pub(crate) fn updated(
         &mut self,
         source: Source<'_>,
@@ -124,7 +126,7 @@ impl Rule {
         Vec::new()
     }
 
-    /// Follows the removal of the samples from `from` to `to`.
+    /// Updates the rule after the removal of the samples from `from` to `to`.
     pub(crate) fn removed(
         &mut self,
         source: Source<'_>,
@@ -185,7 +187,7 @@ impl Rule {
     }
 }
 
-/// The names that tie a series to others.
+/// The compaction source and rules of a series, which refer to other series by key name.
 #[derive(Clone, Debug)]
 pub(crate) struct Links {
     /// The key that the links were made for. A copy under another key keeps it until its first write.
@@ -233,7 +235,8 @@ impl Links {
 
     /// Changes the source and the rules.
     pub(crate) fn edit(&mut self, change: impl FnOnce(&mut Option<Name>, &mut Vec<Rule>)) {
-        let (mut source, mut rules) = (self.source.take(), std::mem::take(&mut self.rules).into());
+        let mut source = self.source.take();
+        let mut rules = std::mem::take(&mut self.rules).into();
         change(&mut source, &mut rules);
         *self = Self::new(&self.name, source, rules);
     }

@@ -28,9 +28,9 @@ pub(crate) fn within(samples: &[Sample], from: Time, to: Time) -> &[Sample] {
 /// Buckets of equal width, one of which starts at `align`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grid {
-    /// At least 1.
+    /// The width of a bucket in milliseconds; at least 1.
     pub(crate) width: Time,
-    /// At least 0.
+    /// A time at which a bucket starts; at least 0.
     pub(crate) align: Time,
 }
 

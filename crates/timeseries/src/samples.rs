@@ -18,8 +18,8 @@ use ochre_types::defrag::{Cursor, Defrag, Progress, spare};
 use crate::block::{Block, Encoding, Summary};
 use crate::sample::{Sample, Time, within};
 
-/// Samples at which the tail is sealed. Shorter blocks compress worse, because each has a header.
-/// Tests use short blocks to reach their boundaries.
+/// Number of newest samples that are collected before they become a block. Shorter blocks compress
+/// worse, because each has a header. Tests use short blocks to reach their boundaries.
 const TAIL_MAX: usize = if cfg!(test) { 8 } else { 512 };
 
 /// Samples above which a block is split.
@@ -141,7 +141,8 @@ impl Samples {
         }
     }
 
-    /// A copy with at least the samples from `from` to `to`, and the nearest number on each side.
+    /// A copy with at least the samples from `from` to `to`, and the nearest non-NaN sample on each
+    /// side.
     pub(crate) fn excerpt(&self, from: Time, to: Time) -> Self {
         let has_number = |at: usize| self.blocks[at].summary.has_number();
         let blocks = widen(self.overlapping(from, to), self.blocks.len(), has_number);
@@ -158,6 +159,7 @@ impl Samples {
 
     /// Adds a sample, or replaces the one with its time. Amortized O(1) for the newest sample.
     pub(crate) fn put(&mut self, sample: Sample) {
+        debug_assert!(sample.time >= 0);
         if self.blocks.back().is_some_and(|block| sample.time <= block.summary.last.time) {
             return self.put_late(sample);
         }
@@ -228,6 +230,7 @@ impl Samples {
             self.block_bytes -= block.heap_bytes();
         }
         if !samples.is_empty() {
+            // The blocks get equal sizes, so that a split leaves no tiny one.
             let share = samples.len().div_ceil(samples.len().div_ceil(BLOCK_MAX));
             for (at, part) in (range.start..).zip(samples.chunks(share)) {
                 self.insert_block(at, Arc::new(Block::new(part, encoding)));
@@ -236,6 +239,10 @@ impl Samples {
     }
 
     fn insert_block(&mut self, at: usize, block: Arc<Block>) {
+        debug_assert!(
+            at == 0 || self.blocks[at - 1].summary.last.time < block.summary.first.time,
+            "times increase from block to block"
+        );
         self.block_samples += block.summary.count;
         self.block_bytes += block.heap_bytes();
         self.blocks.insert(at, block);

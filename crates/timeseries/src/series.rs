@@ -34,7 +34,8 @@ pub(crate) static SERIES_COUNTING_NAN: ModuleType =
 /// The values that CHUNK_SIZE may have in RedisTimeSeries.
 pub(crate) const CHUNK_BYTES: std::ops::RangeInclusive<u64> = 48..=1 << 20;
 
-/// The treatment of a sample whose time is taken, with its number in files.
+/// The duplicate policy, for a sample whose timestamp already exists. The discriminant is its
+/// number in files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
     Block = 1,
@@ -46,7 +47,7 @@ pub(crate) enum Policy {
 }
 
 impl Policy {
-    /// In the order of [`ochre_base::module_settings::DUPLICATE_POLICIES`].
+    /// All policies, in the order of [`ochre_base::module_settings::DUPLICATE_POLICIES`].
     pub(crate) const ALL: [Self; 6] =
         [Self::Block, Self::Last, Self::First, Self::Min, Self::Max, Self::Sum];
 
@@ -85,14 +86,14 @@ pub(crate) struct Ignore {
     pub(crate) value: f64,
 }
 
-/// What TS.CREATE and TS.ALTER set, besides the labels and the encoding.
+/// The options of TS.CREATE and TS.ALTER, besides the labels and the encoding.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
-    /// 0 keeps all samples.
+    /// The retention period in milliseconds; 0 keeps all samples.
     pub(crate) retention: Time,
-    /// Within [`CHUNK_BYTES`]. It shapes the saved form only.
+    /// CHUNK_SIZE, within [`CHUNK_BYTES`]. It shapes the saved form only.
     pub(crate) chunk_bytes: u64,
-    /// `None` stands for the server's default.
+    /// The duplicate policy; `None` for the server's default.
     pub(crate) policy: Option<Policy>,
     pub(crate) ignore: Ignore,
 }
@@ -110,7 +111,7 @@ pub(crate) enum Refusal {
     Duplicate,
     /// The policy would have to combine NaN with a number.
     NotANumber,
-    /// It is too near to the newest sample, which has this time.
+    /// IGNORE applies: the sample is too near to the newest one, which has this time.
     Ignored(Time),
 }
 
@@ -122,7 +123,7 @@ pub(crate) type Changes = Vec<(Name, Change)>;
 pub(crate) struct Series {
     settings: Settings,
     samples: Samples,
-    /// They must not change while the series is stored under a key.
+    /// The labels must not change while the series is stored under a key.
     pub(crate) labels: Labels,
     pub(crate) links: Links,
 }
@@ -142,7 +143,7 @@ impl Series {
         self.settings = settings;
     }
 
-    /// All samples, including some before the floor.
+    /// All samples, including some that are older than the retention period.
     pub(crate) fn samples(&self) -> &Samples {
         &self.samples
     }

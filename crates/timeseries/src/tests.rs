@@ -23,7 +23,8 @@ fn series(retention: Time, encoding: Encoding) -> Series {
 }
 
 fn add_rule(series: &mut Series, aggregator: Aggregator, grid: Grid) {
-    let (destination, state) = (aggregator.name().as_bytes().into(), Accumulator::new(aggregator));
+    let destination = aggregator.name().as_bytes().into();
+    let state = Accumulator::new(aggregator);
     series.links.edit(|_, rules| rules.push(Rule { destination, grid, open: None, state }));
 }
 
@@ -104,9 +105,11 @@ proptest! {
         retention in prop_oneof![Just(0), 1..120i64],
         encoding in encodings(),
     ) {
-        let (mut series, mut model) = (series(retention, encoding), BTreeMap::new());
+        let mut series = series(retention, encoding);
+        let mut model = BTreeMap::new();
         for change in changes {
-            let (change, before) = (resolved(change, &series), model.len());
+            let change = resolved(change, &series);
+            let before = model.len();
             let count = series.apply(change);
             match change {
                 Change::Put(sample) => _ = model.insert(sample.time, sample.value.to_bits()),
@@ -122,7 +125,8 @@ proptest! {
             prop_assert!(plain <= 1 || encoding == Encoding::Uncompressed);
         }
         prop_assert_eq!(content(&series), Vec::from_iter(model.clone()));
-        let (samples, floor) = (series.samples(), series.floor());
+        let samples = series.samples();
+        let floor = series.floor();
         for time in floor..floor + 150 {
             let after = samples.first_from(time).map(|it| it.time);
             prop_assert_eq!(after, model.range(time..).next().map(|it| *it.0));
@@ -158,7 +162,7 @@ proptest! {
     /// A destination and the open bucket equal a query on the source. That does not hold for `twa`,
     /// whose buckets also depend on their neighbors.
     #[test]
-    fn rules_follow_their_source(changes in changes(), grid in grids(), which in 0..12usize) {
+    fn compaction_rules_reflect_changes_to_their_source(changes in changes(), grid in grids(), which in 0..12usize) {
         let aggregator = Aggregator::ALL[which];
         let [mut source, mut destination] = [0, 0].map(|it| series(it, Encoding::Uncompressed));
         add_rule(&mut source, aggregator, grid);
@@ -187,7 +191,7 @@ proptest! {
     ) {
         let aggregators = Vec::from_iter(Aggregator::ALL.into_iter().filter(|it| !it.counts_nan()));
         let mut with = series(0, Encoding::Uncompressed);
-        aggregators.iter().for_each(|aggregator| add_rule(&mut with, *aggregator, grid));
+        for aggregator in &aggregators { add_rule(&mut with, *aggregator, grid); }
         let mut without = with.clone();
         for change in changes {
             let (demanded, expected) = match resolved(change, &with) {
@@ -230,7 +234,8 @@ proptest! {
         let samples = Vec::from_iter(samples);
         let block = Block::new(&samples, Encoding::Compressed);
         prop_assert_eq!(bits(&block.samples()), bits(&samples));
-        let (mut saved, mut loaded) = (Vec::new(), Vec::new());
+        let mut saved = Vec::new();
+        let mut loaded = Vec::new();
         crate::gorilla::save(&samples, &mut |part| saved.push(part.into_owned()));
         let mut saved = saved.into_iter();
         let keep = |sample| {
@@ -280,9 +285,11 @@ fn damaged_payloads_are_refused_or_usable() {
 }
 
 #[test]
-fn empty_buckets_are_limited_at_the_ends_of_time() {
+fn empty_buckets_are_limited_at_extreme_timestamps() {
     let mut samples = Samples::default();
-    [0, Time::MAX].into_iter().for_each(|time| samples.put(Sample { time, value: 1.0 }));
+    for time in [0, Time::MAX] {
+        samples.put(Sample { time, value: 1.0 });
+    }
     let input = Input { samples: &samples, floor: 0, latest: None };
     let _budget = Budget::begin(10_000);
     for order in [Order::Forward, Order::Reverse] {
@@ -296,7 +303,7 @@ fn empty_buckets_are_limited_at_the_ends_of_time() {
 }
 
 #[test]
-fn filters_test_labels() {
+fn filters_select_series_by_their_labels() {
     let labels = Labels::new(&["a", "1", "b", "2", "a", "3"]).unwrap();
     let accepts = |text: &str| Filter::parse(&[text.as_bytes()]).map(|it| it.accepts(&labels));
     for text in ["a=1", "a=3", "a=(9,1)", "a!=2", "c=", "b!=", "a!=()", "c!=(1)"] {

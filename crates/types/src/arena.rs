@@ -56,7 +56,8 @@ const SMALL_PAGE_CLASS_MAX: usize = 128;
 const PAGES_FROM: usize = 256 * 1024;
 /// Live bytes at which a value's arena starts to use pages for classes above 64 bytes.
 const SMALL_PAGES_FROM: usize = 16 * 1024;
-/// Bytes of loose blocks from which a class above 128 bytes gets pages in a small shared arena.
+/// In a small shared arena, a size class above 128 bytes gets pages once its separately allocated
+/// blocks total this many bytes.
 const LOOSE_BYTES: usize = 16 * 1024;
 /// Blocks above this size get their own allocation, because they would waste too much of a page.
 const LARGE_MIN: usize = 512;
@@ -156,7 +157,7 @@ pub struct Arena {
     /// Chunks above 0 that may have a free page: a stack with possible stale entries.
     roomy: Vec<u32>,
     large: Pool<Box<[u8]>>,
-    /// Loose blocks of each class; counted in shared arenas only.
+    /// Number of separately allocated blocks of each size class; counted in shared arenas only.
     loose: Option<Box<[u16; CLASSES]>>,
     live: usize,
     held: usize,
@@ -170,6 +171,7 @@ const fn class_of(size: usize) -> usize {
     if size <= 128 {
         return size.div_ceil(8).saturating_sub(1);
     }
+    // The first 16 classes end at 2^7 bytes. Each further power of two has 8 classes.
     let top = usize::BITS - (size - 1).leading_zeros() - 1;
     let step = top - 3;
     16 + (top as usize - 7) * 8 + (((size - 1) >> step) - 8)
@@ -185,6 +187,7 @@ const fn class_size(class: usize) -> usize {
     (128 << doubling) + (step + 1) * (16 << doubling)
 }
 
+/// The page that holds `granule`, and the offset within that page in granules.
 #[inline]
 const fn page_of(granule: u32) -> (u32, u32) {
     if granule < CHUNK_GRANULES {
@@ -287,6 +290,8 @@ impl Arena {
         let start = page_start(page);
         let granules = (bytes / GRANULE) as u32;
         let meta = &mut self.pages[page];
+        debug_assert_eq!(usize::from(meta.class), class, "a page is listed in another class");
+        debug_assert!(usize::from(meta.live) < page_bytes(page) / bytes, "a full page is listed");
         meta.live += 1;
         let granule = if meta.free_head == NO_BLOCK {
             let index = meta.bump;
@@ -328,6 +333,7 @@ impl Arena {
         meta.free_head = index as u16;
         meta.live -= 1;
         if meta.live == 0 {
+            // A full page is not in its class's list.
             if !was_full {
                 self.unlink(page, class);
             }
@@ -391,7 +397,7 @@ impl Arena {
         self.loose.as_ref().map_or(0, |loose| usize::from(loose[class]) * class_size(class))
     }
 
-    /// The counter for loose blocks of `size` bytes, if they are counted.
+    /// The counter for separately allocated blocks of `size` bytes, if they are counted.
     fn loose_count(&mut self, size: usize) -> Option<&mut u16> {
         let is_counted = self.is_shared && size <= LARGE_MIN;
         is_counted.then(|| &mut self.loose.get_or_insert_default()[class_of(size)])
@@ -537,6 +543,7 @@ impl Arena {
         self.chunks[chunk] = fresh;
         self.held += want - have;
         if self.is_shared {
+            // The allocator has counted the new bytes, but only live blocks count as used.
             memory::sub(want - have);
         }
     }

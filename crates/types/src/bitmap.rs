@@ -71,7 +71,8 @@ fn count_by_adders(bytes: &[u8]) -> u64 {
         std::array::from_fn(|i| u64::from_ne_bytes(words[i]))
     };
     let add = |a, b, c| {
-        let (half, both) = (zip(a, b, |a, b| a ^ b), zip(a, b, |a, b| a & b));
+        let half = zip(a, b, |a, b| a ^ b);
+        let both = zip(a, b, |a, b| a & b);
         (zip(half, c, |h, c| h ^ c), zip(both, zip(half, c, |h, c| h & c), |a, b| a | b))
     };
     let tally = |sums, line| zip(sums, line, |sum, word| sum + u64::from(word.count_ones()));
@@ -91,7 +92,10 @@ fn add_lines<Line: Copy>(
 ) -> u64 {
     let (rounds, rest) = bytes.as_chunks::<ROUND>();
     // Pending bits of weight one, two, four and eight.
-    let (mut ones, mut twos, mut fours, mut eights) = (zero, zero, zero, zero);
+    let mut ones = zero;
+    let mut twos = zero;
+    let mut fours = zero;
+    let mut eights = zero;
     let mut sixteens = zero;
     for round in rounds {
         let (lines, _) = round.as_chunks::<LINE>();
@@ -128,7 +132,8 @@ pub fn count_range(bytes: &[u8], range: Range<u64>) -> u64 {
     if range.start >= end {
         return 0;
     }
-    let (first, last) = ((range.start / 8) as usize, ((end - 1) / 8) as usize);
+    let first = (range.start / 8) as usize;
+    let last = ((end - 1) / 8) as usize;
     let before = bytes[first] & !(0xFF >> (range.start % 8));
     let after = bytes[last] & !(!0 << (7 - (end - 1) % 8));
     count_ones(&bytes[first..=last])
@@ -143,7 +148,8 @@ pub fn position(bytes: &[u8], range: Range<u64>, wanted: bool) -> Option<u64> {
         return None;
     }
     let other = if wanted { 0x00 } else { 0xFF };
-    let (first, last) = ((range.start / 8) as usize, ((end - 1) / 8) as usize);
+    let first = (range.start / 8) as usize;
+    let last = ((end - 1) / 8) as usize;
     // Only the first byte can have bits before the range. A match past the range is discarded.
     let head = (bytes[first] ^ other) & (0xFF >> (range.start % 8));
     let at = if head != 0 {
@@ -194,7 +200,8 @@ pub fn combine(operation: Operation, sources: &[&[u8]]) -> Vec<u8> {
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     let mut out = Vec::with_capacity(len);
     while out.len() < len {
-        let (start, end) = (out.len(), len.min(out.len() + BLOCK));
+        let start = out.len();
+        let end = len.min(out.len() + BLOCK);
         let parts = sources.iter().map(|source| part(source, start, end));
         match operation {
             Operation::One => one(&mut out, end, parts),
@@ -255,7 +262,8 @@ fn keep_common(block: &mut [u8], source: &[u8]) {
 
 /// Marks the source's bits that were already seen.
 fn fold_again(again: &mut [u8], once: &[u8], source: &[u8]) {
-    let (again, once) = (&mut again[..source.len()], &once[..source.len()]);
+    let again = &mut again[..source.len()];
+    let once = &once[..source.len()];
     for i in 0..source.len() {
         again[i] |= once[i] & source[i];
     }

@@ -42,9 +42,9 @@ use crate::table::Table;
 use crate::value::Value;
 use crate::zset::Zset;
 
-/// Number of elements at which a capture step ends.
+/// Maximum number of elements that one step copies into a snapshot.
 pub(crate) const STEP_ELEMENTS: usize = 64;
-/// Copied bytes after which a capture step ends.
+/// Copied bytes after which one step of a collection's snapshot ends.
 pub(crate) const STEP_BYTES: usize = 16 << 10;
 
 /// A collection's header at the start of a capture. It precedes the elements in the RDB.
@@ -150,7 +150,7 @@ impl Step {
     }
 }
 
-/// Bookkeeping of a capture that has ended.
+/// Leftover bookkeeping from copying a collection into a snapshot.
 #[derive(Debug)]
 pub struct Remains(
     #[expect(dead_code, reason = "it is only held, to be dropped where no lock is")]
@@ -162,7 +162,8 @@ pub(crate) trait Held: std::fmt::Debug + Send + Sync {}
 
 impl<T: std::fmt::Debug + Send + Sync> Held for T {}
 
-/// The capture of a collection, if one is in progress. A copy of the collection has none.
+/// The state of copying a collection into a snapshot, if that is in progress. A clone of the
+/// collection has none.
 #[derive(Debug)]
 pub(crate) struct Capture<T>(pub(crate) Option<Box<T>>);
 

@@ -61,7 +61,8 @@ impl Cursor {
     pub fn stage(&mut self, number: u8, work: impl FnOnce(&mut usize) -> Progress) -> Progress {
         if self.stage <= number {
             work(&mut self.index)?;
-            (self.stage, self.index) = (number + 1, 0);
+            self.stage = number + 1;
+            self.index = 0;
         }
         Ok(())
     }
@@ -135,7 +136,8 @@ impl<'a> Defrag<'a> {
 
     /// Trims a vector to its size class, or moves it out of a sparse slab.
     pub fn vec<T>(&mut self, vec: &mut Vec<T>) {
-        let (len, capacity) = (vec.len() * size_of::<T>(), vec.capacity() * size_of::<T>());
+        let len = vec.len() * size_of::<T>();
+        let capacity = vec.capacity() * size_of::<T>();
         if spare(len, capacity) > 0 {
             vec.shrink_to(class(len) / size_of::<T>());
             self.counts.hits += 1;

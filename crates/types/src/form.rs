@@ -44,7 +44,9 @@ mod tests {
     fn a_few_long_elements_take_little_more_than_their_bytes() {
         let limits = Limits::default();
         for (elements, len) in [(1, 3000), (5, 200), (20, 75), (32, 300)] {
-            let (mut hash, mut set, mut zset) = (Hash::new(), Set::new(), Zset::new());
+            let mut hash = Hash::new();
+            let mut set = Set::new();
+            let mut zset = Zset::new();
             let mut content = 0;
             for n in 0..elements {
                 let text = format!("{n:0len$}!");
@@ -64,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_bounds_a_collection_is_a_table() {
+    fn a_collection_beyond_the_packed_limits_becomes_a_table() {
         let limits = Limits::default();
         let mut hash = Hash::new();
         for n in 0..=LONG_ELEMENTS_MAX {

@@ -179,7 +179,8 @@ pub fn distance(a: Position, b: Position) -> f64 {
     if east == 0.0 {
         return distance_north(a, b);
     }
-    let (a, b) = (a.latitude.to_rad(), b.latitude.to_rad());
+    let a = a.latitude.to_rad();
+    let b = b.latitude.to_rad();
     let north = ((b - a) / 2.0).sin();
     let square = north * north + a.cos() * b.cos() * east * east;
     2.0 * RADIUS * square.sqrt().asin()

@@ -265,7 +265,8 @@ impl Hash {
         match self {
             Self::Packed(..) => 0,
             Self::PackedEx(buf, _) => {
-                let (mut at, mut n) = (0, 0);
+                let mut at = 0;
+                let mut n = 0;
                 while n < most && at < buf.len() {
                     let expiry_at = packed::skip(buf, at, 2);
                     let after = packed::next(buf, expiry_at);
@@ -292,7 +293,8 @@ impl Hash {
             return;
         }
         let mut table = Box::<HashTable>::default();
-        let (mut name_room, mut value_room) = ([0; 20], [0; 20]);
+        let mut name_room = [0; 20];
+        let mut value_room = [0; 20];
         for field in self.view().iter_any() {
             let expiry = field.expire_at_ms.unwrap_or(0);
             let name = field.name.text(&mut name_room);

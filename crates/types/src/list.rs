@@ -61,7 +61,7 @@ pub enum Side {
 
 /// An element's position: its page, and its index and byte offset within that page.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct ElementPosition {
     page: usize,
     index: usize,
     offset: usize,
@@ -242,6 +242,7 @@ impl List {
         let Some(page) = self.pages.get(place.page) else { return false };
         let after = packed::next(page.bytes(), place.offset);
         let width = after - place.offset;
+        // An element that is alone in its page may exceed the limit.
         let fits =
             page.count() == 1 || page.bytes().len() - width + element.len() <= limit.bytes as usize;
         if fits {
@@ -282,7 +283,8 @@ impl List {
         let wanted = Entry::of(text);
         let most = if most == 0 { usize::MAX } else { most };
         let mut removed = 0;
-        let (mut first, mut last) = (usize::MAX, 0);
+        let mut first = usize::MAX;
+        let mut last = 0;
         for step in 0..self.pages.len() {
             if removed == most {
                 break;
@@ -297,10 +299,12 @@ impl List {
                 continue;
             }
             let taken = found.min(most - removed);
+            // A page is edited from its front, so a removal from the back skips its first matches.
             let spared = if end == End::Front { 0 } else { found - taken };
             self.pages.edit(i).remove_matches(wanted, spared, taken);
             removed += taken;
-            (first, last) = (first.min(i), last.max(i));
+            first = first.min(i);
+            last = last.max(i);
         }
         if removed > 0 {
             self.len -= removed;
@@ -356,7 +360,7 @@ impl List {
     }
 
     /// The position of the element at `index`.
-    fn locate(&self, index: usize) -> Option<Place> {
+    fn locate(&self, index: usize) -> Option<ElementPosition> {
         if index >= self.len {
             return None;
         }
@@ -366,7 +370,7 @@ impl List {
             self.page_from_back(self.len - 1 - index)?
         };
         let node = self.pages.get(page)?;
-        Some(Place { page, index, offset: node.offset_of(index)? })
+        Some(ElementPosition { page, index, offset: node.offset_of(index)? })
     }
 
     fn page_from_front(&self, mut index: usize) -> Option<(usize, usize)> {
@@ -390,7 +394,7 @@ impl List {
     }
 
     /// The position of the first element equal to `wanted`.
-    fn find(&self, wanted: Entry<'_>) -> Option<Place> {
+    fn find(&self, wanted: Entry<'_>) -> Option<ElementPosition> {
         for (i, page) in self.pages.iter().enumerate() {
             let mut elements = packed::iter(page.bytes());
             let mut index = 0;
@@ -398,7 +402,7 @@ impl List {
                 let offset = elements.front();
                 let Some(entry) = elements.next() else { break };
                 if entry == wanted {
-                    return Some(Place { page: i, index, offset });
+                    return Some(ElementPosition { page: i, index, offset });
                 }
                 index += 1;
             }
@@ -407,8 +411,8 @@ impl List {
     }
 
     /// Puts an element before `place`, in a page that has room. Does not count it in `len`.
-    fn insert_at(&mut self, place: Place, element: &Encoded<'_>, limit: PageLimit) {
-        let Place { page, index, offset } = place;
+    fn insert_at(&mut self, place: ElementPosition, element: &Encoded<'_>, limit: PageLimit) {
+        let ElementPosition { page, index, offset } = place;
         let fits = |list: &Self, at: usize| {
             list.pages.get(at).is_some_and(|page| page.fits(element, limit))
         };
@@ -484,6 +488,8 @@ impl List {
     /// Switches back to "listpack" if a single page of at most half the limit remains.
     #[inline]
     fn note_shrink(&mut self, limit: PageLimit) {
+        debug_assert!(self.quick || self.pages.len() <= 1, "a listpack has several pages");
+        debug_assert!(self.pages.len() <= self.len, "a page is empty");
         if self.quick && self.within(limit.half()) {
             self.quick = false;
         }

@@ -121,7 +121,8 @@ pub struct ModuleAux {
     pub name: String,
     /// The version of its encoding.
     pub version: u16,
-    /// Its fields. In a peer's file, the first says whether it precedes the keys (1) or follows them (2).
+    /// The saved fields. In a file of Redis or Valkey, the first says whether this data precedes
+    /// the keys (1) or comes after them (2).
     pub parts: Vec<Part<'static>>,
 }
 
@@ -154,14 +155,15 @@ pub trait ModuleValue: Any + Debug + Send + Sync {
         self.save(put);
     }
 
-    /// The numbers by which the database lists the value's key, so that a command finds it without
-    /// its name. They must not change while the value is stored: put it anew instead.
+    /// The label numbers under which the database indexes the value's key, so that commands can
+    /// find the key without its name. They must not change while the value is stored: store the
+    /// value again instead.
     fn labels(&self) -> Vec<u64> {
         Vec::new()
     }
 
     /// Other keys that a command on this value may use. The engine locks them too, if the value has
-    /// labels and the command's row has the flag `COMPANIONS`.
+    /// labels and the command's spec has the flag `COMPANIONS`.
     fn companions(&self) -> Vec<&[u8]> {
         Vec::new()
     }

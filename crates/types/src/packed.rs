@@ -521,7 +521,8 @@ pub fn replace_encoded(buf: &mut Vec<u8>, at: usize, element: &Encoded<'_>) {
     let Some((_, after)) = entry_at(buf, at) else {
         return;
     };
-    let (old, new) = (after.min(buf.len()) - at, element.len());
+    let old = after.min(buf.len()) - at;
+    let new = element.len();
     if new > old {
         open(buf, at + old, new - old);
     } else if new < old {

@@ -60,14 +60,14 @@ fn canonical_integers_are_stored_as_integers() {
 }
 
 #[test]
-fn sixteen_bytes_take_eighteen() {
+fn a_16_byte_string_takes_18_bytes() {
     assert_eq!(Encoded::new(&[b'x'; 16]).len(), 18);
     assert_eq!(Encoded::new(&[b'x'; 126]).len(), 128);
     assert_eq!(Encoded::new(&[b'x'; 127]).len(), 130);
 }
 
 #[test]
-fn find_compares_only_each_stride() {
+fn find_compares_only_every_nth_element() {
     let buf = packed(&["a", "b", "b", "7", "7", "c"].map(|t| t.as_bytes().to_vec()));
     assert_eq!(find(&buf, b"b", 1), Some(3));
     assert_eq!(find(&buf, b"b", 2), Some(6));
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn entries_know_their_text(text in any_text()) {
+    fn entries_convert_to_their_text(text in any_text()) {
         let entry = Entry::of(&text);
         prop_assert_eq!(entry.len(), text.len());
         prop_assert_eq!(entry.to_vec(), text.clone());
@@ -168,7 +168,7 @@ proptest! {
 
 /// A position far past the end is rejected quickly, since a client can request any.
 #[test]
-fn a_walk_ends_with_the_sequence() {
+fn traversal_stops_at_the_end_of_the_sequence() {
     let mut buf = Vec::new();
     push_back(&mut buf, b"a");
     push_back(&mut buf, b"b");

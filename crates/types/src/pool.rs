@@ -55,9 +55,11 @@ impl<T> Pool<T> {
         let end = self.items.len();
         if let Some(index) = self.vacancy_below(end as u32) {
             self.free.pop();
+            debug_assert!(self.items[index as usize].is_none(), "a free index is in use");
             self.items[index as usize] = Some(item);
             return index;
         }
+        // Any index still listed is beyond the end, and the push may put it to use.
         self.free.clear();
         if end == self.items.capacity() {
             let size = size_of::<Option<T>>();
@@ -86,7 +88,11 @@ impl<T> Pool<T> {
     /// The index to which [`Pool::lower`] would move an item; `None` if moving it would not make
     /// the pool denser.
     pub fn lower_index(&self, index: u32) -> Option<u32> {
-        self.get(index).filter(|_| index >= self.len).and_then(|_| self.vacancy_below(index))
+        // A pool without vacancies uses exactly the indices below `len`.
+        if index < self.len || self.get(index).is_none() {
+            return None;
+        }
+        self.vacancy_below(index)
     }
 
     /// Moves an item to a lower index, if that makes the pool denser, and returns the new index.

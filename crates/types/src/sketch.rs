@@ -42,8 +42,8 @@ pub const BYTES_MAX: usize = 512 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLarge;
 
-/// Asks the command's budget for `bytes`. Only work inside [`token::stoppable`] can be refused, so a
-/// file always loads.
+/// Reserves `bytes` from the command's memory budget. Only work inside [`token::stoppable`] can be
+/// refused, so a file always loads.
 fn reserve(bytes: usize) -> Result<(), TooLarge> {
     if token::is_stoppable() { token::reserve(bytes).map_err(|_| TooLarge) } else { Ok(()) }
 }

@@ -119,6 +119,7 @@ impl Stream {
             self.blocks.insert(id, block);
         }
         self.len += 1;
+        debug_assert!(self.blocks.len() as u64 <= self.len, "a block has no live entry");
         self.entries_added += 1;
         self.last_id = id;
         if self.len == 1 {

@@ -171,7 +171,8 @@ fn sum<T: Copy, S>(a: &[T], b: &[T], term: impl Fn(T, T) -> S) -> S
 where
     S: Copy + Default + std::ops::AddAssign + std::iter::Sum,
 {
-    let ((a_blocks, a_rest), (b_blocks, b_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
+    let (a_blocks, a_rest) = a.as_chunks::<8>();
+    let (b_blocks, b_rest) = b.as_chunks::<8>();
     let mut lanes = [S::default(); 8];
     for (a, b) in a_blocks.iter().zip(b_blocks) {
         for (at, lane) in lanes.iter_mut().enumerate() {

@@ -24,9 +24,9 @@ use crate::pages::vec_bytes;
 pub use crate::store::Query;
 use crate::store::{Store, store_of};
 
-/// The work of one distance, in the steps of [`token`].
+/// The cost of computing one distance, in the steps of [`token`].
 const DISTANCE_STEPS: usize = 8;
-/// The beam of a range query. It only has to lead the walk into the range.
+/// The length of a range query's candidate list. It only has to lead the search into the range.
 const RANGE_EF: usize = 64;
 /// Heap bytes of a claim: two reference counts and a flag.
 const CLAIM_BYTES: usize = occupied(24);
@@ -106,14 +106,15 @@ impl Space {
 pub struct GraphOptions {
     /// Links of a new node on each level. Values outside 2 to 512 are clamped.
     pub m: usize,
-    /// The beam of an insertion. Values outside `m` to 4,096 are clamped.
+    /// The length of an insertion's candidate list. Values outside `m` to 4,096 are clamped.
     pub ef_construction: usize,
 }
 
 /// The id of a vector. Ids are dense, and those of removed nodes are reused.
 pub type NodeId = u32;
 
-/// The neighbours that were found for a waiting node. Dropping the plan lets the node wait again.
+/// The neighbours found for a node that is not linked into the graph yet. Dropping the plan lets
+/// the node be planned again.
 #[derive(Debug)]
 pub struct LinkPlan {
     plan: Plan,
@@ -132,11 +133,12 @@ impl Drop for Claim {
     }
 }
 
-/// A node of the tail.
+/// A node that waits to be linked into the graph.
 #[derive(Debug)]
 struct Waiting {
     node: NodeId,
-    /// Whether a plan for the node exists. Its address also tells the node from a successor in its id.
+    /// Whether a link plan for the node exists. The flag's address also distinguishes the node from
+    /// a later one that reuses its id.
     is_claimed: Arc<AtomicBool>,
 }
 
@@ -145,7 +147,7 @@ struct Waiting {
 struct Slot {
     /// The serial number of the node's addition; 0 if the id is free.
     added_at: u64,
-    /// The node's index in the tail, while it waits.
+    /// The node's index in the list of unlinked nodes, while it is in that list.
     tail_at: Option<u32>,
 }
 
@@ -157,14 +159,15 @@ pub struct VectorIndex {
     space: Space,
     options: Option<GraphOptions>,
     store: Box<dyn Store>,
-    /// Has no ids in a FLAT index.
+    /// The links between the nodes; empty in a FLAT index.
     graph: Graph,
     slots: Vec<Slot>,
     free: Vec<NodeId>,
     tail: Vec<Waiting>,
     /// Number of additions.
     serial: u64,
-    /// Number of nodes with a void vector.
+    /// Number of nodes kept outside the graph, because their vector's length is not finite, or is
+    /// zero where the metric needs a direction.
     voids: usize,
 }
 
@@ -225,7 +228,8 @@ impl VectorIndex {
         self.free.push(node);
     }
 
-    /// Frees the memory of removed nodes. Other nodes take their ids: `moved` gets each old and new one.
+    /// Frees the memory of removed nodes, and gives their ids to other nodes. Calls `moved` with
+    /// each old and new id.
     pub fn compact(&mut self, mut moved: impl FnMut(NodeId, NodeId)) {
         let mut holes = std::mem::take(&mut self.free);
         holes.sort_unstable();
@@ -272,6 +276,7 @@ impl VectorIndex {
     /// Finds the neighbours of a waiting node; `None` if each waiting node has a plan.
     pub fn plan_link(&self) -> Option<LinkPlan> {
         let ef = self.options?.ef_construction;
+        // The swap claims the first node that no other thread is planning.
         let Waiting { node, is_claimed } =
             self.tail.iter().find(|waiting| !waiting.is_claimed.swap(true, Ordering::Relaxed))?;
         let claim = Claim(Arc::clone(is_claimed));
@@ -279,7 +284,7 @@ impl VectorIndex {
         Some(LinkPlan { plan, claim, planned_at: self.serial })
     }
 
-    /// Moves a node from the tail into the graph. Does nothing if the node was removed meanwhile.
+    /// Links a waiting node into the graph. Does nothing if the node was removed meanwhile.
     pub fn link(&mut self, plan: LinkPlan) {
         let LinkPlan { mut plan, claim, planned_at } = plan;
         let tail_at = self.slots.get(plan.node() as usize).and_then(|slot| slot.tail_at);
@@ -303,7 +308,7 @@ impl VectorIndex {
     }
 
     /// The `k` nearest accepted nodes, nearest first; fewer only if no more are accepted. `ef` is
-    /// the size of the beam. `accepts` may be asked twice about a node.
+    /// the length of the candidate list. `accepts` may be called twice for a node.
     pub fn nearest(
         &self,
         query: &Query,
@@ -314,7 +319,7 @@ impl VectorIndex {
         self.find(query, Best::new(k, f64::INFINITY), ef.max(k), accepts)
     }
 
-    /// The nodes within `radius`, nearest first. The walk goes on to `radius * (1 + epsilon)`.
+    /// The nodes within `radius`, nearest first. The search extends to `radius * (1 + epsilon)`.
     pub fn within(&self, query: &Query, radius: f64, epsilon: f64) -> Vec<(NodeId, f64)> {
         // `max` drops the NaN of an infinite radius times zero.
         let reach = (radius + radius.abs() * epsilon).max(radius);
@@ -338,7 +343,7 @@ impl VectorIndex {
         }
     }
 
-    /// Fills an empty set of results from the graph and the tail, or else by a scan.
+    /// Fills an empty set of results from the graph and the unlinked nodes, or else by a scan.
     fn find(
         &self,
         query: &Query,
@@ -364,7 +369,8 @@ impl VectorIndex {
         results.into_sorted().into_iter().map(reported).collect()
     }
 
-    /// Searches the graph and the tail. Returns `None` if a scan is faster or may find more.
+    /// Searches the graph and the unlinked nodes. Returns `None` if a scan is faster or may find
+    /// more.
     fn walk(&self, search: Search<'_>, mut results: Best) -> Option<Best> {
         if self.options.is_none() || self.len() - self.tail.len() <= search.ef {
             return None;

@@ -20,7 +20,7 @@ mod store;
 
 use ochre_command::module::Module;
 
-/// The registration of this family.
+/// The module registration of the vector set commands.
 pub static MODULE: Module = Module {
     listed: Some(("vectorset", 1)),
     types: &[&set::TYPE],

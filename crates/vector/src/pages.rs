@@ -76,12 +76,16 @@ impl<T: Clone + Default> Pages<T> {
         let (page, start) = self.locate(self.len);
         if page == self.pages.len() {
             let rows = if page == 0 { 1 } else { self.page_rows as usize };
-            self.pages.reserve_exact(usize::from(page == 0));
+            if page == 0 {
+                // A plain push would allocate room for four pages.
+                self.pages.reserve_exact(1);
+            }
             self.pages.push(std::iter::repeat_n(T::default(), rows * self.width).collect());
         } else if start == self.pages[page].len() {
             self.resize_first(self.page_rows.min(2 * self.len));
         }
         self.len += 1;
+        debug_assert_eq!(self.pages.len(), self.len.div_ceil(self.page_rows) as usize);
         self.len - 1
     }
 
@@ -90,7 +94,9 @@ impl<T: Clone + Default> Pages<T> {
         let last = self.len - 1;
         let cells: Vec<T> = self.row_mut(last).iter_mut().map(std::mem::take).collect();
         if at != last {
-            self.row_mut(at).iter_mut().zip(cells).for_each(|(cell, moved)| *cell = moved);
+            for (cell, moved) in self.row_mut(at).iter_mut().zip(cells) {
+                *cell = moved;
+            }
         }
         self.len = last;
         self.pages.truncate(self.len.div_ceil(self.page_rows) as usize);
@@ -143,7 +149,8 @@ mod tests {
     proptest! {
         #[test]
         fn pages_and_their_clones_equal_a_vec(steps: Vec<(u8, u32)>, width in 1..9usize) {
-            let (mut pages, mut model) = (Pages::<u32>::new(width, 96), Vec::new());
+            let mut pages = Pages::<u32>::new(width, 96);
+            let mut model = Vec::new();
             let mut copies = Vec::new();
             for (kind, n) in steps {
                 if kind % 5 < 2 && !model.is_empty() {

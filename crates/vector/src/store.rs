@@ -61,7 +61,8 @@ pub(crate) trait Store: Debug + Send + Sync {
     /// Whether two nodes have the same vector.
     fn are_twins(&self, a: NodeId, b: NodeId) -> bool;
 
-    /// Whether a node's vector is void.
+    /// Whether a node's vector is unusable in the metric: its length is not finite, or is zero with
+    /// a metric other than L2.
     fn is_void(&self, node: NodeId) -> bool;
 
     /// Copies the store. The pages are shared.
@@ -99,7 +100,8 @@ struct Rows<T: Cell> {
 }
 
 impl<T: Cell> Rows<T> {
-    /// Decodes a blob. One of another size is cut or filled with zeros, so no kernel can panic.
+    /// Decodes a blob. A blob of the wrong size is truncated or padded with zeros, so no distance
+    /// kernel can panic.
     fn decode(&self, blob: &[u8]) -> Vec<T> {
         let mut cells: Vec<T> = blob.chunks_exact(size_of::<T>()).map(T::read).collect();
         cells.resize(self.width, T::default());
@@ -113,7 +115,9 @@ impl<T: Cell> Rows<T> {
 
 fn encode<T: Cell>(cells: &[T]) -> Vec<u8> {
     let mut blob = Vec::with_capacity(size_of_val(cells));
-    cells.iter().for_each(|cell| cell.write(&mut blob));
+    for cell in cells {
+        cell.write(&mut blob);
+    }
     blob
 }
 
@@ -122,9 +126,12 @@ impl<T: Cell> Store for Rows<T> {
         if self.metric != Metric::Cosine || T::IS_INTEGER {
             return blob.to_vec();
         }
-        let (mut cells, round) = (self.decode(blob), T::Kernels::round);
+        let mut cells = self.decode(blob);
+        let round = T::Kernels::round;
         let length = round(cells.iter().map(|cell| cell.to_f64().powi(2)).sum::<f64>().sqrt());
-        cells.iter_mut().for_each(|cell| *cell = T::from_f64(round(cell.to_f64() / length)));
+        for cell in &mut cells {
+            *cell = T::from_f64(round(cell.to_f64() / length));
+        }
         encode(&cells)
     }
 
@@ -173,7 +180,8 @@ impl<T: Cell> Store for Rows<T> {
     }
 
     fn between(&self, a: NodeId, b: NodeId) -> f64 {
-        let (x, y) = (self.cells.row(a), self.cells.row(b));
+        let x = self.cells.row(a);
+        let y = self.cells.row(b);
         let lengths = || self.lengths[a] * self.lengths[b];
         ordered(match self.metric {
             Metric::Cosine if T::IS_INTEGER => 1.0 - self.kernels.dot(x, y) / lengths(),

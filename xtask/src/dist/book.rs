@@ -44,7 +44,8 @@ pub(super) fn build(work: &Path, to: &Path) -> Result<()> {
 fn summary() -> Result<String> {
     let listed = fs::read_to_string(root().join(SUMMARY))?;
     let mut summary = listed.replace("](", "](docs/").replace("docs/../", "") + "\n# Appendix\n\n";
-    let (all, chapters) = (pages::all()?, pages::targets(&[SUMMARY.into()])?);
+    let all = pages::all()?;
+    let chapters = pages::targets(&[SUMMARY.into()])?;
     for page in pages::targets(&all)?.difference(&chapters).filter(|it| all.contains(it)) {
         writeln!(summary, "- [{0}]({0})", page.display())?;
     }

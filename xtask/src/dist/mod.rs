@@ -35,7 +35,8 @@ fn host() -> String {
 pub(crate) fn run(is_quick: bool) -> Result<()> {
     install::release_tools()?;
     let programs = programs::build_all(&root().join("target/static"), is_quick)?;
-    let (dist, work) = (empty("target/dist")?, empty("target/dist-work")?);
+    let dist = empty("target/dist")?;
+    let work = empty("target/dist-work")?;
     let tree = packages::archive(&programs, &work, &dist)?;
     packages::debian(&tree, &work, &dist)?;
     packages::image(&tree, &dist)?;

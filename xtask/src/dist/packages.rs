@@ -14,16 +14,17 @@ use crate::{cargo, output_of, root, succeed};
 /// Makes the tree and its archive, and returns the tree.
 pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathBuf> {
     let name = format!("ochre-{VERSION}-linux-{}", std::env::consts::ARCH);
-    let (tree, doc) = (work.join(&name), work.join(&name).join("share/doc/ochre"));
+    let tree = work.join(&name);
+    let doc = work.join(&name).join("share/doc/ochre");
     for program in PROGRAMS {
         let path = tree.join("bin").join(program);
         copy(programs.join(program), &path)?;
         // The names of functions stay, for the report of a crash.
         succeed(Command::new("strip").arg("--strip-debug").arg(path))?;
     }
-    SERVER_NAMES
-        .iter()
-        .try_for_each(|name| symlink("ochre-server", tree.join("bin").join(name)))?;
+    for name in &SERVER_NAMES {
+        symlink("ochre-server", tree.join("bin").join(name))?;
+    }
     manual::add(&tree)?;
     book::copy_pages(&doc)?;
     for file in ["LICENSE-APACHE", "LICENSE-MIT"] {
@@ -67,7 +68,8 @@ fn notices() -> Result<String> {
 }
 
 pub(super) fn debian(tree: &Path, work: &Path, dist: &Path) -> Result<()> {
-    let (top, doc) = (work.join("debian"), work.join("debian/usr/share/doc/ochre"));
+    let top = work.join("debian");
+    let doc = work.join("debian/usr/share/doc/ochre");
     copy(tree, &top.join("usr"))?;
     for (from, to) in [
         ("ochre.conf", "etc/ochre/ochre.conf"),
@@ -112,7 +114,8 @@ pub(super) fn debian(tree: &Path, work: &Path, dist: &Path) -> Result<()> {
 
 /// Makes the directory `image`, in which the container file can be built.
 pub(super) fn image(tree: &Path, dist: &Path) -> Result<()> {
-    let (context, top) = (dist.join("image"), dist.join("image/root"));
+    let context = dist.join("image");
+    let top = dist.join("image/root");
     copy("packaging/container", &context)?;
     let bin = top.join("usr/local/bin");
     copy(tree.join("bin"), &bin)?;

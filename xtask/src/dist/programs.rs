@@ -37,11 +37,12 @@ const LESSONS: &[&str] = &[
 
 /// Builds all programs, and returns their directory. A quick build leaves out the profile and LTO.
 pub(super) fn build_all(folder: &Path, is_quick: bool) -> Result<PathBuf> {
-    let (profile, flags) = match is_quick {
-        true => ("release", String::new()),
-        false => ("dist", format!("-Cprofile-use={}", measure(folder)?.display())),
+    let (profile, flags) = if is_quick {
+        ("release", String::new())
+    } else {
+        ("dist", format!("-Cprofile-use={}", measure(folder)?.display()))
     };
-    build(folder, (profile, &flags), &["ochre-server", "ochre-cli", "ochre-benchmark"])
+    build(folder, profile, &flags, &["ochre-server", "ochre-cli", "ochre-benchmark"])
 }
 
 /// Builds and trains an instrumented server. Returns the file of its profile.
@@ -54,7 +55,7 @@ fn measure(folder: &Path) -> Result<PathBuf> {
     // Installed by name, like the toolchain.
     succeed(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
     let flags = format!("-Cprofile-generate={}", counts.display());
-    let binary = build(folder, ("dist", &flags), &["ochre-server"])?.join("ochre-server");
+    let binary = build(folder, "dist", &flags, &["ochre-server"])?.join("ochre-server");
     for loops in ["1", "2"] {
         teach(&binary, &counts, loops)?;
     }
@@ -70,7 +71,7 @@ fn measure(folder: &Path) -> Result<PathBuf> {
 }
 
 /// An explicit target keeps the flags from applying to build scripts and macros.
-fn build(folder: &Path, (profile, flags): (&str, &str), packages: &[&str]) -> Result<PathBuf> {
+fn build(folder: &Path, profile: &str, flags: &str, packages: &[&str]) -> Result<PathBuf> {
     let mut build = Command::new("cargo");
     build
         .args(["build", "--locked", "--profile", profile, "--features", FEATURES])

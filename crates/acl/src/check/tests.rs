@@ -26,7 +26,7 @@ fn check_in(table: &Table, user: &User, line: &str, db: u32) -> Result<(), Denie
 }
 
 #[test]
-fn commands_and_first_arguments() {
+fn rules_allow_commands_and_their_first_arguments() {
     let table = Table::new();
     let user = user(&table, &["+select|0", "+@string", "-set", "+config|get", "allkeys"]);
     assert_eq!(check(&table, &user, "select 0"), Ok(()));
@@ -40,7 +40,7 @@ fn commands_and_first_arguments() {
 }
 
 #[test]
-fn keys_by_what_is_done_with_them() {
+fn keys_need_read_or_write_permission_by_their_use() {
     let table = Table::new();
     let user = user(&table, &["+@all", "%R~r*", "%W~w*", "~b"]);
     assert_eq!(check(&table, &user, "get r1"), Ok(()));
@@ -55,7 +55,7 @@ fn keys_by_what_is_done_with_them() {
 }
 
 #[test]
-fn the_selector_that_got_furthest_tells_why() {
+fn a_denial_has_the_reason_of_the_selector_that_got_furthest() {
     let table = Table::new();
     let user = user(&table, &["+mget", "~key", "(+mget ~key ~other)"]);
     assert_eq!(check(&table, &user, "get key"), Err(Denied::Command));
@@ -65,7 +65,7 @@ fn the_selector_that_got_furthest_tells_why() {
 }
 
 #[test]
-fn channels_by_pattern_and_patterns_by_text() {
+fn channels_match_by_glob_and_patterns_by_equal_text() {
     let table = Table::new();
     let user = user(&table, &["+@all", "&news*"]);
     assert_eq!(check(&table, &user, "publish news1 x"), Ok(()));
@@ -75,7 +75,7 @@ fn channels_by_pattern_and_patterns_by_text() {
 }
 
 #[test]
-fn databases() {
+fn commands_on_forbidden_databases_are_denied() {
     let table = Table::new();
     let user = user(&table, &["+@all", "~*", "&*", "db=3"]);
     assert_eq!(check(&table, &user, "get k"), Err(Denied::Database(0)));
@@ -151,7 +151,8 @@ proptest! {
     ) {
         let table = Table::new();
         let mut user = user(&table, &["allkeys"]);
-        let (mut get, mut set) = (false, false);
+        let mut get = false;
+        let mut set = false;
         for (sign, name) in &rules {
             user.apply(format!("{sign}{name}").as_bytes(), table.context()).unwrap();
             let on = sign == "+";

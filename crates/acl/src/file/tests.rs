@@ -6,7 +6,8 @@ use crate::testing::Table;
 fn load(text: &str) -> Result<Vec<String>, String> {
     let table = Table::new();
     let before = Users::new(table.context(), 0);
-    let users = Users::parse_file(text.as_bytes(), "f", &before, table.context())?;
+    let users = Users::parse_file(text.as_bytes(), "f", &before, table.context())
+        .map_err(|error| error.to_string())?;
     let lines = users.lines(Compat::Valkey9);
     Ok(lines.into_iter().map(|line| String::from_utf8(line).unwrap()).collect())
 }
@@ -14,7 +15,7 @@ fn load(text: &str) -> Result<Vec<String>, String> {
 const DEFAULT_LINE: &str = "user default on nopass ~* &* +@all";
 
 #[test]
-fn files_are_read() {
+fn a_valid_file_gives_its_users() {
     assert_eq!(load("\n\r\n").unwrap(), [DEFAULT_LINE]);
     assert_eq!(
         load("  user x  on   ~k  \r\nuser a on (~a +get) (+set )").unwrap(),
@@ -28,7 +29,7 @@ fn files_are_read() {
 }
 
 #[test]
-fn what_is_wrong_is_told() {
+fn an_invalid_file_is_refused_with_the_messages_of_redis() {
     for (text, expected) in [
         ("user x on ~k nosuch", "f:1: Syntax error. "),
         ("\nuser x nosuch also", "f:2: Syntax error. "),
@@ -53,7 +54,7 @@ fn what_is_wrong_is_told() {
 }
 
 #[test]
-fn a_user_that_stays_keeps_its_number() {
+fn a_reload_keeps_the_ids_of_existing_users() {
     let table = Table::new();
     let mut before = Users::new(table.context(), 0);
     let draft = before.draft(b"x", table.context());
@@ -64,7 +65,7 @@ fn a_user_that_stays_keeps_its_number() {
 }
 
 #[test]
-fn lines_of_the_configuration() {
+fn user_lines_of_the_configuration_are_checked_and_loaded() {
     let table = Table::new();
     let load = |lines: &[&[&str]]| {
         let mut users = Users::new(table.context(), 0);
@@ -91,7 +92,7 @@ fn lines_of_the_configuration() {
 }
 
 #[test]
-fn only_the_plain_default_user_is_default() {
+fn only_an_unchanged_default_user_counts_as_the_initial_state() {
     let table = Table::new();
     let mut users = Users::new(table.context(), 0);
     assert!(users.are_default(b"", table.context()));

@@ -18,7 +18,7 @@ fn text(user: &User) -> String {
 }
 
 #[test]
-fn texts_are_those_of_the_peers() {
+fn users_are_printed_as_in_redis_and_valkey() {
     let table = Table::new();
     for (rules, expected) in [
         (&[][..], "u off resetchannels -@all"),
@@ -55,7 +55,7 @@ fn texts_are_those_of_the_peers() {
 }
 
 #[test]
-fn terse_users_forget_what_changes_nothing() {
+fn redis_7_0_mode_drops_rules_without_effect() {
     let table = Table::new();
     let context = Context { terse: true, ..table.context() };
     let mut user = User::new(1, b"u", context);
@@ -74,7 +74,7 @@ fn terse_users_forget_what_changes_nothing() {
 }
 
 #[test]
-fn flags_are_shown_as_each_family_does() {
+fn flags_are_shown_as_the_emulated_server_shows_them() {
     let table = Table::new();
     let fresh = user(&table, &["on"]);
     let reset = user(&table, &["reset"]);
@@ -133,7 +133,7 @@ fn wrong_rules_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn words_of_selectors_are_put_together() {
+fn a_selector_split_over_several_arguments_is_joined() {
     let merge = |words: &[&str]| {
         merged(words).map(|rules| {
             rules.into_iter().map(|rule| String::from_utf8(rule).unwrap()).collect::<Vec<_>>()
@@ -149,7 +149,7 @@ fn words_of_selectors_are_put_together() {
 }
 
 #[test]
-fn passwords_open_enabled_users_only() {
+fn only_enabled_users_accept_their_password() {
     let table = Table::new();
     let digest = Digest::of(b"p");
     assert!(!user(&table, &[">p"]).accepts(&digest));
@@ -163,7 +163,7 @@ fn passwords_open_enabled_users_only() {
 }
 
 #[test]
-fn fewer_channels_are_noticed() {
+fn the_loss_of_a_channel_permission_is_detected() {
     let table = Table::new();
     let of = |rules: &[&str]| user(&table, rules);
     assert!(of(&["&a", "&b"]).keeps_channels_of(&of(&["&a"])));
@@ -202,7 +202,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn a_users_text_makes_the_same_user(rules in prop::collection::vec(rule(), 0..24)) {
+    fn a_printed_user_parses_back_to_the_same_user(rules in prop::collection::vec(rule(), 0..24)) {
         let table = Table::new();
         let mut user = User::new(1, b"u", table.context());
         for rule in &rules {

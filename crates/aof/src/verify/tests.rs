@@ -77,7 +77,7 @@ fn is_damaged(verdict: &Verdict) -> bool {
 }
 
 #[test]
-fn a_sound_file_has_its_position() {
+fn an_intact_file_yields_its_replication_position() {
     let found = verdict(&synced_file());
     assert_eq!(found.tail, Tail::Whole);
     assert_eq!(found.position, position(writes().concat().len()));
@@ -97,7 +97,7 @@ fn no_flipped_bit_changes_or_drops_a_command_unnoticed() {
 }
 
 #[test]
-fn an_unsynced_file_with_any_hole_and_any_end_is_a_prefix() {
+fn an_unsynced_file_with_lost_sectors_or_a_lost_end_loads_as_a_prefix() {
     let (whole, _) = unsynced_file();
     let all = writes().concat();
     for hole in (0..whole.len()).step_by(512) {
@@ -120,7 +120,7 @@ fn an_unsynced_file_with_any_hole_and_any_end_is_a_prefix() {
 }
 
 #[test]
-fn a_hole_in_synced_bytes_is_damage() {
+fn a_zeroed_sector_in_synced_bytes_counts_as_damage() {
     for hole in (0..unsynced_file().0.len() - 512).step_by(512) {
         let mut file = synced_file();
         file[hole..hole + 512].fill(0);
@@ -129,7 +129,7 @@ fn a_hole_in_synced_bytes_is_damage() {
 }
 
 #[test]
-fn a_hole_in_the_middle_of_a_peers_file_is_damage() {
+fn a_zeroed_sector_in_the_middle_of_a_redis_file_counts_as_damage() {
     for hole in [0, 4096] {
         let mut file = set(b"v").repeat(1000);
         file[hole..hole + 4096].fill(0);
@@ -138,7 +138,7 @@ fn a_hole_in_the_middle_of_a_peers_file_is_damage() {
 }
 
 #[test]
-fn a_peer_may_append_and_its_bytes_can_be_sealed() {
+fn bytes_that_redis_has_appended_are_accepted_and_can_be_checksummed() {
     let file = [synced_file(), set(&[0; 5000])].concat();
     let mut found = verdict(&file);
     assert_eq!(found.tail, Tail::Whole);
@@ -154,7 +154,7 @@ fn a_peer_may_append_and_its_bytes_can_be_sealed() {
 }
 
 #[test]
-fn a_person_may_delete_a_command_with_or_without_its_seal() {
+fn a_command_may_be_deleted_by_hand_with_or_without_its_checksum_line() {
     let whole = synced_file();
     let start = whole.windows(FLUSHALL.len()).position(|bytes| bytes == FLUSHALL).unwrap();
     let end = start + FLUSHALL.len();
@@ -173,7 +173,7 @@ fn a_person_may_delete_a_command_with_or_without_its_seal() {
 }
 
 #[test]
-fn zeros_are_data_after_a_peer_has_removed_their_seal() {
+fn zeros_count_as_data_after_redis_has_removed_their_checksum_line() {
     let mut part = set(&[0; 2000]);
     let size = part.len() + Sealer::default().seal(&mut part, None);
     for appended in [Vec::new(), set(b"v"), [&set(b"v")[..], b"*3"].concat()] {
@@ -191,7 +191,7 @@ fn a_large_first_write_may_lose_its_start_and_its_end() {
 }
 
 #[test]
-fn a_part_in_the_wrong_place_is_no_edit() {
+fn a_misplaced_write_is_not_mistaken_for_an_edit() {
     let mut sealer = Sealer::default();
     let mut parts = Vec::from_iter((b'a'..=b'z').map(|letter| set(&[letter])));
     for part in &mut parts {

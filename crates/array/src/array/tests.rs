@@ -82,7 +82,8 @@ proptest! {
 
     #[test]
     fn an_array_equals_its_model(steps in prop::collection::vec((step(), indexes()), 1..50)) {
-        let (mut array, mut model) = (Array::default(), Model::new());
+        let mut array = Array::default();
+        let mut model = Model::new();
         let mut shared = (array.clone(), model.clone());
         for (step, probe) in steps {
             match step {
@@ -116,7 +117,9 @@ proptest! {
     fn a_resized_ring_keeps_its_newest_elements(
         sizes in prop::collection::vec((1..400u64, 1..500), 1..6),
     ) {
-        let (mut array, mut model, mut serial) = (Array::default(), Vec::new(), 0);
+        let mut array = Array::default();
+        let mut model = Vec::new();
+        let mut serial = 0;
         for (size, pushes) in sizes {
             array.fit_ring(size);
             for _ in 0..pushes {
@@ -171,7 +174,9 @@ fn small_pages_join() {
     }
     assert_eq!((array.count(), array.pages.page_count()), (26, 1));
     let mut array = filled(0..50, &[0; 9000]);
-    (0..50).for_each(|index| assert!(!array.set(index, Element::Integer(1))));
+    for index in 0..50 {
+        assert!(!array.set(index, Element::Integer(1)));
+    }
     assert_eq!(array.pages.page_count(), 1);
 }
 

@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 
+use ochre_base::long_double::LongDouble;
 use ochre_command::outcome::wrong_arity;
 use ochre_command::spec::{CommandSpec, Extent};
 use ochre_command::{Ctx, ReplyError, Result};
@@ -12,7 +13,7 @@ use ochre_command::{Ctx, ReplyError, Result};
 use super::{SINCE, Span, put_unsigned, reader};
 use crate::array::Array;
 use crate::double;
-use crate::extended::Extended;
+use crate::number_text;
 use crate::page::Element;
 
 /// Specs of the commands in this file.
@@ -29,7 +30,7 @@ const NO_VALUE: ReplyError = ReplyError::fixed("ERR MATCH requires a value argum
 #[derive(Debug)]
 enum Operation<'a> {
     Sum,
-    /// Finds the first number to which no other compares in this way.
+    /// MIN (`Less`) or MAX (`Greater`). The first of equal numbers wins.
     Extreme(Ordering),
     Bitwise(fn(i64, i64) -> i64),
     Match(Element<'a>),
@@ -55,47 +56,52 @@ fn operation<'a>(ctx: &Ctx<'a>) -> Result<Operation<'a>> {
 
 fn arop(ctx: &mut Ctx<'_>) -> Result {
     let span = Span::parse(ctx.arg(2), ctx.arg(3))?;
-    let (operation, empty) = (operation(ctx)?, Array::default());
+    let operation = operation(ctx)?;
+    let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
     let elements = span.entries(array).map(|(_, element)| element);
     let reply = &mut ctx.reply;
-    let written = match operation {
-        Operation::Sum => sum(elements.filter_map(number)).map(|text| reply.bulk(text)),
+    match operation {
+        Operation::Sum => match sum(elements.filter_map(number)) {
+            Some(text) => reply.bulk(text),
+            None => reply.null(),
+        },
         Operation::Extreme(wanted) => {
-            let better = |best, n: Extended| if n.compare(best) == wanted { n } else { best };
-            elements.filter_map(number).reduce(better).map(|best| reply.bulk(best.text()))
+            let better = |best, next: LongDouble| {
+                if next.partial_cmp(&best) == Some(wanted) { next } else { best }
+            };
+            match elements.filter_map(number).reduce(better) {
+                Some(best) => reply.bulk(number_text::print(best)),
+                None => reply.null(),
+            }
         }
         Operation::Bitwise(combine) => {
             let integers = elements.filter_map(|element| number(element)?.truncate());
-            integers.reduce(combine).map(|bits| reply.integer(bits))
+            match integers.reduce(combine) {
+                Some(bits) => reply.integer(bits),
+                None => reply.null(),
+            }
         }
         Operation::Match(wanted) => {
             put_unsigned(reply, elements.filter(|&element| element == wanted).count() as u64);
-            Some(())
         }
-        Operation::Used => {
-            put_unsigned(reply, array.count_within(&span.indexes));
-            Some(())
-        }
-    };
-    if written.is_none() {
-        reply.null();
+        Operation::Used => put_unsigned(reply, array.count_within(&span.indexes)),
     }
     Ok(())
 }
 
-fn number(element: Element<'_>) -> Option<Extended> {
+fn number(element: Element<'_>) -> Option<LongDouble> {
     match element {
-        Element::Integer(n) => Some(Extended::from_i64(n)),
+        Element::Integer(n) => Some(LongDouble::from_i64(n)),
         Element::Text(text) => {
-            double::stored_for(text).map(Extended::from_f64).or_else(|| Extended::parse(text))
+            double::stored_for(text).map(LongDouble::from_f64).or_else(|| number_text::parse(text))
         }
     }
 }
 
 /// The text of the sum; `None` without numbers.
-fn sum(mut numbers: impl Iterator<Item = Extended>) -> Option<String> {
+fn sum(mut numbers: impl Iterator<Item = LongDouble>) -> Option<String> {
     let first = numbers.next()?;
-    let sum = numbers.try_fold(first, Extended::checked_add);
-    Some(sum.map_or_else(|| "nan".to_owned(), Extended::text))
+    let sum = numbers.try_fold(first, LongDouble::add_unless_nan);
+    Some(sum.map_or_else(|| "nan".to_owned(), number_text::print))
 }

@@ -35,7 +35,8 @@ const TOO_LONG: ReplyError =
     ReplyError::fixed("ERR regular expression is too long, maximum is 2048 bytes");
 
 fn argrep(ctx: &mut Ctx<'_>) -> Result {
-    let (from, to) = (bound(ctx.arg(2))?, bound(ctx.arg(3))?);
+    let from = bound(ctx.arg(2))?;
+    let to = bound(ctx.arg(3))?;
     let search = Search::parse(Cursor::new(ctx.args, 4))?;
     let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
@@ -93,7 +94,8 @@ impl<'a> Search<'a> {
                 b"withvalues" => search.with_values = true,
                 b"limit" => search.limit = limit(args.need()?)?,
                 word => {
-                    let (kind, operand) = (Kind::parse(word)?, args.need()?);
+                    let kind = Kind::parse(word)?;
+                    let operand = args.need()?;
                     if given.len() == PREDICATES_MAX {
                         return Err(TOO_MANY);
                     }
@@ -115,6 +117,7 @@ impl<'a> Search<'a> {
     fn accepts(&self, text: &[u8], lowered: &mut Vec<u8>) -> Result<bool> {
         for test in &self.predicates {
             token::spend(1 + text.len() / token::STEP_BYTES)?;
+            // The first miss decides an AND, and the first hit an OR.
             if test.holds(text, self.case, lowered)? != self.needs_all {
                 return Ok(!self.needs_all);
             }
@@ -146,7 +149,7 @@ impl Kind {
 #[derive(Debug)]
 enum Predicate<'a> {
     Exact(&'a [u8]),
-    /// With NOCASE the needle is in lower case.
+    /// Matches a substring. With NOCASE, the needle is in lower case.
     Substring(Box<Finder<'a>>),
     Glob(&'a [u8]),
     Regex(Regex),

@@ -20,7 +20,7 @@ use ochre_command::{Reply, ReplyError, Result};
 use crate::array::{ALL, Array};
 use crate::page::{Element, Entry};
 
-/// The command tables of this family.
+/// The tables of all array commands.
 pub(crate) const TABLES: &[&[CommandSpec]] =
     &[read::COMMANDS, write::COMMANDS, grep::COMMANDS, aggregate::COMMANDS];
 
@@ -29,7 +29,7 @@ const SINCE: &str = "8.8.0";
 const BAD_INDEX: ReplyError = ReplyError::fixed("ERR invalid array index");
 const BAD_LIMIT: ReplyError = ReplyError::fixed("ERR LIMIT must be positive");
 
-/// The row of a command that reads its key.
+/// Builds the spec of a command that reads its key.
 const fn reader(name: &'static str, arity: i32, handler: Handler) -> CommandSpec {
     const READS: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))];
     CommandSpec::new(name, arity, Flags::READONLY, Group::Array, handler).keys(READS)
@@ -42,7 +42,8 @@ fn position(arg: &[u8]) -> Result<u64> {
 }
 
 fn index(arg: &[u8]) -> Result<u64> {
-    Some(position(arg)?).filter(|index| ALL.contains(index)).ok_or(BAD_INDEX)
+    let index = position(arg)?;
+    if ALL.contains(&index) { Ok(index) } else { Err(BAD_INDEX) }
 }
 
 fn limit(arg: &[u8]) -> Result<usize> {
@@ -101,7 +102,8 @@ fn put_slot(reply: &mut Reply<'_>, slot: Option<Element<'_>>) {
     }
 }
 
-fn put_entry(reply: &mut Reply<'_>, (index, element): Entry<'_>) {
+fn put_entry(reply: &mut Reply<'_>, entry: Entry<'_>) {
+    let (index, element) = entry;
     reply.array(2);
     put_unsigned(reply, index);
     put_slot(reply, Some(element));

@@ -158,7 +158,8 @@ fn arnext(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Reports Redis' fields. A slice stands for a page, and the super directory for the groups.
+/// Runs ARINFO with Redis' field names: pages are reported as slices, and page groups as the super
+/// directory.
 fn arinfo(ctx: &mut Ctx<'_>) -> Result {
     let is_full = match ctx.args[2..] {
         [] => false,
@@ -191,7 +192,8 @@ fn arinfo(ctx: &mut Ctx<'_>) -> Result {
 const PAGE_FIELDS: usize = 5;
 
 fn put_page_fields(reply: &mut Reply<'_>, array: &Array) {
-    let (mut dense, mut in_dense) = (0, 0);
+    let mut dense = 0;
+    let mut in_dense = 0;
     for page in array.pages().range(&ALL).filter(|page| page.is_dense()) {
         dense += 1;
         in_dense += page.count() as u64;

@@ -76,7 +76,8 @@ const BAD_SIZE: ReplyError = ReplyError::fixed("ERR invalid size");
 const SIZE_NOT_POSITIVE: ReplyError = ReplyError::fixed("ERR size must be positive");
 
 fn arset(ctx: &mut Ctx<'_>) -> Result {
-    let (start, values) = (index(ctx.arg(2))?, &ctx.args[3..]);
+    let start = index(ctx.arg(2))?;
+    let values = &ctx.args[3..];
     let end = start.checked_add(values.len() as u64).ok_or(INDEX_OVERFLOW)?;
     store(ctx, values.len(), |array| Ok(set_all(array, (start..end).zip(values.iter().copied()))))
 }
@@ -91,7 +92,9 @@ fn arinsert(ctx: &mut Ctx<'_>) -> Result {
     let values = &ctx.args[2..];
     store(ctx, values.len(), |array| {
         array.cursor.checked_add(values.len() as u64).ok_or(CURSOR_OVERFLOW)?;
-        values.iter().for_each(|value| array.push(Element::new(value)));
+        for value in values {
+            array.push(Element::new(value));
+        }
         Ok(array.newest())
     })
 }

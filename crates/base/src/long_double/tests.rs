@@ -212,7 +212,7 @@ const SUMS: &[(&str, &str, Option<&str>)] = &[
 ];
 
 #[test]
-fn sums_as_the_peer_gives_them() {
+fn sums_match_redis() {
     for &(a, b, expected) in SUMS {
         assert_eq!(sum(a, b).as_deref(), expected, "{a} + {b}");
         assert_eq!(sum(b, a).as_deref(), expected, "{b} + {a}");
@@ -248,13 +248,13 @@ proptest! {
 
     /// Below 128 the spacing of values is under half a unit of the last decimal printed.
     #[test]
-    fn decimals_come_back(whole in 0u32..128, decimals in "[0-9]{0,14}[1-9]") {
+    fn decimals_survive_a_round_trip(whole in 0u32..128, decimals in "[0-9]{0,14}[1-9]") {
         let text = format!("{whole}.{decimals}");
         prop_assert_eq!(LongDouble::parse(text.as_bytes()).map(shown), Some(text));
     }
 
     #[test]
-    fn noise_never_panics(text in "[-+]?(0x)?[0-9a-f.]{0,30}([ep][-+]?[0-9]{0,6})?") {
+    fn random_input_causes_no_panic(text in "[-+]?(0x)?[0-9a-f.]{0,30}([ep][-+]?[0-9]{0,6})?") {
         let _ = LongDouble::parse(text.as_bytes()).map(shown);
     }
 }

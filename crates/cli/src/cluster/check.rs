@@ -16,32 +16,35 @@ pub(super) struct Problems {
     disagrees: bool,
     /// Slots that some node is migrating or importing.
     pub(super) open: BTreeSet<u16>,
-    /// Slots that no node that answers owns.
+    /// Slots that no reachable node owns.
     pub(super) uncovered: BTreeSet<u16>,
     /// Slots that have keys on a node that is not their only owner.
     pub(super) scattered: BTreeSet<u16>,
 }
 
-/// The peers' words for a primary and for a replica.
+/// The terms that redis-cli or valkey-cli prints for a primary and for a replica.
 fn roles() -> (&'static str, &'static str) {
     if *FLAVOR == Flavor::Valkey { ("primaries", "replicas") } else { ("masters", "slaves") }
 }
 
 pub(super) fn info(cluster: &mut Cluster) -> Result<()> {
-    let (primaries, mut total) = (cluster.primaries(), 0u64);
+    let primaries = cluster.primaries();
+    let (primaries_word, replicas_word) = roles();
+    let mut total = 0u64;
     for &index in &primaries {
         let keys =
             cluster.nodes[index].connection.databases()?.into_values().fold(0, u64::saturating_add);
         let node = &cluster.nodes[index];
-        let (slots, replicas) = (node.own.slots.len(), cluster.replicas_of(&node.own.id));
+        let slots = node.own.slots.len();
+        let replicas = cluster.replicas_of(&node.own.id);
         say!(
             "{node} ({:.8}...) -> {keys} keys | {slots} slots | {replicas} {}.",
             node.own.id,
-            roles().1
+            replicas_word
         );
         total = total.saturating_add(keys);
     }
-    log(&format!("[OK] {total} keys in {} {}.", primaries.len(), roles().0));
+    log(&format!("[OK] {total} keys in {} {}.", primaries.len(), primaries_word));
     say!("{:.2} keys per slot on average.", total as f64 / SLOTS as f64);
     Ok(())
 }
@@ -72,7 +75,11 @@ pub(super) fn check(
     shows_nodes: bool,
 ) -> Result<Problems> {
     log(&format!(">>> Performing Cluster Check (using node {})", cluster.nodes[0]));
-    cluster.nodes.iter().filter(|_| shows_nodes).for_each(|node| show(cluster, node, ""));
+    if shows_nodes {
+        for node in &cluster.nodes {
+            show(cluster, node, "");
+        }
+    }
     let mut problems = Problems { disagrees: !cluster.agrees(), ..Problems::default() };
     log(if problems.disagrees {
         "[ERR] Nodes don't agree about configuration!"
@@ -116,7 +123,8 @@ pub(super) fn check(
 
 fn search_owners(cluster: &mut Cluster) -> Result<BTreeSet<u16>> {
     log(">>> Check for multiple slot owners...");
-    let (all, mut owners) = (Vec::from_iter(0..SLOTS as u16), BTreeMap::<u16, Vec<String>>::new());
+    let all = Vec::from_iter(0..SLOTS as u16);
+    let mut owners = BTreeMap::<u16, Vec<String>>::new();
     for index in cluster.primaries() {
         let node = &mut cluster.nodes[index];
         for (slot, keys) in all.iter().zip(node.count_keys(&all)?) {
@@ -139,7 +147,8 @@ fn search_owners(cluster: &mut Cluster) -> Result<BTreeSet<u16>> {
     Ok(owners.into_keys().collect())
 }
 
-/// Fails unless the check finds nothing. `purpose` ends the message, if there is to be one.
+/// Checks the cluster, and fails if it has a problem. `purpose` is the end of the error message, if
+/// any.
 pub(super) fn require(
     options: &Options,
     cluster: &mut Cluster,
@@ -147,10 +156,11 @@ pub(super) fn require(
     purpose: &str,
 ) -> Result<()> {
     let Problems { disagrees, open, uncovered, scattered } = check(options, cluster, shows_nodes)?;
-    match (disagrees || [open, uncovered, scattered].iter().any(|slots| !slots.is_empty()), purpose)
-    {
-        (false, _) => Ok(()),
-        (true, "") => Err(Reported.into()),
-        (true, _) => Err(fail(&format!("*** Please fix your cluster problems before {purpose}"))),
+    if !disagrees && open.is_empty() && uncovered.is_empty() && scattered.is_empty() {
+        return Ok(());
     }
+    if purpose.is_empty() {
+        return Err(Reported.into());
+    }
+    Err(fail(&format!("*** Please fix your cluster problems before {purpose}")))
 }

@@ -17,11 +17,14 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
         node.require_empty()?;
         cluster.nodes.push(node);
     }
-    let (count, replicas) = (addresses.len(), options.cluster.replicas);
+    let count = addresses.len();
+    let replicas = options.cluster.replicas;
     let primaries = count / replicas.saturating_add(1);
     if BTreeSet::from_iter(cluster.nodes.iter().map(|node| &node.own.id)).len() < count {
         return Err(fail("*** ERROR: A node is named twice."));
-    } else if !(if *FLAVOR == Flavor::Redis { 3 } else { 1 }..=SLOTS).contains(&primaries) {
+    }
+    let primaries_min = if *FLAVOR == Flavor::Redis { 3 } else { 1 };
+    if !(primaries_min..=SLOTS).contains(&primaries) {
         return Err(fail(&format!(
             "*** ERROR: Invalid configuration for cluster creation.\n*** Redis Cluster requires at least 3 master nodes.\n\
              *** This is not possible with {count} nodes and {replicas} replicas per node.\n*** At least {} nodes are required.",
@@ -30,11 +33,12 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
     }
     assign(&mut cluster, primaries);
     confirm(options, "Can I set the above configuration?")?;
+    // The plan is copied, because waiting for agreement reloads each node's entry.
     let wanted = Vec::from_iter(cluster.nodes.iter().map(|node| node.own.clone()));
     for (node, own) in cluster.nodes.iter_mut().zip(&wanted) {
         if let Some((first, last)) = own.slots.first().zip(own.slots.last()) {
             let slots = (*first..=*last).map(|slot| slot.to_string());
-            node.order(&format!("ADDSLOTS {}", Vec::from_iter(slots).join(" ")))?;
+            node.ask_cluster(&format!("ADDSLOTS {}", Vec::from_iter(slots).join(" ")))?;
         }
     }
     log(">>> Nodes configuration updated");
@@ -45,11 +49,16 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
     }
     log(">>> Sending CLUSTER MEET messages to join the cluster");
     let (first, others) = cluster.nodes.split_at_mut(1);
-    others.iter_mut().try_for_each(|node| node.meet(&first[0]))?;
+    for node in others.iter_mut() {
+        node.meet(&first[0])?;
+    }
     say!("Waiting for the cluster to join\n");
+    // A node can replicate only a primary that it knows.
     cluster.await_agreement()?;
     for (node, own) in cluster.nodes.iter_mut().zip(&wanted) {
-        own.primary.iter().try_for_each(|id| node.order(&format!("REPLICATE {id}")).map(drop))?;
+        if let Some(id) = &own.primary {
+            node.ask_cluster(&format!("REPLICATE {id}"))?;
+        }
     }
     cluster.refresh()?;
     check::require(options, &mut cluster, true, "")

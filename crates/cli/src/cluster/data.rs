@@ -16,7 +16,7 @@ use crate::print::{Format, Style, quote};
 use crate::words::{Word, text};
 use crate::{FLAVOR, Flavor, Reported, out, say};
 
-/// Under a peer's name, a failure on some nodes does not show in the exit code.
+/// Fails if any node has failed, except when the program runs as redis-cli or valkey-cli.
 fn unless_failed(failures: usize) -> Result<()> {
     if failures == 0 || *FLAVOR != Flavor::Ochre { Ok(()) } else { Err(Reported.into()) }
 }
@@ -32,7 +32,10 @@ pub(super) fn call(options: &Options, mut cluster: Cluster, command: &[Word]) ->
         let mut line = format!("{node}: ").into_bytes();
         node.connection.patience = None;
         let reply = node.connection.call(command);
-        failures += usize::from(!reply.as_ref().is_ok_and(|reply| reply.error().is_none()));
+        let has_succeeded = reply.as_ref().is_ok_and(|reply| reply.error().is_none());
+        if !has_succeeded {
+            failures += 1;
+        }
         match reply {
             Ok(reply) => Style::new(Format::Raw).raw(&reply, &mut line),
             Err(_) => line.extend(b"Failed!"),
@@ -81,7 +84,8 @@ pub(super) fn import(options: &Options, mut cluster: Cluster) -> Result<()> {
             .as_deref()
             .context("[ERR] Option '--cluster-from' is required for subcommand 'import'.")?,
     )?;
-    (source.user, source.password) = (given.from_user.clone(), given.from_password.clone());
+    source.user = given.from_user.clone();
+    source.password = given.from_password.clone();
     log(&format!(">>> Importing data from {} to cluster {}", source.address(), cluster.nodes[0]));
     check::require(options, &mut cluster, true, "")?;
     let mut connection = source.connect()?;
@@ -91,7 +95,8 @@ pub(super) fn import(options: &Options, mut cluster: Cluster) -> Result<()> {
     let mut databases = connection.databases()?;
     let total = databases.remove(&0).unwrap_or(0);
     log(&format!("*** Importing {total} keys from DB 0"));
-    let (bar, mut cursor) = (out::progress(total, "keys"), None);
+    let bar = out::progress(total, "keys");
+    let mut cursor = None;
     while cursor != Some(0) {
         let (next, keys) = connection.scan(cursor.unwrap_or(0), None, 1000)?;
         bar.inc(keys.len() as u64);
@@ -105,17 +110,17 @@ pub(super) fn import(options: &Options, mut cluster: Cluster) -> Result<()> {
         for (index, keys) in by_node {
             migrate(options, &mut connection, &cluster.nodes[index].target, 0, &keys, given.copy)?;
             if options.is_verbose {
-                keys.iter().for_each(|key| {
+                for key in &keys {
                     bar.suspend(|| say!("Migrating {} to {}: OK", text(key), cluster.nodes[index]));
-                });
+                }
             }
         }
         cursor = Some(next);
     }
     drop(bar);
-    databases.iter().for_each(|(db, keys)| {
+    for (db, keys) in &databases {
         log(&format!("[WARNING] The {keys} keys of DB {db} were not imported."));
-    });
+    }
     log("[OK] The keys of DB 0 are imported.");
     Ok(())
 }
@@ -129,7 +134,8 @@ pub(super) fn backup(options: &Options, mut cluster: Cluster, directory: &Path) 
     let is_sound = check::require(options, &mut cluster, true, "").is_ok();
     let mut described = Vec::new();
     for node in &cluster.nodes {
-        let (own, target) = (&node.own, &node.target);
+        let own = &node.own;
+        let target = &node.target;
         if own.is_primary() {
             log(&format!(">>> Node {node} -> Saving RDB..."));
             let name = format!(

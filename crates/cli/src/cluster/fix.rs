@@ -58,7 +58,7 @@ fn claim(cluster: &mut Cluster, index: usize, slots: &[u16]) -> Result<()> {
         node.connection
             .pipeline(lines.iter().map(|line: &String| Vec::from_iter(line.split(' '))))?;
     }
-    node.order("BUMPEPOCH")?;
+    node.ask_cluster("BUMPEPOCH")?;
     node.refresh()?;
     anyhow::ensure!(
         slots.iter().all(|slot| node.own.slots.contains(slot)),
@@ -67,6 +67,7 @@ fn claim(cluster: &mut Cluster, index: usize, slots: &[u16]) -> Result<()> {
     Ok(())
 }
 
+/// Gives an owner to slots that have none.
 fn cover(options: &Options, cluster: &mut Cluster, slots: &BTreeSet<u16>) -> Result<()> {
     log(">>> Fixing slots coverage...");
     say!("The following slots are uncovered: {}", shown(slots.iter().copied()));
@@ -76,16 +77,18 @@ fn cover(options: &Options, cluster: &mut Cluster, slots: &BTreeSet<u16>) -> Res
     )?;
     let slots = Vec::from_iter(slots.iter().copied());
     let counts = key_counts(cluster, &slots)?;
-    let (mut taken, mut scattered) = (vec![Vec::new(); cluster.nodes.len()], Vec::new());
+    let mut taken = vec![Vec::new(); cluster.nodes.len()];
+    let mut scattered = Vec::new();
     for (at, slot) in slots.iter().enumerate() {
         let rank = |(index, keys): &&(usize, Vec<u64>)| {
             (keys[at], std::cmp::Reverse(cluster.nodes[*index].own.slots.len()))
         };
         let (owner, _) = counts.iter().max_by_key(rank).context("No primary answers")?;
         taken[*owner].push(*slot);
-        scattered.extend(
-            (counts.iter().filter(|(_, keys)| keys[at] > 0).count() > 1).then_some((*slot, *owner)),
-        );
+        let holders = counts.iter().filter(|(_, keys)| keys[at] > 0).count();
+        if holders > 1 {
+            scattered.push((*slot, *owner));
+        }
     }
     for (index, slots) in taken.iter().enumerate().filter(|(_, slots)| !slots.is_empty()) {
         log(&format!(
@@ -95,9 +98,13 @@ fn cover(options: &Options, cluster: &mut Cluster, slots: &BTreeSet<u16>) -> Res
         ));
         claim(cluster, index, slots)?;
     }
-    scattered.into_iter().try_for_each(|(slot, owner)| gather(options, cluster, slot, owner))
+    for (slot, owner) in scattered {
+        gather(options, cluster, slot, owner)?;
+    }
+    Ok(())
 }
 
+/// Repairs a migrating or importing slot: finishes the move, or returns the keys to the owner.
 fn close(options: &Options, cluster: &mut Cluster, slot: u16) -> Result<()> {
     let counts = key_counts(cluster, &[slot])?;
     let owners = Vec::from_iter(
@@ -107,17 +114,18 @@ fn close(options: &Options, cluster: &mut Cluster, slot: u16) -> Result<()> {
         .iter()
         .max_by_key(|(_, keys)| keys[0])
         .context("The slot has lost its owner: run fix again")?;
-    let (own, nodes) = (&cluster.nodes[owner].own, &cluster.nodes);
+    let own = &cluster.nodes[owner].own;
+    let nodes = &cluster.nodes;
     let is_partner = |index: &usize| {
         own.migrating.get(&slot) == Some(&nodes[*index].own.id)
             && nodes[*index].own.importing.get(&slot) == Some(&own.id)
     };
-    let Some(target) =
-        cluster.primaries().into_iter().find(is_partner).filter(|_| owners.len() == 1)
-    else {
-        if owners.len() > 1 {
-            cluster.nodes[owner].order("BUMPEPOCH")?;
-        }
+    if owners.len() > 1 {
+        // The claim with the highest epoch wins.
+        cluster.nodes[owner].ask_cluster("BUMPEPOCH")?;
+        return gather(options, cluster, slot, owner);
+    }
+    let Some(target) = cluster.primaries().into_iter().find(is_partner) else {
         return gather(options, cluster, slot, owner);
     };
     log(&format!(">>> Moving slot {slot} from {} to {}", nodes[owner], nodes[target]));
@@ -126,9 +134,10 @@ fn close(options: &Options, cluster: &mut Cluster, slot: u16) -> Result<()> {
     gather(options, cluster, slot, target)
 }
 
-/// Moves a slot's keys from all other primaries to its owner, and closes it everywhere.
+/// Moves a slot's keys from all other primaries to its owner, and clears its migration state on all
+/// nodes.
 fn gather(options: &Options, cluster: &mut Cluster, slot: u16, owner: usize) -> Result<()> {
-    cluster.nodes[owner].order(&format!("SETSLOT {slot} STABLE"))?;
+    cluster.nodes[owner].ask_cluster(&format!("SETSLOT {slot} STABLE"))?;
     for (index, keys) in
         key_counts(cluster, &[slot])?.into_iter().filter(|(index, _)| *index != owner)
     {
@@ -137,11 +146,11 @@ fn gather(options: &Options, cluster: &mut Cluster, slot: u16, owner: usize) -> 
             log(&format!(">>> Moving the keys of slot {slot} from {node} to its owner {owner}"));
             // Only a node that owns or imports a slot may touch its keys.
             if !node.own.slots.contains(&slot) {
-                node.order(&format!("SETSLOT {slot} IMPORTING {}", owner.own.id))?;
+                node.ask_cluster(&format!("SETSLOT {slot} IMPORTING {}", owner.own.id))?;
             }
             move_keys(options, node, &owner.target, slot)?;
         }
-        node.order(&format!("SETSLOT {slot} STABLE"))?;
+        node.ask_cluster(&format!("SETSLOT {slot} STABLE"))?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use anyhow::Result;
 
 use super::nodes::{Cluster, Node};
 use super::{check, fail, log};
+use crate::connection::is_refusal;
 use crate::options::Options;
 use crate::target::Target;
 use crate::words::text;
@@ -15,6 +16,7 @@ pub(super) fn add(options: &Options, target: &Target, mut cluster: Cluster) -> R
     let primary = match &options.cluster.primary_id {
         Some(id) => Some(cluster.primary(id)?),
         None if options.cluster.as_replica => {
+            // A primary with slots is preferred, and then the one with the fewest replicas.
             let rank = |index: &usize| {
                 (
                     cluster.nodes[*index].own.slots.is_empty(),
@@ -28,6 +30,7 @@ pub(super) fn add(options: &Options, target: &Target, mut cluster: Cluster) -> R
     };
     let mut node = Node::open(target)?;
     node.require_empty()?;
+    // A replica gets the functions from its primary.
     if primary.is_none() {
         copy_functions(&mut cluster.nodes[0], &mut node)?;
     }
@@ -39,10 +42,17 @@ pub(super) fn add(options: &Options, target: &Target, mut cluster: Cluster) -> R
     if let Some(primary) = primary {
         log(&format!(">>> Configure node as replica of {}.", cluster.nodes[primary]));
         let order = format!("REPLICATE {}", cluster.nodes[primary].own.id);
-        cluster.nodes.last_mut().map(|node| node.order(&order)).transpose()?;
+        if let Some(added) = cluster.nodes.last_mut() {
+            added.ask_cluster(&order)?;
+        }
     }
     log("[OK] New node added correctly.");
     Ok(())
+}
+
+fn has_functions(node: &mut Node) -> Result<bool> {
+    let libraries = node.connection.ask_line("FUNCTION LIST")?;
+    Ok(libraries.items().is_some_and(|libraries| !libraries.is_empty()))
 }
 
 fn copy_functions(from: &mut Node, to: &mut Node) -> Result<()> {
@@ -54,23 +64,13 @@ fn copy_functions(from: &mut Node, to: &mut Node) -> Result<()> {
         return Ok(());
     };
     log(&format!(">>> Send FUNCTION LIST to {to} to verify there is no functions in it"));
-    if to
-        .connection
-        .ask_line("FUNCTION LIST")?
-        .items()
-        .is_some_and(|libraries| !libraries.is_empty())
-    {
+    if has_functions(to)? {
         return Err(fail(
             ">>> New node already contains functions and can not be added to the cluster. Use FUNCTION FLUSH and try again.",
         ));
     }
     // An older node refuses the payload of a newer one, even an empty one.
-    if from
-        .connection
-        .ask_line("FUNCTION LIST")?
-        .items()
-        .is_some_and(|libraries| !libraries.is_empty())
-    {
+    if has_functions(from)? {
         log(&format!(">>> Send FUNCTION RESTORE to {to}"));
         to.connection.ask(&[&b"FUNCTION"[..], b"RESTORE", payload])?;
     }
@@ -103,24 +103,24 @@ pub(super) fn remove(mut cluster: Cluster, id: &str) -> Result<()> {
         {
             log(&format!(">>> {} as replica of {}", cluster.nodes[index], cluster.nodes[primary]));
             let primary = cluster.nodes[primary].own.id.clone();
-            cluster.nodes[index].order(&format!("REPLICATE {primary}"))?;
+            cluster.nodes[index].ask_cluster(&format!("REPLICATE {primary}"))?;
             cluster.nodes[index].own.primary = Some(primary);
         }
     }
     for other in &mut cluster.nodes {
-        match other.order(&format!("FORGET {id}")) {
+        match other.ask_cluster(&format!("FORGET {id}")) {
             // Newer servers pass the order on to each other.
-            Err(error) if !error.to_string().contains("Unknown node") => return Err(error),
+            Err(error) if !is_refusal(&error, "Unknown node") => return Err(error),
             _ => {}
         }
     }
     if let Some(mut node) = node {
         log(">>> Sending CLUSTER RESET SOFT to the deleted node.");
-        node.order("RESET SOFT")?;
+        node.ask_cluster("RESET SOFT")?;
     }
-    lost.iter().for_each(|(_, why)| {
+    if let Some((_, why)) = &lost {
         warn!("[WARNING] The node is down, so the client is unable to send CLUSTER RESET: {why:#}");
-    });
+    }
     log(&format!("[OK] Node {id} removed from the cluster."));
     if cluster.unreachable.is_empty() {
         return Ok(());

@@ -38,12 +38,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ["backup", entry, directory] => data::backup(options, load(entry)?, directory.as_ref()),
         [
             name @ ("check" | "info" | "fix" | "reshard" | "rebalance" | "import"),
-            ref place @ ..,
-        ] if matches!(place.len(), 1 | 2) => {
-            let mut cluster = load(&place.join(":"))?;
+            ref address @ ..,
+        ] if matches!(address.len(), 1 | 2) => {
+            // The address is `HOST:PORT` or `HOST PORT`.
+            let mut cluster = load(&address.join(":"))?;
             match name {
-                "check" => check::info(&mut cluster)
-                    .and_then(|()| check::require(options, &mut cluster, true, "")),
+                "check" => {
+                    check::info(&mut cluster)?;
+                    check::require(options, &mut cluster, true, "")
+                }
                 "info" => check::info(&mut cluster),
                 "fix" => fix::run(options, cluster),
                 "reshard" => reshard::reshard(options, cluster),
@@ -64,7 +67,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// A node with the login of the command line.
 fn node(options: &Options, address: &str) -> Result<Target> {
     let mut target = options.target.at_address(address)?;
-    (target.db, target.resp3) = (0, false);
+    target.db = 0;
+    target.resp3 = false;
     target.timeout.get_or_insert(nodes::PATIENCE);
     target.patience = Some(target.timeout.unwrap_or_default().max(nodes::PATIENCE));
     Ok(target)
@@ -82,14 +86,15 @@ fn log_problem(line: &str) {
     log_in(Some(31), line);
 }
 
-/// The peers use colours whenever TERM names an xterm, also in a pipe.
+/// Prints a log line in a colour. redis-cli and valkey-cli use colours whenever TERM names an
+/// xterm, even in a pipe.
 fn log_in(color: Option<u8>, line: &str) {
     let is_xterm = std::env::var("TERM").is_ok_and(|term| term.contains("xterm"));
-    match color.filter(|_| is_xterm && out::has_colors()) {
-        Some(color) => {
+    match color {
+        Some(color) if is_xterm && out::has_colors() => {
             out::styled(&format!("\x1b[{color};1m{}\n\x1b[0m", out::harmless(line.as_bytes())));
         }
-        None => crate::say!("{line}"),
+        _ => crate::say!("{line}"),
     }
 }
 

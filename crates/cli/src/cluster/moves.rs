@@ -12,7 +12,7 @@ use ochre_resp::parse::Value;
 
 use super::nodes::{Cluster, Node, ranges, shown};
 use super::plan::Move;
-use crate::connection::{field, string};
+use crate::connection::{field, is_refusal, string};
 use crate::options::Options;
 use crate::target::Target;
 use crate::words::{Word, text};
@@ -81,22 +81,25 @@ pub(super) fn show(options: &Options, cluster: &mut Cluster, moves: &[Move]) -> 
 
 pub(super) fn run(options: &Options, cluster: &mut Cluster, moves: &[Move]) -> Result<()> {
     interrupt::catch();
-    let (total, mut done) = (moves.iter().map(|step| step.slots.len()).sum::<usize>(), 0);
+    let total = moves.iter().map(|step| step.slots.len()).sum::<usize>();
+    let mut done = 0;
     let bar = out::progress(total as u64, "slots");
     for Move { from, to, slots } in moves {
         let way = way(options, &mut pair(cluster, *from, *to)?)?;
         for batch in slots.chunks(if way == Way::KeyByKey { 1 } else { BATCH }) {
             let has_moved = match way {
                 _ if interrupt::is_pending() => false,
-                Way::KeyByKey => move_slot(options, cluster, *from, *to, batch[0])
-                    .map(|()| true)
-                    .map_err(|error| {
-                    anyhow::anyhow!(
-                        "{error:#}. Slot {} may be open: --cluster fix closes it.",
-                        batch[0]
-                    )
-                })?,
-                _ => move_atomically(way, pair(cluster, *from, *to)?, batch)?,
+                Way::KeyByKey => {
+                    let slot = batch[0];
+                    if let Err(error) = move_slot(options, cluster, *from, *to, slot) {
+                        bail!("{error:#}. Slot {slot} may be open: --cluster fix closes it.");
+                    }
+                    true
+                }
+                _ => {
+                    let [source, target] = pair(cluster, *from, *to)?;
+                    move_atomically(way, source, target, batch)?
+                }
             };
             if !has_moved {
                 drop(bar);
@@ -122,47 +125,66 @@ pub(super) fn run(options: &Options, cluster: &mut Cluster, moves: &[Move]) -> R
     cluster.await_agreement()
 }
 
-/// Returns false if Ctrl-C has cancelled the move.
-fn move_atomically(way: Way, [source, target]: [&mut Node; 2], slots: &[u16]) -> Result<bool> {
-    let list = Vec::from_iter(
-        ranges(slots.iter().copied()).iter().map(|(first, last)| format!("{first} {last}")),
-    )
-    .join(" ");
-    let name = |job: &Value| field(job, "name").map(string);
-    // The node that runs the move, and the orders for its state and for its end.
-    let (node, status, cancel, id) = if way == Way::MigrateSlots {
-        let jobs = |node: &mut Node| {
-            Ok::<_, anyhow::Error>(Vec::from_iter(
-                node.order("GETSLOTMIGRATIONS")?
-                    .items()
-                    .unwrap_or_default()
-                    .iter()
-                    .filter_map(name),
-            ))
-        };
-        let before = jobs(source)?;
-        source.order(&format!("MIGRATESLOTS SLOTSRANGE {list} NODE {}", target.own.id))?;
-        let id = jobs(source)?.into_iter().find(|id| !before.contains(id));
-        (
-            source,
-            "GETSLOTMIGRATIONS".to_owned(),
-            "CANCELSLOTMIGRATIONS".to_owned(),
-            id.unwrap_or_default(),
-        )
-    } else {
-        let id = string(&target.order(&format!("MIGRATION IMPORT {list}"))?);
-        (target, format!("MIGRATION STATUS ID {id}"), format!("MIGRATION CANCEL ID {id}"), id)
+/// A running atomic move.
+struct AtomicMove<'a> {
+    /// The node that runs the move.
+    node: &'a mut Node,
+    id: String,
+    /// The subcommand of CLUSTER that lists the move.
+    status: String,
+    /// The subcommand of CLUSTER that cancels the move.
+    cancel: String,
+}
+
+/// The names of the moves that CLUSTER GETSLOTMIGRATIONS lists.
+fn migration_names(node: &mut Node) -> Result<Vec<String>> {
+    let reply = node.ask_cluster("GETSLOTMIGRATIONS")?;
+    let jobs = reply.items().unwrap_or_default();
+    Ok(jobs.iter().filter_map(|job| field(job, "name")).map(string).collect())
+}
+
+fn start_atomic_move<'a>(
+    way: Way,
+    source: &'a mut Node,
+    target: &'a mut Node,
+    slots: &[u16],
+) -> Result<AtomicMove<'a>> {
+    let ranges = ranges(slots.iter().copied());
+    let list =
+        Vec::from_iter(ranges.iter().map(|(first, last)| format!("{first} {last}"))).join(" ");
+    if way == Way::MigrateSlots {
+        // The reply does not name the move, so it is the one that was not listed before.
+        let before = migration_names(source)?;
+        source.ask_cluster(&format!("MIGRATESLOTS SLOTSRANGE {list} NODE {}", target.own.id))?;
+        let id = migration_names(source)?.into_iter().find(|id| !before.contains(id));
+        return Ok(AtomicMove {
+            node: source,
+            id: id.unwrap_or_default(),
+            status: "GETSLOTMIGRATIONS".to_owned(),
+            cancel: "CANCELSLOTMIGRATIONS".to_owned(),
+        });
+    }
+    let id = string(&target.ask_cluster(&format!("MIGRATION IMPORT {list}"))?);
+    Ok(AtomicMove {
+        node: target,
+        status: format!("MIGRATION STATUS ID {id}"),
+        cancel: format!("MIGRATION CANCEL ID {id}"),
+        id,
+    })
+}
+
+/// Moves slots in one step, and waits for the end. Returns false if Ctrl-C has cancelled the move.
+fn move_atomically(way: Way, source: &mut Node, target: &mut Node, slots: &[u16]) -> Result<bool> {
+    let AtomicMove { node, id, status, cancel } = start_atomic_move(way, source, target, slots)?;
+    let is_ours = |job: &&Value| {
+        let name = field(job, "name").or_else(|| field(job, "id"));
+        name.is_some_and(|name| string(name) == id)
     };
     loop {
-        let jobs = node.order(&status)?;
-        let is_ours =
-            |job: &&Value| name(job).or_else(|| field(job, "id").map(string)).as_ref() == Some(&id);
-        let job = jobs
-            .items()
-            .unwrap_or_default()
-            .iter()
-            .find(is_ours)
-            .with_context(|| format!("Error: {node} no longer lists the slot migration"))?;
+        let jobs = node.ask_cluster(&status)?;
+        let job = jobs.items().unwrap_or_default().iter().find(is_ours);
+        let job =
+            job.with_context(|| format!("Error: {node} no longer lists the slot migration"))?;
         let [state, message, error] = ["state", "message", "last_error"]
             .map(|name| field(job, name).map(string).unwrap_or_default());
         match &*state {
@@ -171,7 +193,7 @@ fn move_atomically(way: Way, [source, target]: [&mut Node; 2], slots: &[u16]) ->
             "cancelled" | "canceled" | "failed" => {
                 // Redis would try again by itself.
                 if way == Way::Migration {
-                    node.order(&cancel)?;
+                    node.ask_cluster(&cancel)?;
                 }
                 bail!(
                     "Error: the move of the slots {} has failed, and they stay where they were: {message}{error}",
@@ -179,7 +201,7 @@ fn move_atomically(way: Way, [source, target]: [&mut Node; 2], slots: &[u16]) ->
                 )
             }
             // A move that is about to finish refuses this.
-            _ if interrupt::is_pending() => drop(node.order(&cancel)),
+            _ if interrupt::is_pending() => drop(node.ask_cluster(&cancel)),
             _ => {}
         }
         std::thread::sleep(POLL);
@@ -195,19 +217,18 @@ pub(super) fn move_slot(
     slot: u16,
 ) -> Result<()> {
     let [source, target] = pair(cluster, from, to)?;
-    target.order(&format!("SETSLOT {slot} IMPORTING {}", source.own.id))?;
-    source.order(&format!("SETSLOT {slot} MIGRATING {}", target.own.id))?;
+    // The target must accept redirected clients before the source sends any.
+    target.ask_cluster(&format!("SETSLOT {slot} IMPORTING {}", source.own.id))?;
+    source.ask_cluster(&format!("SETSLOT {slot} MIGRATING {}", target.own.id))?;
     move_keys(options, source, &target.target, slot)?;
     // The target must claim the slot before the source gives it up.
     let order = format!("SETSLOT {slot} NODE {}", target.own.id);
-    target.order(&order)?;
-    for index in [from]
-        .into_iter()
-        .chain(cluster.primaries().into_iter().filter(|index| ![from, to].contains(index)))
-    {
-        match cluster.nodes[index].order(&order) {
+    target.ask_cluster(&order)?;
+    let others = cluster.primaries().into_iter().filter(|index| ![from, to].contains(index));
+    for index in std::iter::once(from).chain(others) {
+        match cluster.nodes[index].ask_cluster(&order) {
             // A primary that has lost its last slot may have become a replica.
-            Err(error) if !error.to_string().contains("Please use SETSLOT only with") => {
+            Err(error) if !is_refusal(&error, "Please use SETSLOT only with") => {
                 return Err(error);
             }
             _ => {}
@@ -256,12 +277,12 @@ pub(super) fn migrate(
         &options.cluster.timeout_ms.to_string(),
     ];
     let mut command = Vec::from(head.map(Word::from));
-    command.extend(
-        [(copies, "COPY"), (options.cluster.replace, "REPLACE")]
-            .into_iter()
-            .filter(|(is_on, _)| *is_on)
-            .map(|(_, word)| word.into()),
-    );
+    if copies {
+        command.push("COPY".into());
+    }
+    if options.cluster.replace {
+        command.push("REPLACE".into());
+    }
     match (&target.user, &target.password) {
         (Some(user), Some(password)) => {
             command.extend(["AUTH2".into(), user.clone(), password.clone()]);
@@ -269,7 +290,8 @@ pub(super) fn migrate(
         (None, Some(password)) => command.extend(["AUTH".into(), password.clone()]),
         (_, None) => {}
     }
-    command.extend(["KEYS".into()].into_iter().chain(keys.iter().cloned()));
+    command.push("KEYS".into());
+    command.extend_from_slice(keys);
     // The server keeps the time limit.
     let patience = source.patience.take();
     let reply = source.call(&command);

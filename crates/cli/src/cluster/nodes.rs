@@ -30,7 +30,7 @@ pub(super) struct Entry {
     pub(super) primary: Option<String>,
     pub(super) epoch: u64,
     pub(super) slots: BTreeSet<u16>,
-    /// Open slots, with the id of the other node.
+    /// Migrating slots, each with the ID of its target node.
     pub(super) migrating: BTreeMap<u16, String>,
     pub(super) importing: BTreeMap<u16, String>,
 }
@@ -38,13 +38,17 @@ pub(super) struct Entry {
 impl Entry {
     fn parse(line: &str) -> Option<Entry> {
         let fields = Vec::from_iter(line.split(' '));
-        let [id, place, flags, primary, _, _, epoch, _, slots @ ..] = &*fields else { return None };
-        let place = place.split(',').next()?;
-        let (address, bus_port) = place.split_once('@').unwrap_or((place, ""));
+        let [id, endpoint, flags, primary, _, _, epoch, _, slots @ ..] = &*fields else {
+            return None;
+        };
+        let endpoint = endpoint.split(',').next()?;
+        let (address, bus_port) = endpoint.split_once('@').unwrap_or((endpoint, ""));
+        // The id becomes a part of file names.
+        if !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return None;
+        }
         let mut entry = Entry {
-            // The id becomes a part of file names.
-            id: Some((*id).to_owned())
-                .filter(|id| id.bytes().all(|byte| byte.is_ascii_alphanumeric()))?,
+            id: (*id).to_owned(),
             address: address.into(),
             bus_port: bus_port.into(),
             flags: flags.split(',').map(String::from).collect(),
@@ -96,7 +100,7 @@ pub(super) fn shown(slots: impl IntoIterator<Item = u16>) -> String {
     Vec::from_iter(ranges(slots).into_iter().map(range)).join(",")
 }
 
-/// A node that answers.
+/// A reachable cluster node.
 pub(super) struct Node {
     pub(super) target: Target,
     pub(super) connection: Connection,
@@ -122,7 +126,21 @@ impl Node {
         }
         let mut node =
             Node { target: target.clone(), connection, own: Entry::default(), others: Vec::new() };
-        node.refresh().map(|()| node)
+        node.refresh()?;
+        Ok(node)
+    }
+
+    /// Connects to a node that the node at `known` lists, with the same login.
+    fn open_listed(known: &Target, listed: &Entry) -> Result<Node> {
+        let mut target = known.at_address(&listed.address)?;
+        if listed.is("fail") {
+            target.timeout = Some(FAILED_PATIENCE);
+            target.patience = Some(FAILED_PATIENCE);
+        }
+        let mut node = Node::open(&target)?;
+        anyhow::ensure!(node.own.id == listed.id, "{node} is another node now");
+        node.connection.patience = known.patience;
+        Ok(node)
     }
 
     pub(super) fn refresh(&mut self) -> Result<()> {
@@ -140,8 +158,8 @@ impl Node {
         Ok(())
     }
 
-    /// Sends `CLUSTER` and these words.
-    pub(super) fn order(&mut self, words: &str) -> Result<ochre_resp::parse::Value> {
+    /// Sends `CLUSTER` with these arguments.
+    pub(super) fn ask_cluster(&mut self, words: &str) -> Result<ochre_resp::parse::Value> {
         self.connection.ask_line(&format!("CLUSTER {words}"))
     }
 
@@ -160,7 +178,7 @@ impl Node {
         let addresses =
             other.target.resolve().with_context(|| format!("Cannot resolve {other}"))?;
         let address = addresses.first().with_context(|| format!("Cannot resolve {other}"))?;
-        self.order(
+        self.ask_cluster(
             format!("MEET {} {} {}", address.ip(), address.port(), other.own.bus_port).trim_end(),
         )
         .map(drop)
@@ -199,13 +217,16 @@ impl Node {
         for db in self.connection.databases()?.into_keys().filter(|db| *db != 0) {
             self.connection.ask_line(&format!("SELECT {db}"))?;
             let visited = visit(&mut self.connection, db);
-            visited.and(self.connection.ask_line("SELECT 0"))?;
+            // The connection returns to database 0 even after a failure.
+            let returned = self.connection.ask_line("SELECT 0");
+            visited?;
+            returned?;
         }
         Ok(())
     }
 }
 
-/// All nodes that the first one knows.
+/// All nodes known to the first node contacted.
 #[derive(Default)]
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
@@ -219,17 +240,7 @@ impl Cluster {
         let others = first.others.clone();
         let mut cluster = Cluster { nodes: vec![first], unreachable: Vec::new() };
         for other in others.into_iter().filter(|other| !other.is("handshake")) {
-            let opened = entry.at_address(&other.address).and_then(|mut target| {
-                if other.is("fail") {
-                    (target.timeout, target.patience) =
-                        (Some(FAILED_PATIENCE), Some(FAILED_PATIENCE));
-                }
-                let mut node = Node::open(&target)?;
-                anyhow::ensure!(node.own.id == other.id, "{node} is another node now");
-                node.connection.patience = entry.patience;
-                Ok(node)
-            });
-            match opened {
+            match Node::open_listed(entry, &other) {
                 Ok(node) => cluster.nodes.push(node),
                 Err(error) => {
                     if !other.is("fail") && !other.is("noaddr") {
@@ -254,11 +265,9 @@ impl Cluster {
     /// The primary whose id begins with `prefix`.
     pub(super) fn primary(&self, prefix: &str) -> Result<usize> {
         let lower = prefix.to_ascii_lowercase();
-        match *Vec::from_iter(
-            self.primaries()
-                .into_iter()
-                .filter(|index| self.nodes[*index].own.id.starts_with(&lower)),
-        ) {
+        let mut matching = self.primaries();
+        matching.retain(|index| self.nodes[*index].own.id.starts_with(&lower));
+        match matching[..] {
             [index] if !prefix.is_empty() => Ok(index),
             _ => Err(fail(&format!(
                 "*** The specified node ({prefix}) is not known or not a master, please retry."

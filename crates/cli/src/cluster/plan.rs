@@ -21,7 +21,9 @@ fn shares(total: usize, weights: &[f64]) -> Vec<usize> {
     let mut order = Vec::from_iter((0..weights.len()).filter(|index| weights[*index] > 0.0));
     order.sort_by(|a, b| exact[*b].fract().total_cmp(&exact[*a].fract()));
     let missing = total.saturating_sub(shares.iter().sum());
-    order.into_iter().take(missing).for_each(|index| shares[index] += 1);
+    for index in order.into_iter().take(missing) {
+        shares[index] += 1;
+    }
     shares
 }
 
@@ -31,9 +33,10 @@ pub(super) fn first_slots(primaries: usize) -> Vec<RangeInclusive<u16>> {
     (0..primaries).map(|index| border(index)..=border(index + 1) - 1).collect()
 }
 
-/// Chooses primaries on as many hosts as possible. Returns them, and each other node with its
-/// primary, on another host where possible.
+/// Chooses primaries on as many hosts as possible. Returns the primaries, and pairs of a replica
+/// and its primary. A pair is on different hosts where possible.
 pub(super) fn roles(hosts: &[&str], primaries: usize) -> (Vec<usize>, Vec<(usize, usize)>) {
+    // The first node of each host comes first, then the second of each, and so on.
     let rank = |index: usize| hosts[..index].iter().filter(|host| **host == hosts[index]).count();
     let mut chosen = Vec::from_iter(0..hosts.len());
     chosen.sort_by_key(|index| rank(*index));
@@ -45,23 +48,33 @@ pub(super) fn roles(hosts: &[&str], primaries: usize) -> (Vec<usize>, Vec<(usize
             let siblings = pairs
                 .iter()
                 .filter(|(other, of)| *of == primary && hosts[*other] == hosts[replica]);
+            // Sharing the primary's host is far worse than sharing another replica's.
             siblings.count() + 1000 * usize::from(hosts[replica] == hosts[primary])
         };
         pairs.iter().map(shared).sum()
     };
     let trade = |pairs: &mut [(usize, usize)], a: usize, b: usize| {
-        (pairs[a].1, pairs[b].1) = (pairs[b].1, pairs[a].1);
+        let primary_of_a = pairs[a].1;
+        pairs[a].1 = pairs[b].1;
+        pairs[b].1 = primary_of_a;
     };
-    let (mut best, mut has_improved) = (cost(&pairs), true);
-    while std::mem::take(&mut has_improved) && best > pairs.len() {
+    let mut best = cost(&pairs);
+    let mut has_improved = true;
+    // Each replica counts itself as a sibling, so no cost is below their number.
+    while has_improved && best > pairs.len() {
+        has_improved = false;
         for (a, b) in (0..pairs.len()).flat_map(|a| (0..a).map(move |b| (a, b))) {
             if hosts[pairs[a].0] == hosts[pairs[b].0] {
                 continue;
             }
             trade(&mut pairs, a, b);
-            match cost(&pairs) {
-                better if better < best => (best, has_improved) = (better, true),
-                _ => trade(&mut pairs, a, b),
+            let new_cost = cost(&pairs);
+            if new_cost < best {
+                best = new_cost;
+                has_improved = true;
+            } else {
+                // A second trade undoes the first.
+                trade(&mut pairs, a, b);
             }
         }
     }
@@ -80,7 +93,8 @@ pub(super) fn reshard(sources: &[(usize, &BTreeSet<u16>)], to: usize, count: usi
     moves.filter(|step| !step.slots.is_empty()).collect()
 }
 
-/// Gives each node its share by weight. Plans nothing if all are within `threshold` percent of theirs.
+/// Plans moves that give each node slots in proportion to its weight. Plans nothing if every node
+/// is within `threshold` percent of its share.
 pub(super) fn rebalance(nodes: &[(usize, &BTreeSet<u16>, f64)], threshold: f64) -> Vec<Move> {
     // Among equal remainders, a node that has the extra slot keeps it.
     let mut nodes = nodes.to_vec();
@@ -96,7 +110,8 @@ pub(super) fn rebalance(nodes: &[(usize, &BTreeSet<u16>, f64)], threshold: f64) 
     let surplus = nodes.iter().zip(&due).flat_map(|((from, slots, _), due)| {
         slots.iter().take(slots.len().saturating_sub(*due)).map(|slot| (*from, *slot))
     });
-    let (mut surplus, mut moves) = (VecDeque::from_iter(surplus), Vec::<Move>::new());
+    let mut surplus = VecDeque::from_iter(surplus);
+    let mut moves = Vec::<Move>::new();
     for ((to, slots, _), due) in nodes.iter().zip(due.iter()) {
         for (from, slot) in surplus.drain(..due.saturating_sub(slots.len()).min(surplus.len())) {
             match moves.last_mut() {
@@ -115,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_cluster_has_the_peers_ranges_and_spreads_its_shards() {
+    fn a_new_cluster_has_the_slot_ranges_of_redis_cli_and_spreads_its_shards() {
         assert_eq!(first_slots(3), [0..=5460, 5461..=10922, 10923..=16383]);
         assert_eq!(first_slots(1), [0..=16383]);
         let hosts = ["a", "a", "a", "b", "b", "b", "c", "c", "c"];
@@ -130,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rebalance_reaches_the_shares_and_then_rests() {
+    fn a_rebalance_reaches_the_shares_and_a_second_moves_nothing() {
         for seed in 0..50 {
             let mut rng = Rng::new(seed);
             let mut owned = vec![BTreeSet::new(); 2 + rng.below(6) as usize];
@@ -166,8 +181,9 @@ mod tests {
     }
 
     #[test]
-    fn a_reshard_takes_exactly_so_many() {
-        let (many, few) = (BTreeSet::from_iter(0..30), BTreeSet::from_iter(30..40));
+    fn a_reshard_moves_the_requested_number_of_slots() {
+        let many = BTreeSet::from_iter(0..30);
+        let few = BTreeSet::from_iter(30..40);
         let counts = |count| {
             Vec::from_iter(
                 reshard(&[(0, &many), (1, &few)], 2, count).iter().map(|it| it.slots.len()),

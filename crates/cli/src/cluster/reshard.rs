@@ -19,13 +19,19 @@ pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
         }
     };
     ensure!((1..=SLOTS).contains(&count), "The number of slots must be from 1 to 16384");
-    let to = cluster.primary(
-        &given.to.clone().map_or_else(|| out::ask("What is the receiving node ID? "), Ok)?,
-    )?;
-    let ids = given.from.clone().map_or_else(ask_sources, Ok)?;
-    let mut sources = match ids.split(',').any(|id| id == "all") {
-        true => Vec::from_iter(cluster.primaries().into_iter().filter(|index| *index != to)),
-        false => ids.split(',').map(|id| cluster.primary(id)).collect::<Result<_>>()?,
+    let to_id = match &given.to {
+        Some(id) => id.clone(),
+        None => out::ask("What is the receiving node ID? ")?,
+    };
+    let to = cluster.primary(&to_id)?;
+    let ids = match &given.from {
+        Some(ids) => ids.clone(),
+        None => ask_sources()?,
+    };
+    let mut sources = if ids.split(',').any(|id| id == "all") {
+        Vec::from_iter(cluster.primaries().into_iter().filter(|index| *index != to))
+    } else {
+        ids.split(',').map(|id| cluster.primary(id)).collect::<Result<_>>()?
     };
     sources.sort_unstable();
     sources.dedup();
@@ -42,7 +48,9 @@ pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
         "\nReady to move {} slots.\n  Source nodes:",
         plan.iter().map(|step| step.slots.len()).sum::<usize>()
     );
-    sources.iter().for_each(|index| check::show(&cluster, &cluster.nodes[*index], "    "));
+    for index in &sources {
+        check::show(&cluster, &cluster.nodes[*index], "    ");
+    }
     say!("  Destination node:");
     check::show(&cluster, &cluster.nodes[to], "    ");
     say!("  Resharding plan:");

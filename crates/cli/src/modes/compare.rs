@@ -22,25 +22,25 @@ use crate::target::Target;
 use crate::words::Word;
 use crate::{Reported, out, say, warn};
 
-/// The pauses before further looks at keys that differ, in milliseconds.
+/// The pauses before each recheck of keys that differ, in milliseconds.
 const PAUSES_MS: [u64; 5] = [50, 150, 300, 500, 1000];
 
 /// Expiries that are closer than this are equal, in milliseconds. The servers' clocks may differ.
 const TOLERANCE_MS: i64 = 1000;
 
-/// Keys that differ are looked at again when so many have gathered.
+/// Number of differing keys to collect before they are rechecked.
 const SUSPECTS_MAX: usize = 10_000;
 
-/// Findings that are printed without `--verbose`.
+/// Maximum number of differences printed without `--verbose`.
 const LINES_MAX: u64 = 100;
 
 /// One database of a server or cluster.
 struct Side {
     target: Target,
-    /// Empty for a single server.
+    /// The cluster's shards; empty for a single server.
     shards: Vec<Shard>,
     connections: BTreeMap<String, Connection>,
-    /// A side without keys in this database is not asked, since it may lack the database.
+    /// Whether the database has no keys here. It is then not queried, because it may not exist.
     is_empty: bool,
 }
 
@@ -53,7 +53,8 @@ fn connect(target: &Target) -> Result<Connection> {
 
 impl Side {
     fn new(target: &Target, db: i64, sizes: &BTreeMap<i64, u64>) -> Result<Side> {
-        let (mut target, is_empty) = (target.clone(), db != 0 && !sizes.contains_key(&db));
+        let mut target = target.clone();
+        let is_empty = db != 0 && !sizes.contains_key(&db);
         target.db = if is_empty { 0 } else { db };
         let mut side = Side { target, shards: Vec::new(), connections: BTreeMap::new(), is_empty };
         side.locate()?;
@@ -77,20 +78,27 @@ impl Side {
         ask: impl Fn(&mut Connection, &[&[u8]]) -> Result<Vec<T>>,
     ) -> Result<Vec<T>> {
         let mut answers = vec![absent; keys.len()];
+        if self.is_empty {
+            return Ok(answers);
+        }
         let mut by_shard: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-        for (index, key) in keys.iter().enumerate().filter(|_| !self.is_empty) {
+        for (index, key) in keys.iter().enumerate() {
             let shard = self.shards.partition_point(|(slots, _)| *slots.end() < slot_of(key));
             by_shard.entry(shard).or_default().push(index);
         }
         for (shard, indexes) in by_shard {
             let node = self.shards.get(shard).map_or(&self.target, |(_, nodes)| &nodes[0]);
-            let connection =
-                self.connections.remove(&node.address()).map_or_else(|| connect(node), Ok)?;
+            let connection = match self.connections.remove(&node.address()) {
+                Some(open) => open,
+                None => connect(node)?,
+            };
             let connection = self.connections.entry(node.address()).or_insert(connection);
             let names = Vec::from_iter(indexes.iter().map(|index| &*keys[*index]));
             let replies =
                 ask(connection, &names).with_context(|| format!("On {}", node.address()))?;
-            indexes.into_iter().zip(replies).for_each(|(index, reply)| answers[index] = reply);
+            for (index, reply) in indexes.into_iter().zip(replies) {
+                answers[index] = reply;
+            }
         }
         Ok(answers)
     }
@@ -115,8 +123,10 @@ type Look = (Option<Contents>, Option<Contents>);
 /// The first difference between two readings of a key.
 fn difference(first: &Contents, second: &Contents) -> Option<String> {
     let same_expiry = match (first.expiry, second.expiry) {
-        (Some(a), Some(b)) => {
-            a.0 <= b.1.saturating_add(TOLERANCE_MS) && b.0 <= a.1.saturating_add(TOLERANCE_MS)
+        // Each expiry is an interval. They count as equal if they overlap.
+        (Some((first_min, first_max)), Some((second_min, second_max))) => {
+            first_min <= second_max.saturating_add(TOLERANCE_MS)
+                && second_min <= first_max.saturating_add(TOLERANCE_MS)
         }
         (a, b) => a == b,
     };
@@ -144,11 +154,11 @@ fn is_apart(look: &Look, until_ms: i64) -> bool {
     matches!(look, (Some(a), Some(b)) if a.kind != b.kind && lasts(a) && lasts(b))
 }
 
-/// A key that has differed in all looks so far.
+/// A key that has differed in every comparison so far.
 struct Suspect {
     key: Word,
     last: Look,
-    /// Whether the last two looks were the same.
+    /// Whether the last two reads of the key gave the same contents.
     is_still: bool,
     is_always_apart: bool,
 }
@@ -177,30 +187,32 @@ impl Comparison<'_> {
         Ok(first.into_iter().zip(self.sides[1].read(keys, self.start)?).collect())
     }
 
-    /// Visits the keys of one side. Of the second side, only those count that the first lacks.
+    /// Scans the keys of one server or cluster. On the second side, only keys that the first side
+    /// lacks count.
     fn scan(&mut self, side: usize) -> Result<()> {
-        for node in if self.sides[side].is_empty {
-            Vec::new()
-        } else {
-            primaries(&self.sides[side].target)?
-        } {
-            let (mut connection, mut cursor) = (connect(&node)?, 0);
+        if self.sides[side].is_empty {
+            return Ok(());
+        }
+        for node in primaries(&self.sides[side].target)? {
+            let mut connection = connect(&node)?;
+            let mut cursor = 0;
             loop {
-                let mut keys;
-                (cursor, keys) = connection.scan(
+                let (next, mut keys) = connection.scan(
                     cursor,
                     self.options.pattern.as_deref(),
                     self.options.count.unwrap_or(1000),
                 )?;
+                cursor = next;
                 self.bar.inc(keys.len() as u64);
                 if side == 1 {
                     let mut on_first = self.sides[0].has(&keys)?.into_iter();
                     keys.retain(|_| on_first.next() == Some(false));
                 }
                 for (look, key) in self.look(&keys)?.iter().zip(keys) {
-                    match is_same(&look.0, &look.1) {
-                        true => self.counts.equal += 1,
-                        false => drop(self.suspects.insert(key)),
+                    if is_same(&look.0, &look.1) {
+                        self.counts.equal += 1;
+                    } else {
+                        self.suspects.insert(key);
                     }
                 }
                 if self.suspects.len() >= SUSPECTS_MAX {
@@ -215,7 +227,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Looks at the suspects again, and reports those that stay apart.
+    /// Compares the differing keys again, and reports those that still differ.
     fn settle(&mut self) -> Result<()> {
         let mut open = Vec::from_iter(std::mem::take(&mut self.suspects).into_iter().map(|key| {
             Suspect { key, last: (None, None), is_still: false, is_always_apart: true }
@@ -225,6 +237,7 @@ impl Comparison<'_> {
                 break;
             }
             std::thread::sleep(Duration::from_millis(pause_ms));
+            // Slots may have moved since the last look.
             self.sides.iter_mut().try_for_each(Side::locate)?;
             let looks = self.look(&Vec::from_iter(open.iter().map(|it| it.key.clone())))?;
             let soon_ms = self.start.elapsed().as_millis() as i64 + TOLERANCE_MS;
@@ -236,38 +249,38 @@ impl Comparison<'_> {
             self.counts.equal +=
                 open.extract_if(.., |it| is_same(&it.last.0, &it.last.1)).count() as u64;
         }
-        for Suspect { key, last: look, is_still, is_always_apart } in open {
-            let (count, finding) = match look {
-                (Some(a), Some(b))
-                    if is_still && a.is_opaque() && a.kind == b.kind && a.value != b.value =>
-                {
-                    (
-                        &mut self.counts.opaque,
-                        format!("not compared: the dumps of the {} differ", a.kind),
-                    )
-                }
-                (Some(a), Some(b)) if is_still || is_always_apart => {
-                    (&mut self.counts.different, difference(&a, &b).unwrap_or_default())
-                }
-                (Some(_), Some(_)) => {
-                    (&mut self.counts.changing, "not compared: it keeps changing".into())
-                }
-                _ => {
-                    (&mut self.counts.changing, "not compared: it is moving to another node".into())
-                }
-            };
-            *count += 1;
-            if *count <= LINES_MAX || self.options.is_verbose {
-                self.bar.suspend(|| {
-                    say!(
-                        "db {} {}: {finding}",
-                        self.db,
-                        quote(&key, self.options.style.shows_text)
-                    );
-                });
-            }
+        for suspect in open {
+            self.report(suspect);
         }
         Ok(())
+    }
+
+    /// Counts and prints a key that has differed in every comparison.
+    fn report(&mut self, suspect: Suspect) {
+        let Suspect { key, last: look, is_still, is_always_apart } = suspect;
+        let (count, finding) = match look {
+            (Some(a), Some(b))
+                if is_still && a.is_opaque() && a.kind == b.kind && a.value != b.value =>
+            {
+                (
+                    &mut self.counts.opaque,
+                    format!("not compared: the dumps of the {} differ", a.kind),
+                )
+            }
+            (Some(a), Some(b)) if is_still || is_always_apart => {
+                (&mut self.counts.different, difference(&a, &b).unwrap_or_default())
+            }
+            (Some(_), Some(_)) => {
+                (&mut self.counts.changing, "not compared: it keeps changing".into())
+            }
+            _ => (&mut self.counts.changing, "not compared: it is moving to another node".into()),
+        };
+        *count += 1;
+        if *count <= LINES_MAX || self.options.is_verbose {
+            self.bar.suspend(|| {
+                say!("db {} {}: {finding}", self.db, quote(&key, self.options.style.shows_text));
+            });
+        }
     }
 }
 
@@ -287,7 +300,10 @@ fn sizes(target: &Target) -> Result<BTreeMap<i64, u64>> {
 
 pub(super) fn run(options: &Options, other: &str) -> Result<()> {
     let mut targets = [options.target.clone(), options.target.at_address(other)?];
-    targets.iter_mut().for_each(|target| (target.db, target.resp3) = (0, false));
+    for target in &mut targets {
+        target.db = 0;
+        target.resp3 = false;
+    }
     let sizes = [sizes(&targets[0])?, sizes(&targets[1])?];
     say!(
         "Comparing {} (the first) with {} (the second)",
@@ -307,7 +323,8 @@ pub(super) fn run(options: &Options, other: &str) -> Result<()> {
     for db in BTreeSet::from_iter(sizes.iter().flatten().map(|(db, _)| *db)) {
         let sides =
             [Side::new(&targets[0], db, &sizes[0])?, Side::new(&targets[1], db, &sizes[1])?];
-        let (start, suspects) = (Instant::now(), BTreeSet::new());
+        let start = Instant::now();
+        let suspects = BTreeSet::new();
         let mut comparison =
             Comparison { options, sides, db, start, suspects, counts: &mut counts, bar: &bar };
         comparison.scan(0)?;

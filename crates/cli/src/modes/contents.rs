@@ -31,7 +31,7 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    /// Whether the value is compared by its DUMP, which other families encode differently.
+    /// Whether the value is compared by its DUMP payload, which differs between kinds of server.
     pub(super) fn is_opaque(&self) -> bool {
         let read = [
             "none",
@@ -114,9 +114,11 @@ impl Reading<'_> {
     }
 
     fn add_page(&mut self, reply: &Value) {
-        let (cursor, items) = page(reply)
-            .filter(|_| ["set", "zset", "hash"].contains(&&*self.kind))
-            .unwrap_or((0, reply.items().unwrap_or_default()));
+        let is_scanned = matches!(&*self.kind, "set" | "zset" | "hash");
+        let (cursor, items) = match page(reply) {
+            Some(page) if is_scanned => page,
+            _ => (0, reply.items().unwrap_or_default()),
+        };
         self.next = (cursor != 0).then(|| cursor.to_string());
         let pairs = items
             .chunks_exact(2)
@@ -134,6 +136,7 @@ impl Reading<'_> {
                 self.elements.extend(pairs.map(hash));
             }
             "list" | "stream" => {
+                // The hashes are sorted at the end, so each includes its position.
                 let start = self.elements.len();
                 self.elements.extend((start..).zip(items.iter().map(deep_hash)).map(hash));
                 let last_id =
@@ -221,7 +224,8 @@ pub(super) fn read(
     let after = start.elapsed().as_millis() as i64;
     let mut all = Vec::new();
     for (key, head) in keys.iter().zip(heads.chunks(2)) {
-        let (kind, has_moved) = (string(&head[0]), has_moved(&head[0])? || has_moved(&head[1])?);
+        let kind = string(&head[0]);
+        let has_moved = has_moved(&head[0])? || has_moved(&head[1])?;
         let next = (kind != "none" && !has_moved).then(|| "0".to_owned());
         all.push(Reading { key, kind, next, elements: Vec::new(), fields: Vec::new(), has_moved });
     }
@@ -244,7 +248,8 @@ pub(super) fn read(
             }
         }
     }
-    let finish = |(mut reading, head): (Reading<'_>, &[Value])| {
+    let mut contents = Vec::new();
+    for (mut reading, head) in all.into_iter().zip(heads.chunks(2)) {
         if reading.kind == "stream" {
             reading.add_groups(connection)?;
         }
@@ -253,11 +258,11 @@ pub(super) fn read(
         reading.elements.dedup();
         let ttl = head[1].integer().filter(|ttl| *ttl >= 0);
         let expiry = ttl.map(|ttl| (ttl.saturating_add(before), ttl.saturating_add(after)));
-        Ok((!reading.has_moved).then(|| Contents {
+        contents.push((!reading.has_moved).then(|| Contents {
             value: hash(&reading.elements),
             kind: reading.kind,
             expiry,
-        }))
-    };
-    all.into_iter().zip(heads.chunks(2)).map(finish).collect()
+        }));
+    }
+    Ok(contents)
 }

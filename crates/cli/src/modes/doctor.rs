@@ -4,13 +4,13 @@ use anyhow::{Result, bail};
 use ochre_resp::parse::Value;
 
 use super::keyspace::primaries;
-use crate::connection::Connection;
+use crate::connection::{Connection, is_refusal};
 use crate::options::Options;
 use crate::out::harmless_line;
 use crate::target::Target;
 use crate::{Reported, say};
 
-/// Events that are asked for, and those of them that are printed. Saves are left out.
+/// Number of events to request from the server. Only some are printed, and saves are left out.
 const EVENTS_ASKED: &str = "1000";
 const EVENTS_SHOWN: usize = 10;
 
@@ -21,25 +21,21 @@ pub(super) struct Record(pub(super) Value);
 impl Record {
     /// Runs a command that replies with a list of maps.
     pub(super) fn list(connection: &mut Connection, command: &[&str]) -> Result<Vec<Record>> {
-        let reply = connection.ask(command).map_err(|error| match error.to_string() {
-            why if why.contains("unknown command") => {
-                anyhow::anyhow!("This mode needs an Ochre server that is no sentinel.")
+        let reply = match connection.ask(command) {
+            Err(error) if is_refusal(&error, "unknown command") => {
+                bail!("This mode needs an Ochre server that is no sentinel.")
             }
-            _ => error,
-        })?;
+            reply => reply?,
+        };
         let Some(items) = reply.items() else { bail!("Error: {} gave no list", command[0]) };
         Ok(items.iter().cloned().map(Record).collect())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
-        let is_it = |key: &Value| key.bytes() == Some(name.as_bytes());
-        match &self.0 {
-            Value::Map(pairs) => pairs.iter().find(|(key, _)| is_it(key)).map(|(_, value)| value),
-            flat => flat.items()?.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1]),
-        }
+        crate::connection::field(&self.0, name)
     }
 
-    /// A text, or the English form of a sentence.
+    /// The field `name` as text. A translatable sentence gives its English form.
     pub(super) fn text(&self, name: &str) -> String {
         let value = self.get(name).map(|it| it.items().and_then(<[Value]>::first).unwrap_or(it));
         harmless_line(value.and_then(Value::bytes).unwrap_or_default())
@@ -49,7 +45,7 @@ impl Record {
         self.get(name).and_then(Value::integer).unwrap_or(0)
     }
 
-    /// The client, as the end of a sentence; empty for the server itself.
+    /// A sentence suffix that names the record's client; empty if the server itself acted.
     pub(super) fn by(&self) -> String {
         match [self.text("user"), self.text("addr"), self.text("name")] {
             [_, addr, _] if addr.is_empty() => addr,
@@ -59,7 +55,7 @@ impl Record {
     }
 }
 
-/// The time since a Unix second, by the server's clock.
+/// Returns a function that formats the time elapsed since a Unix time, by the server's clock.
 pub(super) fn ago(connection: &mut Connection) -> Result<impl Fn(i64) -> String + use<>> {
     let micros =
         connection.fields("INFO server")?.get("server_time_usec").and_then(|it| it.parse().ok());
@@ -86,44 +82,49 @@ pub(super) fn each_server(options: &Options, visit: impl Fn(&Target) -> Result<(
     result
 }
 
-/// Fails if a finding needs action.
+/// Runs `--doctor`. Fails if a finding needs action.
 pub(super) fn run(options: &Options) -> Result<()> {
-    each_server(options, |target| {
-        let connection = &mut target.connect()?;
-        let findings = Record::list(connection, &["RECORDER", "FINDINGS"])?;
-        for finding in &findings {
-            let is_urgent = finding.text("severity") == "action";
-            say!(
-                "{}: {}",
-                if is_urgent { "NEEDS ACTION" } else { "Worth a look" },
-                finding.text("title")
-            );
-            say!("    {}", finding.text("detail"));
-            let next = format!("    Next: ochre-cli -h {} -p {}", target.host, target.port);
-            let link = finding.text("link");
-            match link.split_once('?').unwrap_or((&link, "")) {
-                ("recovery", query) if is_urgent && query.starts_with("id=") => {
-                    say!("{next} --recover {}", &query[3..]);
-                }
-                ("latency", _) => say!("{next} RECORDER SLOW 10"),
-                ("keys", _) => say!("{next} MEMORY PREFIXES"),
-                _ => {}
+    each_server(options, examine)
+}
+
+/// Prints the findings and the latest events of one server.
+fn examine(target: &Target) -> Result<()> {
+    let connection = &mut target.connect()?;
+    let findings = Record::list(connection, &["RECORDER", "FINDINGS"])?;
+    for finding in &findings {
+        let is_urgent = finding.text("severity") == "action";
+        say!(
+            "{}: {}",
+            if is_urgent { "NEEDS ACTION" } else { "Worth a look" },
+            finding.text("title")
+        );
+        say!("    {}", finding.text("detail"));
+        let next = format!("    Next: ochre-cli -h {} -p {}", target.host, target.port);
+        let link = finding.text("link");
+        match link.split_once('?').unwrap_or((&link, "")) {
+            ("recovery", query) if is_urgent && query.starts_with("id=") => {
+                say!("{next} --recover {}", &query[3..]);
             }
+            ("latency", _) => say!("{next} RECORDER SLOW 10"),
+            ("keys", _) => say!("{next} MEMORY PREFIXES"),
+            _ => {}
         }
-        if findings.is_empty() {
-            say!("No problems found.");
+    }
+    if findings.is_empty() {
+        say!("No problems found.");
+    }
+    let mut events = Record::list(connection, &["RECORDER", "EVENTS", EVENTS_ASKED])?;
+    events.retain(|event| event.text("kind") != "save");
+    // During a long script INFO is refused, and the findings must still count.
+    if let Ok(ago) = ago(connection)
+        && !events.is_empty()
+    {
+        say!("");
+        say!("Latest events:");
+        for event in events.iter().take(EVENTS_SHOWN) {
+            say!("{:>13}  {}{}", ago(event.number("time")), event.text("text"), event.by());
         }
-        let mut events = Record::list(connection, &["RECORDER", "EVENTS", EVENTS_ASKED])?;
-        events.retain(|event| event.text("kind") != "save");
-        // During a long script INFO is refused, and the findings must still count.
-        if let (false, Ok(ago)) = (events.is_empty(), ago(connection)) {
-            say!("");
-            say!("Latest events:");
-            for event in events.iter().take(EVENTS_SHOWN) {
-                say!("{:>13}  {}{}", ago(event.number("time")), event.text("text"), event.by());
-            }
-        }
-        let needs_action = findings.iter().any(|finding| finding.text("severity") == "action");
-        if needs_action { Err(Reported.into()) } else { Ok(()) }
-    })
+    }
+    let needs_action = findings.iter().any(|finding| finding.text("severity") == "action");
+    if needs_action { Err(Reported.into()) } else { Ok(()) }
 }

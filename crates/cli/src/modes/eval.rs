@@ -15,7 +15,8 @@ fn command(options: &Options, path: &Path) -> Result<Vec<Word>> {
     let script = std::fs::read(path)
         .map_err(|error| anyhow!("Can't open file '{}': {}", path.display(), reason(&error)))?;
     let mut parts = options.command.splitn(2, |word| word == b",");
-    let (keys, args) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let keys = parts.next().unwrap_or_default();
+    let args = parts.next().unwrap_or_default();
     Ok([&["EVAL".into(), script, keys.len().to_string().into()], keys, args].concat())
 }
 
@@ -36,7 +37,9 @@ fn debug(options: &Options, mode: &str, eval: &[Word]) -> Result<bool> {
     // The debugger answers with lines. The script's own reply follows the last of them.
     while let Some(lines) = reply.items() {
         let lines = Vec::from_iter(lines.iter().map(string));
-        lines.iter().filter(|line| *line != "<endsession>").for_each(|line| say!("{line}"));
+        for line in lines.iter().filter(|line| *line != "<endsession>") {
+            say!("{line}");
+        }
         if lines.iter().any(|line| line == "<endsession>") {
             reply = connection.reply()?;
             break;

@@ -13,7 +13,7 @@ use crate::options::Options;
 use crate::say;
 
 const POLL: Duration = Duration::from_millis(100);
-/// Polls before it gives up: 30 seconds.
+/// Number of polls before the hand-over counts as failed: 30 seconds.
 const POLLS: u32 = 300;
 
 pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {

@@ -10,7 +10,7 @@ use crate::print::quote;
 use crate::words::{Word, text};
 use crate::{out, say, warn};
 
-/// The types in the peers' order, each with the command for its length and that length's unit.
+/// The data types in redis-cli's order, each with its length command and the unit of that length.
 const TYPES: [(&str, &str, &str); 6] = [
     ("set", "SCARD", "members"),
     ("list", "LLEN", "items"),
@@ -20,8 +20,8 @@ const TYPES: [(&str, &str, &str); 6] = [
     ("zset", "ZCARD", "members"),
 ];
 
-/// The types of Redis 8 that Ochre can load. They are printed only if there are such keys.
-/// Those with TYPE have no command that returns a length.
+/// The Redis 8 types that Ochre can load, printed only if such keys exist. A type without a length
+/// command lists TYPE instead.
 const NEWER_TYPES: [(&str, &str, &str); 10] = [
     ("array", "ARCOUNT", "elements"),
     ("vectorset", "VCARD", "elements"),
@@ -50,9 +50,10 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Returns whether the key is the biggest so far.
+    /// Counts a key. Returns whether it is the biggest so far.
     pub(super) fn add(&mut self, key: &[u8], size: u64) -> bool {
-        (self.count, self.sum) = (self.count + 1, self.sum.saturating_add(size));
+        self.count += 1;
+        self.sum = self.sum.saturating_add(size);
         let is_biggest = size > self.biggest.as_ref().map_or(0, |(most, _)| *most);
         if is_biggest {
             self.biggest = Some((size, key.to_vec()));
@@ -143,8 +144,11 @@ fn announce(what: &str) {
 }
 
 pub(super) fn biggest(options: &Options) -> Result<()> {
-    let (mut walk, by_memory) = (Walk::counted(options)?, options.mode == Mode::MemKeys);
-    let (mut types, mut names, total) = (ByType::<Tally>::new(), Tally::default(), walk.total);
+    let mut walk = Walk::counted(options)?;
+    let by_memory = options.mode == Mode::MemKeys;
+    let mut types = ByType::<Tally>::new();
+    let mut names = Tally::default();
+    let total = walk.total;
     let unit = |kind: &str| if by_memory { "bytes" } else { unit_of(kind) };
     let shown = |key: &[u8]| quote(key, options.style.shows_text);
     announce("biggest");
@@ -175,14 +179,14 @@ pub(super) fn biggest(options: &Options) -> Result<()> {
         names.sum,
         ratio(names.sum, names.count)
     );
-    for (kind, (size, key)) in
-        types.0.iter().filter_map(|(kind, tally)| Some((kind, tally.biggest.as_ref()?)))
-    {
+    for (kind, tally) in &types.0 {
+        let Some((size, key)) = &tally.biggest else { continue };
         say!("Biggest {kind:>6} found {} has {size} {}", shown(key), unit(kind));
     }
     say!("");
     for (kind, Tally { count, sum, .. }) in &types.0 {
-        let (share, average) = (100.0 * ratio(*count, names.count), ratio(*sum, *count));
+        let share = 100.0 * ratio(*count, names.count);
+        let average = ratio(*sum, *count);
         say!(
             "{count} {kind}s with {sum} {} ({share:05.2}% of keys, avg size {average:.2})",
             unit(kind)
@@ -208,7 +212,9 @@ pub(super) fn rank<T>(
 
 pub(super) fn hottest(options: &Options) -> Result<()> {
     let mut walk = Walk::counted(options)?;
-    let (mut hot, mut sampled, total) = (Vec::new(), 0, walk.total);
+    let mut hot = Vec::new();
+    let mut sampled = 0;
+    let total = walk.total;
     announce("hot");
     walk.run(|connection, keys, bar| {
         let percent = 100.0 * ratio(sampled, total);
@@ -224,8 +230,9 @@ pub(super) fn hottest(options: &Options) -> Result<()> {
         Ok(())
     })?;
     say!("\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!");
-    hot.iter()
-        .for_each(|(counter, key)| say!("hot key found with counter: {counter}\tkeyname: {key}"));
+    for (counter, key) in &hot {
+        say!("hot key found with counter: {counter}\tkeyname: {key}");
+    }
     if hot.is_empty() && sampled > 0 && *out::IS_TERMINAL {
         warn!("No key was used recently.");
     }

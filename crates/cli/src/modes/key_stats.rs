@@ -27,8 +27,9 @@ pub(super) fn run(options: &Options) -> Result<()> {
     say!(
         "# Use --top <n> to display <n> top key sizes (default is 10).\n# Ctrl-C to stop the scan.\n"
     );
-    let (mut types, mut top, most) =
-        (ByType::<Sizes>::new(), Vec::new(), options.top.unwrap_or(10));
+    let mut types = ByType::<Sizes>::new();
+    let mut top = Vec::new();
+    let most = options.top.unwrap_or(10);
     let mut sizes = Histogram::<u64>::new_with_bounds(1, 1 << 40, 3)?;
     let mut names: [Tally; NAME_CLASSES.len()] = Default::default();
     let shown = |key: &[u8]| quote(key, options.style.shows_text);
@@ -47,23 +48,21 @@ pub(super) fn run(options: &Options) -> Result<()> {
         }
         Ok(())
     })?;
-    let (count, bytes) =
-        (sizes.len(), types.0.iter().map(|(_, it)| it.memory.sum).fold(0, u64::saturating_add));
+    let count = sizes.len();
+    let bytes = types.0.iter().map(|(_, it)| it.memory.sum).fold(0, u64::saturating_add);
     say!("{:6.2}% keys scanned", 100.0 * ratio(count, walk.total));
     say!("Keys sampled: {count}\nKeys size:    {}\n\n--- Top {most} key sizes ---", human(bytes));
     for (place, (bytes, (kind, key))) in (1..).zip(&top) {
         say!("{place:3} {:>8} {kind:<10} {key}", human(*bytes));
     }
     say!("\n--- Top size per type ---");
-    for (kind, (bytes, key)) in
-        types.0.iter().filter_map(|(kind, it)| Some((kind, it.memory.biggest.as_ref()?)))
-    {
+    for (kind, sizes) in &types.0 {
+        let Some((bytes, key)) = &sizes.memory.biggest else { continue };
         say!("{kind:<10} {} is {}", shown(key), human(*bytes));
     }
     say!("\n--- Top length and cardinality per type ---");
-    for (kind, (length, key)) in
-        types.0.iter().filter_map(|(kind, it)| Some((kind, it.length.biggest.as_ref()?)))
-    {
+    for (kind, sizes) in &types.0 {
+        let Some((length, key)) = &sizes.length.biggest else { continue };
         say!("{kind:<10} {} has {}", shown(key), length_of(kind, *length));
     }
     if count > 0 {
@@ -78,7 +77,8 @@ fn length_of(kind: &str, length: u64) -> String {
 }
 
 fn print_distributions(sizes: &Histogram<u64>, names: &[Tally]) {
-    let (count, mut below) = (sizes.len(), 0);
+    let count = sizes.len();
+    let mut below = 0;
     say!("\nKey size Percentile Total keys\n-------- ---------- -----------");
     for step in sizes.iter_quantiles(1).filter(|step| step.count_since_last_iteration() > 0) {
         below += step.count_since_last_iteration();
@@ -106,14 +106,16 @@ fn print_types(types: &ByType<Sizes>, all: u64) {
     say!("\nType        Total keys  Keys % Tot size Avg size  Total length/card Avg ln/card");
     say!("--------- ------------ ------- -------- -------- ------------------ -----------");
     for (kind, Sizes { memory, length }) in types.0.iter().filter(|(_, it)| it.memory.count > 0) {
-        let (count, share) = (memory.count, 100.0 * ratio(memory.count, all));
+        let count = memory.count;
+        let share = 100.0 * ratio(memory.count, all);
         let average = if kind == "string" {
             human(length.sum / count)
         } else {
             format!("{:.2}", ratio(length.sum, count))
         };
-        let (total, each, lengths) =
-            (human(memory.sum), human(memory.sum / count), length_of(kind, length.sum));
+        let total = human(memory.sum);
+        let each = human(memory.sum / count);
+        let lengths = length_of(kind, length.sum);
         say!("{kind:<10} {count:11} {share:6.2}% {total:>8} {each:>8} {lengths:>18} {average:>11}");
     }
 }

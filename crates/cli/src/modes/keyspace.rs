@@ -10,7 +10,7 @@ use crate::target::Target;
 use crate::words::Word;
 use crate::{interrupt, out, warn};
 
-/// Keys per step of a scan. The peers take 10, which costs a round trip for each.
+/// Keys per SCAN call. redis-cli and valkey-cli use 10, which costs many round trips.
 const COUNT: u32 = 1000;
 
 /// `target` alone, or the primaries of its cluster.
@@ -38,7 +38,7 @@ pub(crate) fn is_cluster(connection: &mut Connection) -> Result<bool> {
 pub(super) struct Walk<'a> {
     options: &'a Options,
     connections: Vec<Connection>,
-    /// Keys in the database when the walk began; 0 if they were not counted.
+    /// Number of keys in the database when the scan began; 0 if they were not counted.
     pub(super) total: u64,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Walk<'a> {
         Ok(Walk { options, connections, total: 0 })
     }
 
-    /// Prepares a walk that shows its progress, and that Ctrl-C ends early.
+    /// Prepares a scan that shows its progress, and that Ctrl-C ends early.
     pub(super) fn counted(options: &'a Options) -> Result<Walk<'a>> {
         let mut walk = Walk::open(options)?;
         for connection in &mut walk.connections {
@@ -82,8 +82,8 @@ impl<'a> Walk<'a> {
         for connection in &mut self.connections {
             let mut cursor = self.options.cursor;
             for step in 1.. {
-                let keys;
-                (cursor, keys) = connection.scan(cursor, pattern.as_deref(), count)?;
+                let (next, keys) = connection.scan(cursor, pattern.as_deref(), count)?;
+                cursor = next;
                 bar.inc(keys.len() as u64);
                 visit(connection, keys, &bar)?;
                 if cursor == 0 {
@@ -104,16 +104,16 @@ impl<'a> Walk<'a> {
 pub(super) fn list(options: &Options) -> Result<()> {
     let style = &options.style;
     Walk::open(options)?.run(|_, keys, _| {
-        let shown = |key: Word| {
+        let mut lines = Vec::new();
+        for key in keys {
             if style.format == Format::Standard {
-                quote(&key, style.shows_text).into()
+                lines.extend(quote(&key, style.shows_text).bytes());
             } else {
-                key
+                lines.extend(key);
             }
-        };
-        out::write(&Vec::from_iter(
-            keys.into_iter().flat_map(|key| shown(key).into_iter().chain(*b"\n")),
-        ));
+            lines.push(b'\n');
+        }
+        out::write(&lines);
         Ok(())
     })
 }

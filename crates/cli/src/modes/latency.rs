@@ -25,16 +25,22 @@ fn interval(options: &Options, default_seconds: u64) -> Duration {
 
 /// `--latency` and `--latency-history`. Times are in milliseconds.
 pub(super) fn summary(options: &Options) -> Result<()> {
-    let (format, has_history) = (options.style.format, options.mode == Mode::LatencyHistory);
+    let format = options.style.format;
+    let has_history = options.mode == Mode::LatencyHistory;
     let period = interval(options, if has_history { 15 } else { 1 });
     let mut connection = options.target.connect()?;
     loop {
-        let (started, mut least, mut most, mut sum) = (Instant::now(), u128::MAX, 0, 0.0);
+        let started = Instant::now();
+        let mut least = u128::MAX;
+        let mut most = 0;
+        let mut sum = 0.0;
         for count in 1u64.. {
             let time = ping(&mut connection)?;
-            (least, most) = (least.min(time.as_millis()), most.max(time.as_millis()));
+            least = least.min(time.as_millis());
+            most = most.max(time.as_millis());
             sum += time.as_secs_f64() * 1000.0;
-            let (average, is_over) = (sum / count as f64, started.elapsed() > period);
+            let average = sum / count as f64;
+            let is_over = started.elapsed() > period;
             let line = match format {
                 Format::Standard => format!(
                     "\x1b[0G\x1b[2Kmin: {least}, max: {most}, avg: {average:.2} ({count} samples)"
@@ -58,7 +64,8 @@ pub(super) fn summary(options: &Options) -> Result<()> {
     }
 }
 
-/// The columns of the spectrum: a mark, and the upper bound in microseconds.
+/// The columns of the latency spectrum: each is a symbol followed by its upper bound in
+/// microseconds.
 const COLUMNS: &str = ".10 -125 *250 #500 11000 22000 33000 44000 55000 66000 77000 88000 99000 A10000 B20000 \
     C30000 D40000 E50000 F100000 G200000 H300000 I400000 J500000 K1000000 L2000000 M4000000 N8000000 \
     O16000000 P30000000 Q60000000";
@@ -84,7 +91,8 @@ pub(super) fn spectrum(options: &Options) -> Result<()> {
             let scale = palette.iter().map(|color| format!("\x1b[48;5;{color}m "));
             out::styled(&format!("From none to all: {}\x1b[0m\n", String::from_iter(scale)));
         }
-        let (started, mut counts) = (Instant::now(), vec![0usize; columns.len()]);
+        let started = Instant::now();
+        let mut counts = vec![0usize; columns.len()];
         while started.elapsed() < interval(options, 1) {
             let time = ping(&mut connection)?.as_micros();
             counts[columns.partition_point(|(_, bound)| *bound < time)] += 1;
@@ -103,7 +111,9 @@ pub(super) fn spectrum(options: &Options) -> Result<()> {
 /// `--intrinsic-latency`: the longest time that a tiny computation takes.
 pub(super) fn intrinsic(time: Duration) {
     interrupt::catch();
-    let (started, mut longest_us, mut runs) = (Instant::now(), 0, 0u64);
+    let started = Instant::now();
+    let mut longest_us = 0;
+    let mut runs = 0u64;
     let mut before = started;
     while runs == 0 || (before - started < time && !interrupt::is_pending()) {
         std::hint::black_box(
@@ -114,7 +124,8 @@ pub(super) fn intrinsic(time: Duration) {
             longest_us = run_us;
             say!("Max latency so far: {longest_us} microseconds.");
         }
-        (before, runs) = (Instant::now(), runs + 1);
+        before = Instant::now();
+        runs += 1;
     }
     let average_us = started.elapsed().as_secs_f64() * 1e6 / runs as f64;
     let average =

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::say;
 use crate::words::{Word, text};
 
-/// The end of each name, and the program behind it.
+/// The suffix of each link's name, and the Ochre program that the link points to.
 const PROGRAMS: [(&str, &str); 6] = [
     ("server", "ochre-server"),
     ("sentinel", "ochre-server"),

@@ -59,18 +59,19 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
 }
 
-/// Checks lines of a typed text and its hint, for the peers' tests.
+/// Checks a file of inputs and their expected hints, for the test suites of Redis and Valkey.
 fn test_hints(file: &[u8]) -> Result<()> {
-    let (mut table, mut passed, mut failed) = (OCHRE.clone(), 0, 0);
+    let mut table = OCHRE.clone();
+    let mut passed = 0;
+    let mut failed = 0;
     if *FLAVOR == Flavor::Valkey {
         table.fit_valkey();
     }
     for line in file.split(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"#")) {
         let mut words =
             spans(line).into_iter().map(|span| span.word(line, true).map(|word| text(&word)));
-        let (Some(Some(typed)), Some(Some(expected))) = (words.next(), words.next()) else {
-            continue;
-        };
+        let Some(typed) = words.next().flatten() else { continue };
+        let Some(expected) = words.next().flatten() else { continue };
         let hint = hints::hint(&table, &typed);
         if hint == expected.trim_end() {
             passed += 1;
@@ -87,7 +88,7 @@ fn test_hints(file: &[u8]) -> Result<()> {
     if failed == 0 { Ok(()) } else { Err(crate::Reported.into()) }
 }
 
-/// A number of bytes as the peers print it, such as `12B` or `1.50M`.
+/// Formats a number of bytes as redis-cli does, such as `12B` or `1.50M`.
 fn human(bytes: u64) -> String {
     let Some(power @ 1..) = bytes.checked_ilog(1024) else { return format!("{bytes}B") };
     let power = power.min(3);

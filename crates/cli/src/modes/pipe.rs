@@ -57,16 +57,15 @@ impl Counts {
 }
 
 pub(super) fn run(options: &Options) -> Result<()> {
-    let (mut client, mut counts) = (options.target.connect()?.client, Counts::default());
+    let mut client = options.target.connect()?.client;
+    let mut counts = Counts::default();
     let size = rustix::fs::fstat(io::stdin()).map_or(0, |file| file.st_size.unsigned_abs());
     let bar =
         if size > 0 { out::progress(size, "bytes") } else { indicatif::ProgressBar::hidden() };
     let mut block = vec![0; BLOCK];
     while let count @ 1.. = io::stdin().read(&mut block).context("Error reading from stdin")? {
-        counts
-            .until_writable(&mut client)
-            .and_then(|()| client.send(&block[..count]))
-            .map_err(broken)?;
+        counts.until_writable(&mut client).map_err(broken)?;
+        client.send(&block[..count]).map_err(broken)?;
         bar.inc(count as u64);
     }
     drop(bar);
@@ -74,19 +73,22 @@ pub(super) fn run(options: &Options) -> Result<()> {
     // The line end completes an inline command at the end of the input.
     let mut echo = b"\r\n".to_vec();
     push_command(&mut echo, &["ECHO", &mark]);
-    counts.until_writable(&mut client).and_then(|()| client.send(&echo)).map_err(broken)?;
+    counts.until_writable(&mut client).map_err(broken)?;
+    client.send(&echo).map_err(broken)?;
     say!("All data transferred. Waiting for the last reply...");
     let limit = Some(options.pipe_timeout).filter(|limit| !limit.is_zero());
     loop {
         match client.reply(limit.unwrap_or(Duration::from_secs(3600))).map_err(broken)? {
             Some(Value::Bulk(text)) if text == mark.as_bytes() => {
-                break say!("Last reply received from server.");
+                say!("Last reply received from server.");
+                break;
             }
             Some(reply) => counts.add(&reply),
             None if limit.is_none() => {}
             None => {
                 counts.errors += 1;
-                break warn!("No replies for {} seconds: exiting.", options.pipe_timeout.as_secs());
+                warn!("No replies for {} seconds: exiting.", options.pipe_timeout.as_secs());
+                break;
             }
         }
     }

@@ -16,7 +16,8 @@ use crate::say;
 
 const POLL: Duration = Duration::from_millis(200);
 
-/// The longest time between the deletions of one mistake on the nodes of a cluster, in seconds.
+/// Maximum time between deletions on different cluster nodes that count as one incident, in
+/// seconds.
 const SPREAD_S: i64 = 60;
 
 /// The latest deletion that `which` names.
@@ -30,53 +31,41 @@ fn choose<'a>(deletions: &'a [Record], which: &str) -> Option<&'a Record> {
 
 /// The time of the latest deletion that `which` names on any primary. Fails unless all answer.
 fn latest_in_cluster(options: &Options, which: &str) -> Result<Option<i64>> {
-    primaries(&options.target)?.iter().try_fold(None, |latest, primary| {
+    let mut latest = None;
+    for primary in primaries(&options.target)? {
         let deletions = Record::list(&mut primary.connect()?, &["RECOVER", "LIST"])?;
-        Ok(latest.max(choose(&deletions, which).map(|it| it.number("time"))))
-    })
+        latest = latest.max(choose(&deletions, which).map(|deletion| deletion.number("time")));
+    }
+    Ok(latest)
 }
 
 pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
-    let in_cluster = which.filter(|_| options.follows_redirects);
-    let latest_s = in_cluster.map(|it| latest_in_cluster(options, it)).transpose()?.flatten();
+    let latest_s = match which {
+        Some(which) if options.follows_redirects => latest_in_cluster(options, which)?,
+        _ => None,
+    };
     each_server(options, |target| {
         let connection = &mut target.connect()?;
         let deletions = Record::list(connection, &["RECOVER", "LIST"])?;
         let ago = ago(connection)?;
-        let describe = |it: &Record| {
-            say!("{}  {}, {}{}", it.number("id"), it.text("text"), ago(it.number("time")), it.by());
-            match &*it.text("source") {
-                "aof" => say!("    The AOF has each key as it was at the deletion."),
-                "interrupted-aof" => {
-                    say!("    The AOF has been off since, so keys deleted later may return too.");
-                }
-                "snapshot" => say!(
-                    "    Only the snapshot from {} is held. Its values are that old.",
-                    ago(it.number("as-of"))
-                ),
-                _ => say!("    No files are held: the AOF was off, or the hold has ended."),
-            }
-            let job = Record(it.get("job").cloned().unwrap_or(Value::Null));
-            if job.text("kind") == "restore" {
-                let (state, keys) = (job.text("state"), job.number("restored"));
-                say!("    Its last recovery is {state}, with {keys} keys restored.");
-            }
-        };
         let Some(which) = which else {
-            deletions.iter().for_each(describe);
+            for deletion in &deletions {
+                describe(deletion, &ago);
+            }
             if deletions.is_empty() {
                 say!("No mass deletion is known.");
             }
             return Ok(());
         };
         let deletion = choose(&deletions, which);
+        // An older deletion on this node was another event, and must not be undone with this one.
         if latest_s.is_some_and(|at| deletion.is_none_or(|it| it.number("time") < at - SPREAD_S)) {
             say!("This node had no such deletion at that time.");
             return Ok(());
         }
         let deletion = deletion
             .with_context(|| format!("No deletion matches {which}. --recover alone lists them."))?;
-        describe(deletion);
+        describe(deletion, &ago);
         let is_doubtful = matches!(&*deletion.text("source"), "snapshot" | "interrupted-aof");
         ensure!(
             !is_doubtful || options.accepts_inexact || options.is_dry_run,
@@ -85,6 +74,34 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
         let job = await_job(connection, deletion.number("id"), options.is_dry_run)?;
         report(&job, options.is_dry_run)
     })
+}
+
+/// Prints a deletion, and the source from which it can be undone.
+fn describe(deletion: &Record, ago: &impl Fn(i64) -> String) {
+    say!(
+        "{}  {}, {}{}",
+        deletion.number("id"),
+        deletion.text("text"),
+        ago(deletion.number("time")),
+        deletion.by()
+    );
+    match &*deletion.text("source") {
+        "aof" => say!("    The AOF has each key as it was at the deletion."),
+        "interrupted-aof" => {
+            say!("    The AOF has been off since, so keys deleted later may return too.");
+        }
+        "snapshot" => say!(
+            "    Only the snapshot from {} is held. Its values are that old.",
+            ago(deletion.number("as-of"))
+        ),
+        _ => say!("    No files are held: the AOF was off, or the hold has ended."),
+    }
+    let job = Record(deletion.get("job").cloned().unwrap_or(Value::Null));
+    if job.text("kind") == "restore" {
+        let state = job.text("state");
+        let keys = job.number("restored");
+        say!("    Its last recovery is {state}, with {keys} keys restored.");
+    }
 }
 
 fn await_job(connection: &mut Connection, id: i64, is_preview: bool) -> Result<Record> {
@@ -107,7 +124,8 @@ fn await_job(connection: &mut Connection, id: i64, is_preview: bool) -> Result<R
 }
 
 fn report(job: &Record, is_preview: bool) -> Result<()> {
-    let (restored, kept) = (job.number("restored"), job.number("kept"));
+    let restored = job.number("restored");
+    let kept = job.number("kept");
     let verb = if is_preview { "Would restore" } else { "Restored" };
     say!("{verb} {restored} keys. Left alone, because they have been written since: {kept}.");
     for pattern in job.get("patterns").and_then(Value::items).unwrap_or_default() {

@@ -16,7 +16,8 @@ use crate::{say, warn};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// With `-c`, the numbers are sums over all primaries. A server that restarts is waited for.
+/// Runs `--stat`. With `-c`, the numbers are sums over all primaries.
+/// A server that restarts is waited for.
 pub(super) fn run(options: &Options) -> Result<()> {
     let targets = if options.follows_redirects {
         primaries(&options.target)?
@@ -62,7 +63,8 @@ fn print_line(infos: &[Info], last_requests: &mut Option<u64>) {
         &mut databases.filter_map(|(_, value)| value.strip_prefix("keys=")?.split(',').next()),
     );
     let requests = sum("total_commands_processed");
-    let new = requests.saturating_sub(last_requests.replace(requests).unwrap_or(requests));
+    let new = requests.saturating_sub(last_requests.unwrap_or(requests));
+    *last_requests = Some(requests);
     let children = [
         ("rdb_bgsave_in_progress", "SAVE"),
         ("aof_rewrite_in_progress", "AOF"),
@@ -70,17 +72,18 @@ fn print_line(infos: &[Info], last_requests: &mut Option<u64>) {
     ];
     let children =
         Vec::from_iter(children.iter().filter(|(field, _)| sum(field) > 0).map(|(_, name)| *name));
-    let (memory, clients, blocked) =
-        (human(sum("used_memory")), sum("connected_clients"), sum("blocked_clients"));
-    let (requests, connections) =
-        (format!("{requests} (+{new})"), sum("total_connections_received"));
+    let memory = human(sum("used_memory"));
+    let clients = sum("connected_clients");
+    let blocked = sum("blocked_clients");
+    let requests = format!("{requests} (+{new})");
+    let connections = sum("total_connections_received");
     say!(
         "{keys:<11}{memory:<8} {clients:<8}{blocked:<8}{requests:<19} {connections:<12}{}",
         children.join("+")
     );
 }
 
-/// A fifth of the keys gets about four fifths of the requests.
+/// Runs `--lru-test`. A fifth of the keys gets about four fifths of the requests.
 pub(super) fn lru_test(options: &Options, keys: u64) -> Result<()> {
     const BATCH: usize = 250;
     ensure!(keys > 0, "--lru-test needs at least one key");
@@ -89,7 +92,9 @@ pub(super) fn lru_test(options: &Options, keys: u64) -> Result<()> {
     let mut key =
         || format!("lru:{}", 1 + (keys as f64 * (1.0 - rng.unit_f64().powf(1.0 / 7.2))) as u64);
     loop {
-        let (started, mut hits, mut gets) = (Instant::now(), 0, 0);
+        let started = Instant::now();
+        let mut hits = 0;
+        let mut gets = 0;
         while started.elapsed() < SECOND {
             let mut replies =
                 connection.pipeline((0..BATCH).map(|_| ["SET".into(), key(), "value".into()]))?;
@@ -101,7 +106,8 @@ pub(super) fn lru_test(options: &Options, keys: u64) -> Result<()> {
                 anyhow::bail!("Error: {}", text(error));
             }
         }
-        let (misses, share) = (gets - hits, 100.0 * ratio(hits, gets));
+        let misses = gets - hits;
+        let share = 100.0 * ratio(hits, gets);
         say!(
             "{gets} Gets/sec | Hits: {hits} ({share:.2}%) | Misses: {misses} ({:.2}%)",
             100.0 - share

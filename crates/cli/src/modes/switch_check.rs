@@ -80,7 +80,9 @@ pub(super) fn run(options: &Options, server: &str) -> Result<()> {
     ] {
         if !lines.is_empty() {
             say!("\n{title}:");
-            lines.iter().for_each(|line| say!("  - {line}"));
+            for line in lines {
+                say!("  - {line}");
+            }
         }
     }
     let is_fine = problems.is_empty() && unchecked.is_empty();
@@ -153,7 +155,8 @@ fn lacking<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
             |name: &str| name.strip_prefix(prefix).is_some_and(|it| letters(it) == letters(word));
         OCHRE.directives.iter().find(|(name, _)| is_it(name)).map(|(_, directive)| directive)
     };
-    let (mut words, mut lacking) = (words.iter().peekable(), Vec::new());
+    let mut words = words.iter().peekable();
+    let mut lacking = Vec::new();
     while let Some(name) = words.next() {
         let value = words.next_if(|next| find(next).is_none());
         if !find(name).is_some_and(|it| it.missing.is_empty() || value == Some(&it.default)) {
@@ -173,7 +176,8 @@ fn arguments_of_modules_are_known_by_their_directives() {
 fn configuration(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
     let mut unknown = BTreeSet::new();
     for (name, value) in pairs(&connection.ask_line("CONFIG GET *")?) {
-        let (name, value) = (string(name), string(value));
+        let name = string(name);
+        let value = string(value);
         let size = parse_memory(value.as_bytes());
         let is = |default: &str| {
             default.eq_ignore_ascii_case(&value)
@@ -200,7 +204,10 @@ fn configuration(connection: &mut Connection, _: &Target, findings: &mut Finding
 /// Whether Ochre has a command, by a name such as `config|get`.
 fn has_command(name: &str) -> bool {
     // The table has no rows for the subcommands of modules.
-    let name = name.split_once('|').map(|it| it.0).filter(|it| it.contains('.')).unwrap_or(name);
+    let name = match name.split_once('|') {
+        Some((container, _)) if container.contains('.') => container,
+        _ => name,
+    };
     name != "script|debug" && OCHRE.commands.contains_key(&name.replace('|', " "))
 }
 
@@ -251,14 +258,12 @@ fn types(connection: &mut Connection, target: &Target, findings: &mut Findings) 
         while cursor != Some(0) {
             let (next, keys) = connection.scan(cursor.unwrap_or(0), None, 1000)?;
             bar.inc(keys.len() as u64);
-            for (key, kind) in with_types(connection, keys)?
-                .into_iter()
-                .filter(|(_, kind)| measure_of(kind).is_none())
-            {
-                foreign
-                    .entry(kind)
-                    .or_insert_with(|| (0, format!("{} in database {db}", quote(&key, false))))
-                    .0 += 1;
+            for (key, kind) in with_types(connection, keys)? {
+                if measure_of(&kind).is_none() {
+                    let example = || format!("{} in database {db}", quote(&key, false));
+                    let (count, _) = foreign.entry(kind).or_insert_with(|| (0, example()));
+                    *count += 1;
+                }
             }
             cursor = Some(next);
         }

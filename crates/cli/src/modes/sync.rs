@@ -22,11 +22,13 @@ enum End {
     Mark(Vec<u8>),
 }
 
-/// Returns whether the server has accepted the setting.
+/// Sends REPLCONF. Returns whether the server has accepted the setting.
 fn configure(connection: &mut Connection, name: &str, value: &str) -> Result<bool> {
     warn!("sending REPLCONF {name} {value}");
     let reply = connection.call(&["REPLCONF", name, value])?;
-    reply.error().into_iter().for_each(|error| warn!("REPLCONF {name} error: {}", text(error)));
+    if let Some(error) = reply.error() {
+        warn!("REPLCONF {name} error: {}", text(error));
+    }
     Ok(reply.error().is_none())
 }
 
@@ -93,7 +95,8 @@ pub(crate) fn download(target: &Target, path: &Path, functions_only: bool) -> Re
             "Failed requesting functions only RDB from server, aborting"
         );
     }
-    let (end, name) = (begin(&mut connection)?, path.display());
+    let end = begin(&mut connection)?;
+    let name = path.display();
     let bar = match end {
         End::Length(length) => {
             warn!("SYNC sent to master, writing {length} bytes to '{name}'");
@@ -142,7 +145,9 @@ fn save(path: &Path, write: impl FnOnce(&mut File) -> Result<u64>) -> Result<u64
     }
     let partial = path.with_added_extension("partial");
     let mut file = open(&partial)?;
-    existing.map_or(Ok(()), |old| file.set_permissions(old.permissions()))?;
+    if let Some(old) = existing {
+        file.set_permissions(old.permissions())?;
+    }
     let saved = write(&mut file).and_then(|length| {
         file.sync_all()
             .and_then(|()| fs::rename(&partial, path))

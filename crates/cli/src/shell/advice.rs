@@ -7,7 +7,7 @@ use crate::connection::string;
 use crate::hints;
 use crate::words::{Word, text};
 
-/// A part of an error, and what to do about it.
+/// Fragments of error replies, each with advice for the user.
 const ADVICE: &[(&str, &str)] = &[
     ("NOAUTH", "Log in with AUTH [user] password, or start the client with --askpass."),
     (
@@ -68,13 +68,7 @@ pub(super) fn advise(shell: &mut Shell, command: &[Word], error: &str) -> Option
     let found = shell.table.find(command);
     let name = found.map(|(_, count)| text(&command[..count].join(&b' ')).to_uppercase());
     if error.starts_with("WRONGTYPE") {
-        let kinds = keys_of(&shell.table, command).into_iter().take(3).filter_map(|key| {
-            let kind =
-                string(&shell.side.with(&shell.session, |it| it.ask(&[&b"TYPE"[..], key])).ok()?);
-            let (_, readers) = READERS.iter().find(|(name, _)| *name == kind)?;
-            Some(format!("{} is a {kind}; use {readers}.", typed(key, shell.style.shows_text)))
-        });
-        Some(Vec::from_iter(kinds).join(" ")).filter(|line| !line.is_empty())
+        describe_types(shell, command)
     } else if error.starts_with("NOPERM") {
         let rule = match keys_of(&shell.table, command).first() {
             _ if error.contains("' command") => {
@@ -90,13 +84,7 @@ pub(super) fn advise(shell: &mut Shell, command: &[Word], error: &str) -> Option
         || error.starts_with("ERR unknown subcommand")
     {
         let count = if error.contains("subcommand") { 2 } else { 1 };
-        let typed = text(&command.get(..count)?.join(&b' ')).to_lowercase();
-        let names = shell.table.commands.keys().filter(|name| **name != typed && typed.len() < 64);
-        let (_, nearest) = names
-            .map(|name| (distance(name, &typed), name))
-            .min()
-            .filter(|(steps, _)| *steps <= 2)?;
-        Some(format!("Did you mean {}?", nearest.to_uppercase()))
+        suggest_command(shell, command.get(..count)?)
     } else if ["ERR wrong number", "ERR syntax", "ERR value is not"]
         .iter()
         .any(|start| error.starts_with(start))
@@ -108,6 +96,32 @@ pub(super) fn advise(shell: &mut Shell, command: &[Word], error: &str) -> Option
             .find(|(start, _)| error.starts_with(start))
             .map(|(_, advice)| (*advice).to_owned())
     }
+}
+
+/// Names the types of a command's first keys, and the commands that read them.
+fn describe_types(shell: &mut Shell, command: &[Word]) -> Option<String> {
+    let mut sentences = Vec::new();
+    for key in keys_of(&shell.table, command).into_iter().take(3) {
+        let reply = shell.side.with(&shell.session, |side| side.ask(&[&b"TYPE"[..], key]));
+        let Ok(reply) = reply else { continue };
+        let kind = string(&reply);
+        if let Some((_, readers)) = READERS.iter().find(|(name, _)| *name == kind) {
+            let key = typed(key, shell.style.shows_text);
+            sentences.push(format!("{key} is a {kind}; use {readers}."));
+        }
+    }
+    if sentences.is_empty() { None } else { Some(sentences.join(" ")) }
+}
+
+/// Suggests the command that is nearest to an unknown name, within two edits.
+fn suggest_command(shell: &Shell, name: &[Word]) -> Option<String> {
+    let typed = text(&name.join(&b' ')).to_lowercase();
+    if typed.len() >= 64 {
+        return None;
+    }
+    let others = shell.table.commands.keys().filter(|name| **name != typed);
+    let (edits, nearest) = others.map(|name| (distance(name, &typed), name)).min()?;
+    (edits <= 2).then(|| format!("Did you mean {}?", nearest.to_uppercase()))
 }
 
 /// The Levenshtein distance.

@@ -15,10 +15,11 @@ use crate::session::{Observer, Session};
 use crate::words::{Word, begins};
 use crate::{interrupt, warn};
 
-/// The clock appears after this time.
+/// Time without a reply after which the elapsed time is shown.
 const SLOW: Duration = Duration::from_millis(500);
 
-/// A server reads a kill only after `busy-reply-threshold`, which is 5 s by default.
+/// Time limit for the reply to a kill command. A busy server reads it only after
+/// `busy-reply-threshold`, 5 s by default.
 const KILL_PATIENCE: Duration = Duration::from_secs(10);
 
 const ERASE_LINE: &str = "\r\x1b[K";
@@ -29,7 +30,7 @@ pub(super) struct Waiter<'a> {
     command: &'a [Word],
     /// The connection's id, until a redirection replaces the connection.
     id: Option<&'a String>,
-    /// Keeps typed keys and `^C` out of the clock's line.
+    /// The terminal mode that keeps keystrokes and `^C` out of the elapsed-time display.
     quiet: Option<TerminalMode>,
 }
 
@@ -43,7 +44,8 @@ impl<'a> Waiter<'a> {
         Waiter { messages, side, command, id, quiet: TerminalMode::without(LocalModes::ECHO) }
     }
 
-    /// Removes the clock. Returns the output for what came before the reply.
+    /// Erases the elapsed-time display. Returns the output for messages that arrived before the
+    /// reply.
     pub(super) fn finish(self) -> Vec<u8> {
         out::styled(ERASE_LINE);
         drop(self.quiet);
@@ -64,11 +66,15 @@ impl<'a> Waiter<'a> {
                 == Some(b'y')
             {
                 // The script's reply follows, or the user can press Ctrl-C again.
-                let killed = self.side.with(session, |it| {
-                    let usual = it.patience.replace(KILL_PATIENCE);
-                    it.ask_line(kill).map(|_| it.patience = usual)
+                let killed = self.side.with(session, |connection| {
+                    let usual = connection.patience.replace(KILL_PATIENCE);
+                    connection.ask_line(kill)?;
+                    connection.patience = usual;
+                    Ok(())
                 });
-                killed.unwrap_or_else(|error| warn!("{error:#}"));
+                if let Err(error) = killed {
+                    warn!("{error:#}");
+                }
                 return Ok(());
             }
         } else if let Some(id) = self.id {

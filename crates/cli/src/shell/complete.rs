@@ -49,8 +49,8 @@ impl Completer for Shared {
         let current = &line[line_start..];
         let open = spans(current.as_bytes()).pop().filter(|span| span.range.end == current.len());
         let start = open.map_or(current.len(), |span| span.range.start);
-        let (words, prefix) =
-            (finished_words(current), current[start..].trim_start_matches(['"', '\'']));
+        let words = finished_words(current);
+        let prefix = current[start..].trim_start_matches(['"', '\'']);
         let mut shell = self.lock();
         let mut found = shell.words(&words, prefix);
         if expects_key(&shell.table, &words) || (words.len() == 1 && begins(&words, ":peek")) {
@@ -129,14 +129,19 @@ impl Shell {
         if self.settings.skips_keys {
             return keys;
         }
-        let escaped = prefix
-            .iter()
-            .flat_map(|byte| b"*?[]\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]));
-        let pattern = Vec::from_iter(escaped.chain(*b"*"));
+        let mut pattern = Vec::new();
+        for byte in prefix {
+            if b"*?[]\\".contains(byte) {
+                pattern.push(b'\\');
+            }
+            pattern.push(*byte);
+        }
+        pattern.push(b'*');
         let mut found = Vec::new();
         // Without a server or the right to SCAN, the earlier keys are all there is.
         drop(self.side.with(&self.session, |connection| {
-            let (started, mut cursor) = (Instant::now(), None);
+            let started = Instant::now();
+            let mut cursor = None;
             while cursor != Some(0) && started.elapsed() < SCAN_MAX && found.len() < KEYS_MAX {
                 let (next, some) = connection.scan(cursor.unwrap_or(0), Some(&pattern), 1000)?;
                 found

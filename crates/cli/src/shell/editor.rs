@@ -57,7 +57,8 @@ pub(super) struct Prompt {
 
 impl Prompt {
     pub(super) fn of(shell: &Shell) -> Prompt {
-        let (session, label) = (&shell.session, &shell.settings.label);
+        let session = &shell.session;
+        let label = &shell.settings.label;
         let mut text = if session.connection.is_some() {
             session.target.address()
         } else {
@@ -122,17 +123,19 @@ impl Hinter for Shared {
         has_colors: bool,
         _: &str,
     ) -> String {
-        let (shell, line) = (self.lock(), lines(input).pop().unwrap_or_default());
+        let shell = self.lock();
+        let line = lines(input).pop().unwrap_or_default();
         if shell.settings.hides_hints || position < input.len() {
             return String::new();
         }
         // The last word counts as finished, if it fits.
-        let (ended, gap) = (format!("{line} "), if line.ends_with(' ') { "" } else { " " });
+        let ended = format!("{line} ");
+        let gap = if line.ends_with(' ') { "" } else { " " };
         let hint = hints::balanced(&hints::hint(&shell.table, &ended));
         dimmed(if hint.is_empty() { hint } else { format!("{gap}{hint}") }, has_colors)
     }
 
-    /// A hint is syntax, so no key inserts it.
+    /// Returns no completion: a hint only shows syntax, and is never inserted.
     fn complete_hint(&self) -> String {
         String::new()
     }
@@ -142,20 +145,26 @@ impl Hinter for Shared {
     }
 }
 
-/// Underlines the first finished word that the command's syntax has no place for.
+/// The position of the first finished word that does not fit the command's syntax.
+fn misplaced_word(shell: &Shell, input: &str) -> Option<std::ops::Range<usize>> {
+    let words = finished_words(input);
+    let (command, count) = shell.table.find(&words)?;
+    if command.arguments.is_empty() || input.contains('\n') {
+        return None;
+    }
+    let fitting = count + sequence(&command.arguments, &words[count..]).used;
+    // A bar begins a shell command.
+    if words.get(fitting)? == b"|" {
+        return None;
+    }
+    Some(spans(input.as_bytes()).into_iter().nth(fitting)?.range)
+}
+
+/// Underlines the first word that does not fit.
 impl Highlighter for Shared {
     fn highlight(&self, input: &str, _: usize) -> StyledText {
-        let (shell, words) = (self.lock(), finished_words(input));
-        let known = shell
-            .table
-            .find(&words)
-            .filter(|(it, _)| !it.arguments.is_empty() && !input.contains('\n'));
-        let fitting = known
-            .map(|(command, count)| count + sequence(&command.arguments, &words[count..]).used);
-        let wrong = fitting.filter(|at| words.get(*at).is_some_and(|word| word != b"|"));
-        let wrong = wrong
-            .and_then(|at| spans(input.as_bytes()).into_iter().nth(at))
-            .map_or(0..0, |span| span.range);
+        let shell = self.lock();
+        let wrong = misplaced_word(&shell, input).unwrap_or(0..0);
         let mut styled = StyledText::new();
         styled.push((Style::new(), input[..wrong.start].to_owned()));
         styled.push((Color::Red.underline(), input[wrong.clone()].to_owned()));

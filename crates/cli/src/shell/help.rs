@@ -33,7 +33,8 @@ pub(crate) fn is_request(command: &[Word]) -> bool {
     begins(command, "help") || begins(command, "?")
 }
 
-/// Prints help where there is no shell. The peers use colours and CRLF there, too.
+/// Prints help outside the interactive shell. redis-cli and valkey-cli use colours and CRLF there,
+/// too.
 pub(crate) fn print(table: &Table, topic: &[Word]) {
     out::styled(&text(table, topic, true).replace('\n', "\r\n"));
 }
@@ -52,26 +53,19 @@ pub(super) fn text(table: &Table, topic: &[Word], has_colors: bool) -> String {
     let mut help = String::new();
     for (name, command) in &table.commands {
         let is_in_group = topic.strip_prefix('@') == Some(&command.group);
-        if is_in_group
-            || name
-                .strip_prefix(&topic)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
-        {
+        let is_named =
+            name.strip_prefix(&topic).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
+        if is_in_group || is_named {
             help += &format!(
                 "\n  {} {}\n",
                 paint(1, &name.to_uppercase()),
                 paint(90, &hints::syntax(&command.arguments))
             );
-            let facts = [
-                ("summary:", &command.summary),
-                ("since:", &command.since),
-                ("group:", &command.group),
-            ];
-            help.extend(
-                facts[..3 - usize::from(is_in_group)]
-                    .iter()
-                    .map(|(title, fact)| format!("  {} {fact}\n", paint(33, title))),
-            );
+            help += &format!("  {} {}\n", paint(33, "summary:"), command.summary);
+            help += &format!("  {} {}\n", paint(33, "since:"), command.since);
+            if !is_in_group {
+                help += &format!("  {} {}\n", paint(33, "group:"), command.group);
+            }
         }
     }
     help + "\n"

@@ -24,7 +24,7 @@ const LINE_END: &str = "<\\n>";
 pub(super) struct History {
     /// The editor's own history, without a file.
     memory: FileBackedHistory,
-    /// `None` after a failure to write.
+    /// The path of the history file; `None` after a failed write.
     path: Option<PathBuf>,
     shell: Shared,
 }

@@ -36,14 +36,14 @@ use crate::table::{OCHRE, Table};
 use crate::words::{Word, begins, spans, split, text};
 use crate::{interrupt, out, say, variable, warn};
 
-/// Commands that ask first when they concern more keys than this.
+/// Commands that need the user's confirmation when they affect more than [`MANY_KEYS`] keys.
 const DANGEROUS: [&str; 4] = ["flushall", "flushdb", "shutdown", "keys"];
 const MANY_KEYS: u64 = 10_000;
 
 /// Number of typed keys that completion remembers.
 const SEEN_MAX: usize = 1000;
 
-/// Time limit of the second connection, for connecting and for each reply.
+/// Time limit of the shell's auxiliary connection, for connecting and for each reply.
 const SIDE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Whether input and output are a terminal that can move its cursor.
@@ -89,7 +89,7 @@ struct Settings {
     label: String,
 }
 
-/// The second connection, with the address and database that it belongs to.
+/// The shell's auxiliary connection, with its address and database.
 #[derive(Default)]
 struct Side(Option<((String, i64), Connection)>);
 
@@ -100,22 +100,27 @@ impl Side {
         session: &Session,
         work: impl FnOnce(&mut Connection) -> Result<T>,
     ) -> Result<T> {
-        let place = (session.target.address(), session.target.db);
-        let mut open =
-            self.0.take().filter(|(other, _)| *other == place).map(|(_, connection)| connection);
-        open.take_if(|connection| connection.client.receive(Duration::ZERO).is_err());
-        let mut connection = open.map_or_else(
-            || {
+        let database = (session.target.address(), session.target.db);
+        let mut connection = match self.take_open(&database) {
+            Some(open) => open,
+            None => {
                 let mut target = session.target.clone();
-                (target.resp3, target.timeout, target.patience) =
-                    (false, Some(SIDE_PATIENCE), Some(SIDE_PATIENCE));
-                target.connect()
-            },
-            Ok,
-        )?;
+                target.resp3 = false;
+                target.timeout = Some(SIDE_PATIENCE);
+                target.patience = Some(SIDE_PATIENCE);
+                target.connect()?
+            }
+        };
         let result = work(&mut connection)?;
-        self.0 = Some((place, connection));
+        self.0 = Some((database, connection));
         Ok(result)
+    }
+
+    /// Takes the connection, if it is to this address and database, and still open.
+    fn take_open(&mut self, database: &(String, i64)) -> Option<Connection> {
+        let (own, mut connection) = self.0.take()?;
+        let is_usable = own == *database && connection.client.receive(Duration::ZERO).is_ok();
+        is_usable.then_some(connection)
     }
 }
 
@@ -135,7 +140,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         seen_keys: VecDeque::new(),
         last_time: None,
     };
-    shell.connect().unwrap_or_else(|error| warn!("{error:#}"));
+    if let Err(error) = shell.connect() {
+        warn!("{error:#}");
+    }
     shell.read_preferences();
     let shared = Shared(Arc::new(Mutex::new(shell)));
     let mut editor = editor::new(&shared, has_colors);
@@ -148,17 +155,23 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             Signal::Success(input) => {
                 interrupt::take();
                 // An error ends a paste, because the other lines may rely on this one.
-                let mut results = lines(&input).into_iter().map(|line| shell.run_line(line));
-                match results.find(|result| !matches!(result, Ok(true)) || interrupt::is_pending())
-                {
-                    Some(Ok(false)) => return Ok(()),
-                    Some(Err(error)) => warn!("{error:#}"),
-                    _ => {}
+                for line in lines(&input) {
+                    match shell.run_line(line) {
+                        Ok(true) if interrupt::is_pending() => break,
+                        Ok(true) => {}
+                        Ok(false) => return Ok(()),
+                        Err(error) => {
+                            warn!("{error:#}");
+                            break;
+                        }
+                    }
                 }
             }
             Signal::CtrlC(_) if shell.session.is_subscribed() || shell.session.is_monitoring => {
                 shell.session.disconnect();
-                shell.connect().unwrap_or_else(|error| warn!("{error:#}"));
+                if let Err(error) = shell.connect() {
+                    warn!("{error:#}");
+                }
             }
             Signal::CtrlD => return Ok(()),
             _ => {}
@@ -180,10 +193,15 @@ fn lines(input: &str) -> Vec<&str> {
         .filter(|at| !is_quoted(at))
         .chain([input.len()]);
     let mut start = 0;
-    ends.map(|end| &input[std::mem::replace(&mut start, end + 1)..end]).collect()
+    let mut lines = Vec::new();
+    for end in ends {
+        lines.push(&input[start..end]);
+        start = end + 1;
+    }
+    lines
 }
 
-/// Collects the output for what comes beside the replies.
+/// Collects the output for messages, pushes and redirections.
 struct Messages<'a> {
     style: &'a Style,
     shows_pushes: bool,
@@ -212,7 +230,7 @@ impl Observer for Messages<'_> {
 }
 
 impl Shell {
-    /// Output of the style as text that is safe for the terminal.
+    /// Converts formatted output to text that is safe for the terminal.
     fn safe(&self, output: &[u8]) -> String {
         if self.style.has_colors { text(output) } else { out::harmless(output) }
     }
@@ -226,7 +244,8 @@ impl Shell {
         });
     }
 
-    /// Connects if necessary, and learns who the server is. It may refuse HELLO, and stays usable.
+    /// Connects if necessary, and identifies the server with HELLO. The connection stays usable if
+    /// HELLO is refused.
     fn connect(&mut self) -> Result<()> {
         let address = self.session.target.address();
         if self.session.connection.is_some() && self.server.get("address") == Some(&address) {
@@ -238,7 +257,7 @@ impl Shell {
         let hello = connection.call(&["HELLO", protocol]);
         // In HELLO, Ochre has the name of the peer that it stands in for.
         let is_admitted = hello.as_ref().is_ok_and(|hello| hello.error().is_none());
-        let info = is_admitted.then(|| connection.fields("INFO server").ok()).flatten();
+        let info = if is_admitted { connection.fields("INFO server").ok() } else { None };
         let hello = hello.inspect_err(|_| self.session.disconnect())?;
         self.session.target.resp3 |= matches!(hello, Value::Map(_));
         let known = ["server", "version", "id", "mode", "role"];
@@ -265,13 +284,13 @@ impl Shell {
             .into_iter()
             .find_map(|path| std::fs::read_to_string(path).ok())
             .unwrap_or_default();
-        for words in preferences
-            .lines()
-            .filter_map(|line| split(line.as_bytes()))
-            .filter(|words| begins(words, ":set"))
-        {
-            self.set(&words[1..])
-                .unwrap_or_else(|error| warn!("In the file of preferences: {error:#}"));
+        for line in preferences.lines() {
+            if let Some(words) = split(line.as_bytes())
+                && begins(&words, ":set")
+                && let Err(error) = self.set(&words[1..])
+            {
+                warn!("In the file of preferences: {error:#}");
+            }
         }
     }
 
@@ -291,7 +310,7 @@ impl Shell {
         Ok(())
     }
 
-    /// Returns false to leave the shell.
+    /// Runs one typed line. Returns false to leave the shell.
     fn run_line(&mut self, line: &str) -> Result<bool> {
         let bar = spans(line.as_bytes())
             .into_iter()
@@ -301,7 +320,9 @@ impl Shell {
         let words = split(line.as_bytes())
             .context("Invalid argument(s): a closing quote must end its word")?;
         let (count, command) = repeats(&words).map_err(anyhow::Error::msg)?;
-        pipe.map_or(Ok(()), require_program)?;
+        if let Some(program) = pipe {
+            require_program(program)?;
+        }
         match command {
             [] => {}
             _ if begins(command, "quit") || begins(command, "exit") => return Ok(false),
@@ -326,7 +347,8 @@ impl Shell {
                 self.server.clear();
                 // The old server's login may be wrong here. The user can then type AUTH.
                 self.connect().inspect_err(|_| {
-                    (self.session.target.user, self.session.target.password) = (None, None);
+                    self.session.target.user = None;
+                    self.session.target.password = None;
                 })?;
             }
             [_, topic @ ..] if help::is_request(command) => {
@@ -337,17 +359,23 @@ impl Shell {
                 );
             }
             _ if !self.confirms(command)? => {}
-            _ => (0..count)
-                .take_while(|_| !interrupt::is_pending())
-                .try_for_each(|_| self.run_command(command, pipe))?,
+            _ => {
+                for _ in 0..count {
+                    if interrupt::is_pending() {
+                        break;
+                    }
+                    self.run_command(command, pipe)?;
+                }
+            }
         }
         Ok(true)
     }
 
     /// Asks the server about a command that the table lacks, such as a module's.
     fn learn_commands(&mut self, words: &[Word]) {
-        if let Some(name) =
-            words.first().filter(|name| !name.starts_with(b"@") && self.table.find(words).is_none())
+        if let Some(name) = words.first()
+            && !name.starts_with(b"@")
+            && self.table.find(words).is_none()
             && let Ok(docs) =
                 self.side.with(&self.session, |it| it.call(&[&b"COMMAND"[..], b"DOCS", name]))
         {
@@ -357,10 +385,14 @@ impl Shell {
 
     /// Asks before a command that would remove or list many keys.
     fn confirms(&mut self, command: &[Word]) -> Result<bool> {
-        let name = DANGEROUS.iter().find(|name| begins(command, name));
-        let Some(&name) = name.filter(|_| !self.settings.skips_questions) else { return Ok(true) };
-        let (db, is_everywhere) =
-            (self.session.target.db, name == "flushall" || name == "shutdown");
+        if self.settings.skips_questions {
+            return Ok(true);
+        }
+        let Some(&name) = DANGEROUS.iter().find(|name| begins(command, name)) else {
+            return Ok(true);
+        };
+        let db = self.session.target.db;
+        let is_everywhere = name == "flushall" || name == "shutdown";
         let count = self.side.with(&self.session, |connection| match connection.databases() {
             Ok(databases) => Ok(databases
                 .iter()
@@ -444,7 +476,8 @@ impl Shell {
 
     /// Each reply of EXEC below its command.
     fn transaction_output(&self, commands: &[Vec<Word>], replies: &[Value]) -> Vec<u8> {
-        let (mut output, width) = (Vec::new(), replies.len().to_string().len());
+        let mut output = Vec::new();
+        let width = replies.len().to_string().len();
         let indent = " ".repeat(width + 2);
         for (number, (command, reply)) in (1..).zip(commands.iter().zip(replies)) {
             let words = command.iter().map(|word| editor::typed(word, self.style.shows_text));
@@ -455,9 +488,10 @@ impl Shell {
         if replies.is_empty() { b"(empty array)\n".to_vec() } else { output }
     }
 
-    /// The output for what has come without a command, as much as fits a moment.
+    /// Formats up to 1000 messages that arrived while no command was running.
     fn idle_output(&mut self) -> String {
-        let was = [
+        // The modes are read first, because a lost connection resets them.
+        let modes = [
             (self.session.is_in_transaction(), "transaction discarded"),
             (self.session.is_subscribed(), "subscriptions ended"),
             (self.session.is_monitoring, "MONITOR ended"),
@@ -468,17 +502,19 @@ impl Shell {
             text: Vec::new(),
         };
         for _ in 0..1000 {
-            match self
-                .session
-                .connection
-                .is_some()
-                .then(|| self.session.listen(Duration::ZERO, &mut messages))
-            {
-                Some(Ok(true)) => {}
-                Some(Err(_)) => was.iter().filter(|(was, _)| *was).for_each(|(_, what)| {
-                    messages.text.extend(format!("{what}: connection lost\n").bytes());
-                }),
-                _ => break,
+            if self.session.connection.is_none() {
+                break;
+            }
+            match self.session.listen(Duration::ZERO, &mut messages) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(_) => {
+                    for (was_on, notice) in modes {
+                        if was_on {
+                            messages.text.extend(format!("{notice}: connection lost\n").bytes());
+                        }
+                    }
+                }
             }
         }
         let output = messages.text;
@@ -504,7 +540,8 @@ impl Shell {
     }
 }
 
-/// Fails unless a shell command begins with a program. The bar may be meant as an argument.
+/// Fails unless the text after `|` begins with an existing program. The user may have meant `|` as
+/// an argument.
 fn require_program(line: &str) -> Result<()> {
     let name = line.split_whitespace().next().unwrap_or_default();
     let search = Command::new("sh").args(["-c", "command -v \"$0\"", name]).output();

@@ -7,7 +7,7 @@ use rustix::termios::{self, LocalModes};
 use crate::interrupt;
 use crate::out::{self, TerminalMode};
 
-/// Asks, and returns the key in lower case. Ctrl-C is an ordinary key here.
+/// Asks a question, and returns the pressed key in lower case. Ctrl-C is an ordinary key here.
 pub(super) fn ask_key(question: &str) -> Option<u8> {
     let _mode = TerminalMode::without(LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG)?;
     // Keys that were typed ahead must not answer the question.
@@ -16,6 +16,7 @@ pub(super) fn ask_key(question: &str) -> Option<u8> {
     // An arrow key sends several bytes.
     let mut bytes = [0; 16];
     let count = rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut bytes));
+    // Erase the question, which may have wrapped over several rows.
     let rows = question.chars().count().saturating_sub(1) / size().1;
     out::styled(&format!("{}\r\x1b[J", "\x1b[A".repeat(rows)));
     count.ok().filter(|count| *count > 0).map(|_| bytes[0].to_ascii_lowercase())
@@ -30,7 +31,8 @@ fn size() -> (usize, usize) {
 
 /// The length in bytes of the first row of `text`. Colours take no room, and wide characters two cells.
 fn row_length(text: &str, columns: usize) -> usize {
-    let (mut cells, mut in_color) = (0, false);
+    let mut cells = 0;
+    let mut in_color = false;
     for (at, character) in text.char_indices() {
         match character {
             '\n' => return at + 1,
@@ -47,16 +49,18 @@ fn row_length(text: &str, columns: usize) -> usize {
 /// Prints text that is safe for the terminal.
 pub(super) fn show(text: &str, is_whole: bool) {
     let (rows, columns) = size();
-    let (mut rest, mut lines) = (text, text.lines().count());
+    let mut rest = text;
+    let mut lines = text.lines().count();
     let mut wanted = if is_whole { usize::MAX } else { rows - 2 };
     while !rest.is_empty() && !interrupt::is_pending() {
         // Small steps let Ctrl-C end a flood.
         let step = wanted.min(100);
         let length = (0..step).fold(0, |length, _| length + row_length(&rest[length..], columns));
-        let shown;
-        (shown, rest) = rest.split_at(length);
+        let shown = &rest[..length];
+        rest = &rest[length..];
         out::styled(shown);
-        (wanted, lines) = (wanted - step, lines - shown.matches('\n').count());
+        wanted -= step;
+        lines -= shown.matches('\n').count();
         if wanted == 0 && !rest.is_empty() {
             out::styled(if shown.ends_with('\n') { "" } else { "\n" });
             wanted = match ask_key(&format!(
@@ -70,6 +74,7 @@ pub(super) fn show(text: &str, is_whole: bool) {
             };
         }
     }
+    // The output may have stopped inside a colour.
     if !rest.is_empty() {
         out::styled("\x1b[0m");
     }

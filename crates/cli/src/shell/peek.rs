@@ -7,7 +7,7 @@ use crate::connection::{Connection, string};
 use crate::out::harmless;
 use crate::print::Style;
 
-/// For each type, the commands for its length and for its beginning.
+/// For each type, the commands that read its length and its first elements.
 const READERS: [(&str, &str, &str); 6] = [
     ("string", "STRLEN KEY", "GETRANGE KEY 0 999"),
     ("list", "LLEN KEY", "LRANGE KEY 0 19"),

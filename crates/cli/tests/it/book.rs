@@ -30,7 +30,7 @@ fn follow_page(path: &Path, ports: [u16; 2]) {
         wait_until(&format!("{}: {step}", path.display()), || {
             let ran = run(&mut shell, b"");
             let is_printed = |line: &str| line == "..." || ran.output.contains(line);
-            (ran.code == Some(0) && shown.lines().all(is_printed)).then_some(())
+            ran.code == Some(0) && shown.lines().all(is_printed)
         });
     }
 }
@@ -51,7 +51,8 @@ fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
             client
         });
         // The application turns to the other server when its own refuses a write.
-        let (is_over, mut at) = (AtomicBool::new(false), 0);
+        let is_over = AtomicBool::new(false);
+        let mut at = 0;
         let accepted = std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
                 let mut accepted = 0;
@@ -75,7 +76,7 @@ fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
 }
 
 #[test]
-fn the_commands_for_the_night_and_the_examples_of_types_run() {
+fn the_books_commands_for_incidents_and_types_run() {
     let files = ["at-3am", "types"].map(|folder| std::fs::read_dir(docs().join(folder)).unwrap());
     let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
     for page in pages.chain(["start.md", "start.zh-CN.md"].map(|name| docs().join(name))) {
@@ -85,8 +86,9 @@ fn the_commands_for_the_night_and_the_examples_of_types_run() {
 }
 
 #[test]
-fn links_get_the_names_of_a_peer_and_replace_nothing() {
-    let (folder, server) = (Folder::new("links"), Server::ochre(&[]));
+fn install_links_uses_redis_or_valkey_names_and_overwrites_nothing() {
+    let folder = Folder::new("links");
+    let server = Server::ochre(&[]);
     let install =
         |family| cli(&server, &format!("install-links --as {family} {}", folder.path().display()));
     install("redis").ends(0, &["redis-server -> "]);

@@ -37,7 +37,7 @@ impl World {
             .ends(0, &["All 16384 slots covered"]);
         for node in &world.nodes {
             wait_until("the cluster is up", || {
-                node.client().shown("CLUSTER INFO").contains("cluster_state:ok").then_some(())
+                node.client().shown("CLUSTER INFO").contains("cluster_state:ok")
             });
         }
         world.single.client().cmd(&[
@@ -143,7 +143,8 @@ fn ctrl_c_leaves_a_sound_cluster() {
 #[test]
 fn open_and_uncovered_slots_are_fixed() {
     let world = World::new(&[const { Program::Ochre }; 3], 0);
-    let (first, second) = (&world.nodes[0], &world.nodes[1]);
+    let first = &world.nodes[0];
+    let second = &world.nodes[1];
     // These keys are on the first node. Two of them move, one with both nodes' knowledge.
     for (key, states) in [("key2", 2), ("key3", 1)] {
         let slot = first.client().integer(&format!("CLUSTER KEYSLOT {key}"));
@@ -170,7 +171,7 @@ fn open_and_uncovered_slots_are_fixed() {
 }
 
 #[test]
-fn the_newer_peers_move_slots_atomically() {
+fn newer_redis_and_valkey_nodes_move_slots_atomically() {
     for program in
         [Program::Valkey9, Program::Redis("redis88")].iter().filter(|it| it.is_available())
     {

@@ -29,7 +29,7 @@ fn each_failure_is_one_line_and_an_exit_code() {
 }
 
 #[test]
-fn no_line_runs_without_its_lost_transaction_or_database() {
+fn no_further_line_runs_after_a_transaction_or_selected_database_is_lost() {
     let server = Server::ochre(&[]);
     for (before, after) in [
         ("multi\n", "set a 1\nset b 1\nexec\n"),
@@ -50,7 +50,8 @@ fn no_line_runs_without_its_lost_transaction_or_database() {
 
 #[test]
 fn certificates_are_checked() {
-    let (folder, port) = (Folder::new("cli-tls"), free_port().to_string());
+    let folder = Folder::new("cli-tls");
+    let port = free_port().to_string();
     let files = ["good", "other"].map(|name| {
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let [certificate, key] =
@@ -169,7 +170,8 @@ fn no_reply_crashes_a_mode() {
         "--cluster check NODE",
     ];
     for seed in 0..260 {
-        let (mut rng, mode) = (Rng::new(seed), modes[seed as usize % modes.len()]);
+        let mut rng = Rng::new(seed);
+        let mode = modes[seed as usize % modes.len()];
         let replies = String::from_iter(
             (0..40).map(|_| format!("{}\r\n", parts[rng.below(parts.len() as u64) as usize])),
         );

@@ -34,7 +34,7 @@ fn old_values_return_only_on_request() {
 }
 
 #[test]
-fn recover_prints_no_escape_of_a_key_name() {
+fn recover_prints_no_control_sequence_from_a_key_name() {
     let server = Server::ochre(&["--appendonly", "yes"]);
     server.client().cmd(&["SET", "\x1b[2Jname:1", "v"]);
     cli(&server, "FLUSHDB").ends(0, &["OK"]);

@@ -75,14 +75,15 @@ fn a_snapshot_is_downloaded_whole_or_not_at_all() {
         cli(&server, &format!("--rdb {file}")).ends(1, &["NOPERM"]);
         let copy = Server::start(&Program::Redis7, &["--dir", folder.path().to_str().unwrap()]);
         ochre_testkit::raw::wait_until("the copy has loaded", || {
-            (copy.client().shown("GET a") == "\"1\"").then_some(())
+            copy.client().shown("GET a") == "\"1\""
         });
     }
 }
 
 #[test]
 fn the_debugger_of_redis_can_be_used() {
-    let (server, folder) = (Server::start(&Program::Redis7, &[]), Folder::new("cli-ldb"));
+    let server = Server::start(&Program::Redis7, &[]);
+    let folder = Folder::new("cli-ldb");
     std::fs::write(folder.join("a.lua"), "local x = 40 + 2\nreturn x + 1").unwrap();
     let line =
         format!("-p {} --ldb-sync-mode --eval {}", server.port(), folder.join("a.lua").display());

@@ -100,8 +100,10 @@ const NEWER: &str = r#"--name worker client getname
     --scan --count 1 --pattern "z*""#;
 
 fn compare(peer: &Path, more: &str) {
-    let (server, folder) = (Server::ochre(&[]), Folder::new("cli-same"));
-    let (ours, script) = (folder.join("redis-cli"), folder.join("script.lua"));
+    let server = Server::ochre(&[]);
+    let folder = Folder::new("cli-same");
+    let ours = folder.join("redis-cli");
+    let script = folder.join("script.lua");
     std::os::unix::fs::symlink(CLI, &ours).unwrap();
     std::fs::write(&script, "return {KEYS, ARGV}").unwrap();
     let formatted = FORMATS
@@ -117,7 +119,9 @@ fn compare(peer: &Path, more: &str) {
         let words =
             format!("-p {} {}", server.port(), words.replace("SCRIPT", script.to_str().unwrap()));
         let [theirs, ours] = [peer, &ours].map(|program| {
-            DATA.lines().for_each(|line| drop(client.line(line)));
+            for line in DATA.lines() {
+                client.line(line);
+            }
             run(&mut command(program, &words), &ochre_testkit::line::words(input)[0])
         });
         if ours != theirs {
@@ -128,12 +132,12 @@ fn compare(peer: &Path, more: &str) {
 }
 
 #[test]
-fn like_the_client_of_redis_7() {
+fn the_output_equals_that_of_redis_cli_7() {
     compare(&in_path("redis-cli").unwrap(), "");
 }
 
 #[test]
-fn like_the_client_of_redis_8_8() {
+fn the_output_equals_that_of_redis_cli_8_8() {
     let peer = peer_binary("redis88-cli");
     if skip::may_use("redis88", peer.is_some()) {
         compare(&peer.unwrap(), NEWER);

@@ -18,7 +18,8 @@ fn fill(server: &Server) {
 
 #[test]
 fn every_kind_of_difference_is_found() {
-    let (ours, theirs) = (Server::ochre(&[]), Server::start(&Program::Redis7, &[]));
+    let ours = Server::ochre(&[]);
+    let theirs = Server::start(&Program::Redis7, &[]);
     fill(&ours);
     fill(&theirs);
     let compare = || cli(&ours, &format!("--compare {}", address(&theirs)));
@@ -26,7 +27,9 @@ fn every_kind_of_difference_is_found() {
     let changes = "LSET list 2400 x;SREM set m7;HSET hash 9 x;ZINCRBY zset 1e-9 5;XREADGROUP GROUP g c COUNT 1 STREAMS stream >;\
         EXPIREAT key1 4000000100;EXPIRE key2 1000;SET key3 x;DEL key4 key5;SADD key5 a;SET new 1;SELECT 3;DEL far;SELECT 5;SET other 1";
     let mut client = theirs.client();
-    changes.split(';').for_each(|line| drop(client.line(line)));
+    for line in changes.split(';') {
+        client.line(line);
+    }
     let found = [
         "2495 keys are equal, 13 differ",
         "\"key1\": the times to live differ",
@@ -55,7 +58,9 @@ fn documents_are_compared_by_their_values() {
 fn time_series_and_arrays_are_compared_by_their_elements() {
     let servers = [Server::ochre(&[]), Server::ochre(&[])];
     let fill = "for i = 1, 2500 do redis.call('ts.add', 'series', i, i) redis.call('arset', 'array', i * 9, i) end";
-    servers.iter().for_each(|server| drop(server.client().cmd(&["EVAL", fill, "0"])));
+    for server in &servers {
+        server.client().cmd(&["EVAL", fill, "0"]);
+    }
     let compare = || cli(&servers[0], &format!("--compare {}", address(&servers[1])));
     compare().ends(0, &["2 keys are equal"]);
     for line in ["TS.ADD series 2400 0 ON_DUPLICATE LAST", "ARSET array 22500 x"] {
@@ -72,10 +77,13 @@ fn no_difference_hides_behind_a_summary_a_refusal_or_a_busy_key() {
             "XADD s 1 f v;XADD s 2 f v;XADD s 3 f v;XADD s 4 f v;XGROUP CREATE s g 0;\
              XREADGROUP GROUP g c STREAMS s >;XACK s g {acknowledged}"
         );
-        lines.split(';').for_each(|line| drop(server.client().line(line)));
+        for line in lines.split(';') {
+            server.client().line(line);
+        }
     }
     let compare = || cli(&servers[0], &format!("--compare {}", address(&servers[1])));
-    let (mut client, is_over) = (servers[0].client(), AtomicBool::new(false));
+    let mut client = servers[0].client();
+    let is_over = AtomicBool::new(false);
     client.line("INCR busy");
     let ran = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -94,15 +102,13 @@ fn no_difference_hides_behind_a_summary_a_refusal_or_a_busy_key() {
 }
 
 #[test]
-fn a_replica_under_writes_is_no_difference() {
+fn a_replica_under_writes_compares_as_equal() {
     let theirs = Server::start(&Program::Redis7, &["--repl-diskless-sync-delay", "0"]);
     let ours = Server::ochre(&["--replicaof", "127.0.0.1", &theirs.port().to_string()]);
     let mut client = theirs.client();
     fill(&theirs);
     client.line("SET last 1");
-    ochre_testkit::raw::wait_until("the replica has all", || {
-        (client.integer("WAIT 1 100") == 1).then_some(())
-    });
+    ochre_testkit::raw::wait_until("the replica has all", || client.integer("WAIT 1 100") == 1);
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -124,8 +130,8 @@ fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
     let server = Server::start(&Program::Redis7, &[]);
     fill(&server);
     let check = || cli(&server, &format!("--switch-check {}", address(&server)));
-    let (mut client, changes) =
-        (server.client(), || server.client().info("persistence", "rdb_changes_since_last_save"));
+    let mut client = server.client();
+    let changes = || server.client().info("persistence", "rdb_changes_since_last_save");
     let before = changes();
     assert!(
         !check()
@@ -155,7 +161,7 @@ fn the_check_accepts_the_bundled_types() {
 }
 
 #[test]
-fn every_peer_passes_the_check_with_its_defaults() {
+fn redis_and_valkey_pass_the_switch_check_with_their_defaults() {
     let peers = [
         (Program::Ochre, None),
         (Program::Valkey9, Some("valkey-9")),

@@ -115,7 +115,7 @@ fn no_reply_controls_the_terminal() {
 }
 
 #[test]
-fn long_replies_are_paged_and_large_flushes_ask() {
+fn long_replies_are_paged_and_large_flushes_need_confirmation() {
     let terminal = Terminal::open();
     terminal.server.client().line("DEBUG POPULATE 100000");
     terminal

@@ -46,7 +46,7 @@ fn a_file_of_valkey_is_read_and_written_alike() {
 }
 
 #[test]
-fn with_tls_the_other_port_has_a_name() {
+fn with_tls_the_plaintext_port_is_a_named_field() {
     let text = VALKEY_9_1.replace("tls-port=0", "tcp-port=6379");
     let saved = Saved::parse(&text, true).unwrap();
     let first = &saved.nodes[0].node;
@@ -55,7 +55,7 @@ fn with_tls_the_other_port_has_a_name() {
 }
 
 #[test]
-fn what_is_not_understood_is_kept() {
+fn unknown_fields_are_written_back() {
     let text = VALKEY_9_1
         .replace(
             ",tls-port=0,shard-id=4f75b47f88489104007273c4910a9e778ebd1b3d",
@@ -85,6 +85,6 @@ fn a_file_that_is_wrong_is_refused_with_its_line() {
     ];
     for (old, new, line, reason) in cases {
         let error = Saved::parse(&REDIS_7_0.replacen(old, new, 1), false).unwrap_err();
-        assert!(error.line == line && error.reason.contains(reason), "{new}: {error}");
+        assert!(error.line == line && error.reason.to_string().contains(reason), "{new}: {error}");
     }
 }

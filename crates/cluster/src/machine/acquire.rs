@@ -15,6 +15,7 @@ use ochre_base::clock::Millis;
 
 use super::{Key, Machine, Unsaved};
 use crate::SlotSet;
+use crate::error::CommandError;
 use crate::id::NodeId;
 use crate::mutation::Mutation;
 use crate::output::Level;
@@ -30,11 +31,8 @@ pub(super) struct Acquired {
 
 impl Machine {
     /// Checks that this node may claim imported slots now.
-    pub(super) fn check_claim(&self) -> Result<(), String> {
-        match self.may_be_replaced() {
-            true => Err("This node has not rejoined the cluster yet and cannot claim slots. Try again later.".into()),
-            false => Ok(()),
-        }
+    pub(super) fn check_claim(&self) -> Result<(), CommandError> {
+        if self.may_be_replaced() { Err(CommandError::NotRejoined) } else { Ok(()) }
     }
 
     /// Makes this node the owner of an imported slot. [`Machine::announce_acquired`] must follow.
@@ -49,7 +47,7 @@ impl Machine {
         self.nodes.set_owner(slot, Some(self.me));
     }
 
-    /// Announces this node's claims, and asks the sources for theirs.
+    /// Announces this node's slot claims, and asks the sources of imported slots for their claims.
     pub(super) fn announce_acquired(&mut self) {
         self.promised();
         self.announce();
@@ -64,9 +62,10 @@ impl Machine {
         }
     }
 
-    /// Ends the defence of the slots that `sender` has released.
+    /// Stops protecting imported slots against the claims of `sender`, once it has released them.
     pub(super) fn review_acquired(&mut self, sender: Key, claims: &SlotSet) {
-        let (theirs, me) = (&self.nodes[sender].facts, &self.nodes[self.me]);
+        let theirs = &self.nodes[sender].facts;
+        let me = &self.nodes[self.me];
         let count = self.acquired.len();
         // While the source has the higher epoch, a delayed message with its old claim could still win.
         let is_final = theirs.config_epoch < me.facts.config_epoch;
@@ -80,7 +79,8 @@ impl Machine {
         }
     }
 
-    /// Ends the defence of slots whose time is over.
+    /// Stops protecting imported slots against their source's claims, once the time limit has
+    /// passed.
     pub(super) fn expire_acquired(&mut self) {
         let count = self.acquired.len();
         let is_away = count > 0 && self.may_be_replaced();
@@ -105,7 +105,7 @@ impl Machine {
             && !self.has(Mutation::KeepEpoch)
     }
 
-    /// Outbids the source of imported slots.
+    /// Claims imported slots again, with a higher epoch than their source.
     pub(super) fn claim_again(&mut self, source: Key) {
         if self.manual.is_some() || self.may_be_replaced() {
             return;

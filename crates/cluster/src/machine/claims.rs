@@ -28,6 +28,7 @@ impl Machine {
             self.review_acquired(sender, &header.slots);
             self.drop_confirmed(sender, &header.slots);
         }
+        // The usual heartbeat changes nothing, and is spared the pass over all slots.
         if header.slots == self.nodes[claimant].slots
             && !header.slots.intersects(&self.nodes.unclaimed)
         {
@@ -39,9 +40,9 @@ impl Machine {
         self.correct(sender, header);
     }
 
-    /// After a promotion, asks the other primaries for their claims. This node may hold hidden keys of
-    /// an interrupted migration. They are the only copy if `old` took their slots just before it failed,
-    /// so they stay until another node confirms that it owns them.
+    /// Asks the other primaries for their slot claims after a promotion. Hidden keys of an
+    /// interrupted migration stay until another node confirms that it owns their slots. They are
+    /// the only copy if the former primary `old` took those slots just before it failed.
     pub(super) fn ask_for_claims(&mut self, old: Key) {
         // Redis does not replicate SETSLOT, so its replica cannot tell imported keys from leftovers.
         if self.nodes[old].capabilities & flags::LIGHT_PUBLISH == 0 {
@@ -96,7 +97,8 @@ impl Machine {
         for slot in self.nodes.unclaimed.iter() {
             slots.remove(slot);
         }
-        let (config_epoch, id) = (node.facts.config_epoch, node.facts.id);
+        let config_epoch = node.facts.config_epoch;
+        let id = node.facts.id;
         self.send_to(to, Body::Update { config_epoch, id, slots }, 0);
     }
 
@@ -118,41 +120,35 @@ impl Machine {
     fn take_claims(&mut self, sender: Key, epoch: u64, claims: &SlotSet) {
         let my_primary = self.my_shard_primary();
         let mut lost = SlotSet::default();
-        let (mut finished, mut defended) = (false, false);
+        let mut finished = false;
+        let mut defended = false;
         for slot in 0..SLOTS as u16 {
             let owner = self.nodes.owner(slot);
-            match (claims.contains(slot), owner == Some(sender)) {
-                (false, false) => {}
-                (true, true) => {
+            let is_claimed = claims.contains(slot);
+            if owner == Some(sender) {
+                if is_claimed {
                     self.nodes.unclaimed.remove(slot);
-                }
-                (true, false) => {
-                    if !self.outbids(slot, epoch) {
-                        continue;
-                    }
-                    if self.defends(slot, sender) {
-                        defended = true;
-                        continue;
-                    }
-                    if owner == Some(my_primary) {
-                        lost.insert(slot);
-                    }
-                    self.hand_over(slot, sender);
-                }
-                // The source has released a slot that this node was importing.
-                (false, true)
-                    if self.importing.get(&slot) == Some(&sender)
-                        && !self.my().facts.is_replica
-                        && !self.may_be_replaced() =>
-                {
+                } else if self.may_finish_import(slot, sender) {
+                    // The source has released a slot that this node was importing.
                     self.importing.remove(&slot);
                     self.nodes.set_owner(slot, Some(self.me));
                     finished = true;
-                }
-                (false, true) => {
+                } else {
                     self.nodes.unclaimed.insert(slot);
                 }
+                continue;
             }
+            if !is_claimed || !self.outbids(slot, epoch) {
+                continue;
+            }
+            if self.defends(slot, sender) {
+                defended = true;
+                continue;
+            }
+            if owner == Some(my_primary) {
+                lost.insert(slot);
+            }
+            self.hand_over(slot, sender);
         }
         if defended {
             self.claim_again(sender);
@@ -169,6 +165,13 @@ impl Machine {
         if !lost.is_empty() {
             self.lose(sender, my_primary, &lost);
         }
+    }
+
+    /// Whether this node imports a slot from `source`, and may claim it now.
+    fn may_finish_import(&self, slot: u16, source: Key) -> bool {
+        self.importing.get(&slot) == Some(&source)
+            && !self.my().facts.is_replica
+            && !self.may_be_replaced()
     }
 
     /// Whether a claim with this epoch wins a slot.
@@ -190,10 +193,11 @@ impl Machine {
         // The import continues from the source's successor, but ends if another shard takes the
         // slot. It also ends if this shard does, which the source may have joined by now.
         if let Some(source) = self.importing.get(&slot).copied() {
-            match self.nodes[source].facts.shard == shard && shard != self.my().facts.shard {
-                true => self.importing.insert(slot, to),
-                false => self.importing.remove(&slot),
-            };
+            if self.nodes[source].facts.shard == shard && shard != self.my().facts.shard {
+                self.importing.insert(slot, to);
+            } else {
+                self.importing.remove(&slot);
+            }
         }
         if self.nodes[to].slots.is_empty() && self.others_have_replicas(to) {
             self.nodes[to].wants_replicas = true;
@@ -209,8 +213,8 @@ impl Machine {
     }
 
     /// Handles the loss of this shard's slots to another primary.
-    fn lose(&mut self, to: Key, my_primary: Key, lost: &SlotSet) {
-        let is_same_shard = self.nodes[to].facts.shard == self.my().facts.shard;
+    fn lose(&mut self, mut to: Key, my_primary: Key, lost: &SlotSet) {
+        let mut is_same_shard = self.nodes[to].facts.shard == self.my().facts.shard;
         if is_same_shard {
             // The successor may have moved these slots on.
             self.acquired.clear();
@@ -219,8 +223,13 @@ impl Machine {
         // The last slot may have gone from a successor to another shard.
         let shard = self.my().facts.shard;
         let heir = self.nodes.iter().find(|(_, node)| node.votes() && node.facts.shard == shard);
-        let successor = heir.map(|(key, _)| key).filter(|_| is_empty && !is_same_shard);
-        let (to, is_same_shard) = successor.map_or((to, is_same_shard), |key| (key, true));
+        if is_empty
+            && !is_same_shard
+            && let Some((successor, _)) = heir
+        {
+            to = successor;
+            is_same_shard = true;
+        }
         if is_empty && to != self.me && (self.config.allow_replica_migration || is_same_shard) {
             let text = format!(
                 "Configuration change detected. Reconfiguring myself as a replica of node {}",
@@ -238,7 +247,8 @@ impl Machine {
                 );
             }
             let first = lost.iter().next().unwrap_or_default();
-            let (owner, count) = (self.nodes[to].shown(), lost.len());
+            let owner = self.nodes[to].shown();
+            let count = lost.len();
             let text = format!(
                 "Node {owner} took {count} slot(s), starting with {first}. Deleting any keys left in them"
             );
@@ -270,12 +280,12 @@ impl Machine {
             || self.minority_at.is_some_and(|at| self.now - at < delay)
     }
 
-    /// Whether a replica may have taken over without this primary's knowledge. It must not raise its
-    /// epoch then: it would take its slots back, and the successor's writes would be lost.
+    /// Whether a replica may have taken over without this primary's knowledge. If so, this primary
+    /// must not raise its epoch: that would take the slots back and lose the successor's writes.
     pub(super) fn may_be_replaced(&self) -> bool {
         let shard = self.my().facts.shard;
         self.my().votes()
-            && (self.lease() < self.now || !self.is_ok && self.is_rejoining())
+            && (self.lease() < self.now || (!self.is_ok && self.is_rejoining()))
             && self.nodes.iter().any(|(key, node)| key != self.me && node.facts.shard == shard)
     }
 
@@ -325,6 +335,7 @@ impl Machine {
         };
         let voting = self.nodes.iter().filter(|(_, node)| node.votes());
         let mut ends: Vec<Millis> = voting.map(|(key, node)| good_until(key, node)).collect();
+        // In descending order, the middle entry is the last time that a majority reaches.
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.get(ends.len() / 2).copied().unwrap_or(Millis::MAX)
     }

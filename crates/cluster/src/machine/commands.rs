@@ -8,17 +8,17 @@ use std::net::IpAddr;
 use ochre_base::num::parse_i64;
 
 use super::{Key, Machine, Unsaved};
+use crate::error::CommandError;
 use crate::id::NodeId;
 use crate::input::Order;
 use crate::output::{Answer, Level, Output};
 use crate::setslot::{parse_slot, unknown_node};
 use crate::view::Stats;
+use crate::wire::ClientPorts;
 use crate::{SLOTS, SlotSet};
 
 /// Outcome of a command: an error goes to the client with the code `ERR`.
-pub(super) type Outcome = Result<Answer, String>;
-
-pub(super) const SYNTAX: &str = "syntax error";
+pub(super) type Outcome = Result<Answer, CommandError>;
 
 /// Default offset of the bus port from the client port.
 const BUS_OFFSET: u64 = 10_000;
@@ -30,14 +30,30 @@ enum Change {
     Delete,
 }
 
+/// The option of CLUSTER FAILOVER.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FailoverMode {
+    /// The primary pauses writes until the replica has caught up.
+    Coordinated,
+    /// The election begins without the primary.
+    Force,
+    /// The replica takes over without an election.
+    Takeover,
+}
+
 pub(super) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
 /// Parses pairs of a first and a last slot.
-fn parse_ranges(words: &[&[u8]]) -> Result<SlotSet, String> {
-    let ranges = words.chunks_exact(2).map(|pair| Ok(parse_slot(pair[0])?..=parse_slot(pair[1])?));
-    Ok(ranges.collect::<Result<Vec<_>, String>>()?.into_iter().flatten().collect())
+fn parse_ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
+    let mut slots = SlotSet::default();
+    for pair in words.chunks_exact(2) {
+        for slot in parse_slot(pair[0])?..=parse_slot(pair[1])? {
+            slots.insert(slot);
+        }
+    }
+    Ok(slots)
 }
 
 impl Machine {
@@ -48,7 +64,7 @@ impl Machine {
             // SETSLOT is validated against the view, which must show the earlier commands.
             self.settle(Unsaved::Promise);
             let answer =
-                self.run(order).unwrap_or_else(|text| Answer::Error(format!("ERR {text}")));
+                self.run(order).unwrap_or_else(|error| Answer::Error(format!("ERR {error}")));
             answers.push(answer);
         }
         self.settle(Unsaved::Facts);
@@ -57,7 +73,7 @@ impl Machine {
 
     fn run(&mut self, order: &Order) -> Outcome {
         let words: Vec<&[u8]> = order.words.iter().map(Vec::as_slice).collect();
-        let Some((name, args)) = words.split_first() else { return Err(SYNTAX.into()) };
+        let Some((name, args)) = words.split_first() else { return Err(CommandError::Syntax) };
         match (name.to_ascii_lowercase().as_slice(), args) {
             (b"meet", [ip, port]) => self.meet(ip, port, None),
             (b"meet", [ip, port, bus_port]) => self.meet(ip, port, Some(bus_port)),
@@ -89,7 +105,8 @@ impl Machine {
                 None => Answer::Status(format!("STILL {}", self.my().facts.config_epoch)),
             }),
             (b"resetstat", []) => {
-                (self.stats, self.is_view_stale) = (Stats::default(), true);
+                self.stats = Stats::default();
+                self.is_view_stale = true;
                 Ok(Answer::Ok)
             }
             (b"saveconfig", []) => {
@@ -102,55 +119,54 @@ impl Machine {
                 Ok(Answer::Integer(self.nodes[key].reports.len() as i64))
             }
             (lower, args) if let Some(outcome) = self.inject(lower, args) => outcome,
-            _ => Err(format!(
-                "unknown subcommand or wrong number of arguments for '{}'. Try CLUSTER HELP.",
-                shown(name)
-            )),
+            _ => Err(CommandError::UnknownSubcommand(shown(name))),
         }
     }
 
     /// Looks up a node by ID, or returns the error reply for an unknown node.
-    pub(super) fn known(&self, id: &[u8]) -> Result<Key, String> {
+    pub(super) fn known(&self, id: &[u8]) -> Result<Key, CommandError> {
         let key = NodeId::parse(id).and_then(|id| self.nodes.find(&id));
         key.ok_or_else(|| unknown_node(id))
     }
 
     fn meet(&mut self, ip: &[u8], port: &[u8], bus_port: Option<&&[u8]>) -> Outcome {
-        let number = |word: &[u8], kind: &str| {
-            let number = parse_i64(word)
-                .ok_or_else(|| format!("Invalid TCP {kind} port specified: {}", shown(word)))?;
-            Ok::<u64, String>(u64::try_from(number).unwrap_or(0))
+        let number = |word: &[u8], kind| match parse_i64(word) {
+            // A negative port is refused below, like port 0.
+            Some(number) => Ok(u64::try_from(number).unwrap_or(0)),
+            None => Err(CommandError::Port { kind, word: shown(word) }),
         };
         let base = number(port, "base")?;
-        let bus =
-            bus_port.map_or(Ok(base.saturating_add(BUS_OFFSET)), |port| number(port, "bus"))?;
-        let address = std::str::from_utf8(ip).ok().and_then(|ip| ip.parse::<IpAddr>().ok());
-        let valid = |port: u64| u16::try_from(port).ok().filter(|port| *port > 0);
-        let (Some(address), Some(port), Some(bus_port)) = (address, valid(base), valid(bus)) else {
-            return Err(format!("Invalid node address specified: {}:{base}", shown(ip)));
+        let bus = match bus_port {
+            Some(word) => number(word, "bus")?,
+            None => base.saturating_add(BUS_OFFSET),
         };
-        self.shake_hands(&address.to_string(), (port, 0), bus_port, true);
+        let invalid = || CommandError::Address { ip: shown(ip), port: base };
+        let valid_port = |port: u64| u16::try_from(port).ok().filter(|port| *port > 0);
+        let address: IpAddr = shown(ip).parse().map_err(|_| invalid())?;
+        let port = valid_port(base).ok_or_else(invalid)?;
+        let bus_port = valid_port(bus).ok_or_else(invalid)?;
+        self.shake_hands(&address.to_string(), ClientPorts { port, other_port: 0 }, bus_port, true);
         Ok(Answer::Ok)
     }
 
     fn forget(&mut self, id: &[u8]) -> Outcome {
         let key = match self.known(id) {
             Ok(key) => key,
-            Err(text) => {
+            Err(error) => {
                 let is_forgotten = |id: NodeId| self.forgotten.contains_key(&id);
                 // Gossip may have delivered the FORGET before the administrator's command arrived.
                 return if NodeId::parse(id).is_some_and(is_forgotten) {
                     Ok(Answer::Ok)
                 } else {
-                    Err(text)
+                    Err(error)
                 };
             }
         };
         if key == self.me {
-            return Err("I tried hard but I can't forget myself...".into());
+            return Err(CommandError::ForgetMyself);
         }
         if self.my_primary() == Some(key) {
-            return Err("Can't forget my master!".into());
+            return Err(CommandError::ForgetPrimary);
         }
         let id = self.nodes[key].facts.id;
         self.forgotten.insert(id, self.now + self.config.blacklist_ttl);
@@ -161,34 +177,30 @@ impl Machine {
     /// Runs ADDSLOTS, DELSLOTS or their RANGE variants. `step` is the number of arguments per item.
     fn change_slots(&mut self, change: Change, words: &[&[u8]], step: usize) -> Outcome {
         if words.is_empty() || !words.len().is_multiple_of(step) {
-            return Err("wrong number of arguments".into());
+            return Err(CommandError::Arity);
         }
         if self.my().facts.is_replica {
-            return Err(
-                "Only a master can own slots. Please use CLUSTER REPLICATE or RESET first.".into(),
-            );
+            return Err(CommandError::SlotsOnReplica);
         }
         let mut set = SlotSet::default();
         let ranges = words
             .chunks(step)
             .map(|range| Ok((parse_slot(range[0])?, parse_slot(range[step - 1])?)));
-        for (first, last) in ranges.collect::<Result<Vec<_>, String>>()? {
+        for (first, last) in ranges.collect::<Result<Vec<_>, CommandError>>()? {
             if first > last {
-                return Err(format!(
-                    "start slot number {first} is greater than end slot number {last}"
-                ));
+                return Err(CommandError::ReversedRange { first, last });
             }
             for slot in first..=last {
                 let is_owned = self.nodes.owner(slot).is_some();
                 match change {
-                    Change::Add if is_owned => return Err(format!("Slot {slot} is already busy")),
+                    Change::Add if is_owned => return Err(CommandError::SlotBusy { slot }),
                     Change::Delete if !is_owned => {
-                        return Err(format!("Slot {slot} is already unassigned"));
+                        return Err(CommandError::SlotUnassigned { slot });
                     }
                     _ => {}
                 }
                 if !set.insert(slot) {
-                    return Err(format!("Slot {slot} specified multiple times"));
+                    return Err(CommandError::SlotRepeated { slot });
                 }
             }
         }
@@ -206,10 +218,12 @@ impl Machine {
     /// this.
     fn take_slots(&mut self, ranges: &[&[u8]]) -> Outcome {
         if self.my().facts.is_replica {
-            return Err("this node has become a replica".into());
+            return Err(CommandError::Demoted);
         }
         self.check_claim()?;
-        parse_ranges(ranges)?.iter().for_each(|slot| self.acquire(slot));
+        for slot in parse_ranges(ranges)?.iter() {
+            self.acquire(slot);
+        }
         // The claim must beat the source's, and no election raises the epoch. The epoch is always
         // new, so that voters correct a replica that has missed the claim.
         self.take_new_epoch();
@@ -219,7 +233,7 @@ impl Machine {
 
     fn flush_slots(&mut self, keys: u64) -> Outcome {
         if keys > 0 {
-            return Err("DB must be empty to perform CLUSTER FLUSHSLOTS.".into());
+            return Err(CommandError::FlushWithKeys);
         }
         self.disown(self.me);
         self.changed();
@@ -229,14 +243,14 @@ impl Machine {
     fn replicate(&mut self, id: &[u8], keys: u64) -> Outcome {
         let key = self.known(id)?;
         if key == self.me {
-            return Err("Can't replicate myself".into());
+            return Err(CommandError::ReplicateMyself);
         }
         if self.nodes[key].facts.is_replica {
-            return Err("I can only replicate a master, not a replica.".into());
+            return Err(CommandError::ReplicateReplica);
         }
         let me = self.my();
         if !me.facts.is_replica && (!me.slots.is_empty() || keys > 0) {
-            return Err("To set a master the node must be empty and without assigned slots.".into());
+            return Err(CommandError::NotEmpty);
         }
         if self.my_primary() != Some(key) {
             self.follow(key);
@@ -264,41 +278,41 @@ impl Machine {
     }
 
     fn failover(&mut self, options: &[&[u8]]) -> Outcome {
-        let option = match options {
-            [] => "",
-            [word] if word.eq_ignore_ascii_case(b"force") => "force",
-            [word] if word.eq_ignore_ascii_case(b"takeover") => "takeover",
+        let mode = match options {
+            [] => FailoverMode::Coordinated,
+            [word] if word.eq_ignore_ascii_case(b"force") => FailoverMode::Force,
+            [word] if word.eq_ignore_ascii_case(b"takeover") => FailoverMode::Takeover,
             // A primary that shuts down names its successor.
             [force, word, id]
                 if force.eq_ignore_ascii_case(b"force")
                     && word.eq_ignore_ascii_case(b"replicaid") =>
             {
                 if self.known(id)? != self.me {
-                    return Err("REPLICAID names another node".into());
+                    return Err(CommandError::OtherSuccessor);
                 }
                 self.log(Level::Notice, "Forced failover primary request accepted.".into());
-                "force"
+                FailoverMode::Force
             }
-            _ => return Err(SYNTAX.into()),
+            _ => return Err(CommandError::Syntax),
         };
         if !self.my().facts.is_replica {
-            return Err("You should send CLUSTER FAILOVER to a replica".into());
+            return Err(CommandError::FailoverOnPrimary);
         }
         let Some(primary) = self.my_primary() else {
-            return Err("I'm a replica but my master is unknown to me".into());
+            return Err(CommandError::PrimaryUnknown);
         };
         let node = &self.nodes[primary];
         let is_reached =
             node.link.is_some_and(|link| self.links[&link].is_open) && !node.is_failed();
-        if option.is_empty() && !is_reached {
-            return Err("Master is down or failed, please use CLUSTER FAILOVER FORCE".into());
+        if mode == FailoverMode::Coordinated && !is_reached {
+            return Err(CommandError::PrimaryDown);
         }
-        if option == "takeover" {
+        if mode == FailoverMode::Takeover {
             self.log(Level::Notice, "Taking over the master (user request).".into());
             self.bump_epoch();
             self.take_over();
         } else {
-            self.start_manual_failover(option == "force");
+            self.start_manual_failover(mode == FailoverMode::Force);
         }
         Ok(Answer::Ok)
     }
@@ -308,10 +322,10 @@ impl Machine {
             [] => false,
             [word] if word.eq_ignore_ascii_case(b"soft") => false,
             [word] if word.eq_ignore_ascii_case(b"hard") => true,
-            _ => return Err(SYNTAX.into()),
+            _ => return Err(CommandError::Syntax),
         };
         if !self.my().facts.is_replica && keys > 0 {
-            return Err("CLUSTER RESET can't be called with master nodes containing keys".into());
+            return Err(CommandError::ResetWithKeys);
         }
         if self.my().facts.is_replica {
             self.leave_primary();
@@ -330,7 +344,8 @@ impl Machine {
         self.nodes[self.me].facts.shard = NodeId::random(&mut self.rng);
         if is_hard {
             let id = NodeId::random(&mut self.rng);
-            (self.current_epoch, self.last_vote_epoch) = (0, 0);
+            self.current_epoch = 0;
+            self.last_vote_epoch = 0;
             self.nodes[self.me].facts.config_epoch = 0;
             self.nodes.rename(self.me, id);
             self.log(Level::Notice, format!("Node hard reset, now I'm {id}"));
@@ -340,15 +355,15 @@ impl Machine {
     }
 
     fn set_config_epoch(&mut self, word: &[u8]) -> Outcome {
-        let epoch = parse_i64(word).ok_or("value is not an integer or out of range")?;
+        let epoch = parse_i64(word).ok_or(CommandError::NoInteger)?;
         let Ok(epoch) = u64::try_from(epoch) else {
-            return Err(format!("Invalid config epoch specified: {epoch}"));
+            return Err(CommandError::NegativeEpoch { epoch });
         };
         if self.nodes.len() > 1 {
-            return Err("The user can assign a config epoch only when the node does not know any other node.".into());
+            return Err(CommandError::NotAlone);
         }
         if self.my().facts.config_epoch != 0 {
-            return Err("Node config epoch is already non-zero".into());
+            return Err(CommandError::EpochAlreadySet);
         }
         self.nodes[self.me].facts.config_epoch = epoch;
         self.current_epoch = self.current_epoch.max(epoch);

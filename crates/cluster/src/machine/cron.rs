@@ -84,7 +84,8 @@ impl Machine {
 
     /// Checks the timeouts of a known node.
     fn watch(&mut self, key: Key) {
-        let (now, timeout) = (self.now, self.config.node_timeout);
+        let now = self.now;
+        let timeout = self.config.node_timeout;
         let node = &self.nodes[key];
         let silence = now - node.heard_at.unwrap_or(node.added_at);
         let pending = node.ping_sent.map_or(0, |at| now - at);

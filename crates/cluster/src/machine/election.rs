@@ -56,18 +56,23 @@ impl Election {
 }
 
 impl Machine {
+    /// This replica's primary, if an election should replace it.
+    fn primary_to_replace(&self, is_manual: bool) -> Option<Key> {
+        let primary = self.my_primary()?;
+        let node = &self.nodes[primary];
+        if !self.my().facts.is_replica || node.slots.is_empty() {
+            return None;
+        }
+        // A primary that gives way still has its data. Its successor must have more.
+        let is_wanted = self.facts.awaits_failover || self.yielded_offset(primary).is_none();
+        let is_automatic = node.is_failed() && is_wanted && !self.config.no_failover;
+        (is_manual || is_automatic).then_some(primary)
+    }
+
     /// Plans, starts or ends an election, if this is a replica that should take over.
     pub(super) fn run_election(&mut self) {
         let is_manual = self.manual.as_ref().is_some_and(|manual| manual.can_start);
-        let primary = self.my_primary().filter(|_| self.my().facts.is_replica);
-        let is_due = |key: &Key| {
-            let node = &self.nodes[*key];
-            // A primary that gives way still has its data. Its successor must have more.
-            let is_wanted = self.facts.awaits_failover || self.yielded_offset(*key).is_none();
-            let is_automatic = node.is_failed() && is_wanted && !self.config.no_failover;
-            !node.slots.is_empty() && (is_manual || is_automatic)
-        };
-        let Some(primary) = primary.filter(is_due) else {
+        let Some(primary) = self.primary_to_replace(is_manual) else {
             self.election.give_up();
             return;
         };
@@ -87,9 +92,8 @@ impl Machine {
         let timeout = (2 * self.config.node_timeout).max(2000);
         // A primary that waits for its successor does so for a bounded time, and refuses writes.
         let is_urgent = self.facts.awaits_failover && !self.has(Mutation::WaitOutLostElection);
-        let is_over =
-            |at: Millis| self.now - at > if is_urgent { URGENT_RETRY } else { 2 * timeout };
-        if self.election.at.is_none_or(is_over) {
+        let retry_after = if is_urgent { URGENT_RETRY } else { 2 * timeout };
+        if self.election.at.is_none_or(|at| self.now - at > retry_after) {
             self.plan_election(primary, is_manual);
         }
         let Some(at) = self.election.at else { return };
@@ -111,9 +115,9 @@ impl Machine {
         self.count();
     }
 
-    /// Plans the election at once if `failed` is this replica's primary, and a sibling ranks higher.
-    /// That sibling waits for this replica's offset. It asks for votes only at a tick, which keeps
-    /// apart the elections of shards that fail together.
+    /// Plans the election at once if `failed` is this replica's primary and a sibling ranks higher,
+    /// because that sibling waits for this replica's offset. Votes are requested only at a tick,
+    /// which staggers the elections of shards that fail together.
     pub(super) fn plan_if_outranked(&mut self, failed: Key) {
         if self.my_primary() == Some(failed) && self.rank(failed) > 0 {
             self.run_election();
@@ -136,16 +140,18 @@ impl Machine {
 
     /// Whether no other replica, of any shard, should ask for votes before this one.
     fn is_best(&self, primary: Key) -> bool {
-        let ranks = (self.rank(primary), self.primary_rank(primary));
-        ranks == (0, 0) && self.facts.offset != 0 && self.all_agree(primary)
+        let is_first = self.rank(primary) == 0 && self.primary_rank(primary) == 0;
+        is_first && self.facts.offset != 0 && self.all_agree(primary)
     }
 
     fn plan_election(&mut self, primary: Key, is_manual: bool) {
-        let (rank, primary_rank) = (self.rank(primary), self.primary_rank(primary));
+        let rank = self.rank(primary);
+        let primary_rank = self.primary_rank(primary);
         let is_best = self.is_best(primary);
         let unit = self.delay_unit();
         let mut delay = unit + self.rng.below(unit.max(0) as u64 + 1) as Millis;
         delay += rank as Millis * 2 * unit + primary_rank as Millis * unit;
+        // A replica without data lets any other one ask first.
         if self.facts.offset == 0 {
             delay += DELAY_MAX;
         }
@@ -179,14 +185,16 @@ impl Machine {
         if self.now < at && self.is_best(primary) {
             let text = "Myself become the best ranked replica, initiate the election immediately";
             self.log(Level::Notice, text.into());
-            (self.election.at, self.election.is_forced) = (Some(self.now), true);
+            self.election.at = Some(self.now);
+            self.election.is_forced = true;
             return self.now;
         }
         if rank <= self.election.rank {
             return at;
         }
         let more = (rank - self.election.rank) as Millis * 2 * self.delay_unit();
-        (self.election.at, self.election.rank) = (Some(at + more), rank);
+        self.election.at = Some(at + more);
+        self.election.rank = rank;
         let text = format!("Replica rank updated to #{rank}, added {more} milliseconds of delay.");
         self.log(Level::Notice, text);
         at + more
@@ -194,6 +202,7 @@ impl Machine {
 
     /// Number of replicas of the same primary that should take over rather than this one.
     fn rank(&self, primary: Key) -> usize {
+        // The higher offset wins. Of two equal offsets, the smaller ID does.
         let mine = (self.facts.offset, std::cmp::Reverse(self.my().facts.id));
         let is_better = |key: &Key| {
             let facts = &self.nodes[*key].facts;
@@ -225,7 +234,8 @@ impl Machine {
         replicas.iter().all(|key| *key == self.me || knows(key))
     }
 
-    /// Asks the nodes that have not voted yet. Takes a new epoch unless the election has the newest.
+    /// Requests votes from the nodes that have not voted yet. Takes a new epoch unless the
+    /// election's epoch is the newest.
     fn ask_for_votes(&mut self) {
         if self.election.epoch != Some(self.current_epoch) {
             // A failed primary may have saved the next epoch for an import without announcing it.
@@ -252,6 +262,7 @@ impl Machine {
         }
     }
 
+    /// Takes over if a majority has voted for this node.
     fn count(&mut self) {
         let needed = if self.has(Mutation::WinByPlurality) { 1 } else { self.majority() };
         let Some(epoch) = self.election.epoch else { return };
@@ -337,7 +348,9 @@ impl Machine {
             self.send_update(sender, owner);
             return;
         }
-        (self.last_vote_epoch, self.voted_for) = (self.current_epoch, Some(header.sender));
+        // `promised` makes the vote durable before the message below is sent.
+        self.last_vote_epoch = self.current_epoch;
+        self.voted_for = Some(header.sender);
         self.promised();
         let text = format!(
             "Failover auth granted to {} for epoch {}",

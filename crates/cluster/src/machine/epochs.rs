@@ -27,13 +27,13 @@ impl Machine {
     /// epoch. So does a successor whose former primary returns with the same epoch.
     pub(super) fn settle_collision(&mut self, sender: Key, header: &Header) {
         let me = &self.my().facts;
-        if me.is_replica
-            || header.primary.is_some()
-            || header.config_epoch != me.config_epoch
-            || header.sender <= me.id
-                && !(header.is_down && self.nodes[sender].facts.shard == me.shard)
-            || self.may_be_replaced()
-        {
+        let are_primaries = !me.is_replica && header.primary.is_none();
+        if !are_primaries || header.config_epoch != me.config_epoch {
+            return;
+        }
+        let is_former_primary = header.is_down && self.nodes[sender].facts.shard == me.shard;
+        let is_my_turn = me.id < header.sender || is_former_primary;
+        if !is_my_turn || self.may_be_replaced() {
             return;
         }
         self.current_epoch = self.current_epoch.saturating_add(1);

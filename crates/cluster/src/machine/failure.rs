@@ -87,7 +87,8 @@ impl Machine {
     fn fail(&mut self, key: Key) {
         let now = self.now;
         let node = &mut self.nodes[key];
-        (node.facts.health, node.failed_at) = (Health::Failed, Some(now));
+        node.facts.health = Health::Failed;
+        node.failed_at = Some(now);
         self.changed();
         self.plan_if_outranked(key);
     }
@@ -116,7 +117,8 @@ impl Machine {
             self.log(Level::Notice, text);
         }
         let node = &mut self.nodes[key];
-        (node.facts.health, node.failed_at) = (Health::Up, None);
+        node.facts.health = Health::Up;
+        node.failed_at = None;
         self.changed();
     }
 }

@@ -4,6 +4,7 @@ use ochre_base::num::parse_i64;
 
 use super::Machine;
 use super::commands::{Outcome, shown};
+use crate::error::CommandError;
 use crate::output::Answer;
 
 /// The packet filter that matches every message type.
@@ -51,9 +52,11 @@ impl Machine {
             b"to" => [node.link, None],
             b"from" => [node.inbound, None],
             b"all" => [node.link, node.inbound],
-            _ => return Err(format!("Unknown direction {}", shown(direction))),
+            _ => return Err(CommandError::UnknownDirection(shown(direction))),
         };
-        links.into_iter().flatten().for_each(|link| self.cut(link));
+        for link in links.into_iter().flatten() {
+            self.cut(link);
+        }
         self.is_view_stale = true;
         Ok(Answer::Ok)
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::{Key, Machine, Node};
 use crate::output::Level;
 use crate::view::{self, Health};
-use crate::wire::{Gossip, flags};
+use crate::wire::{ClientPorts, Gossip, flags};
 
 /// Tolerated clock skew for PONG times in gossip, in milliseconds.
 const CLOCK_SKEW: i64 = 500;
@@ -45,7 +45,7 @@ impl Machine {
         }
         // A node that only other nodes can reach may have changed its address.
         let facts = &self.nodes[key].facts;
-        let known = (facts.ip.as_str(), self.order_ports(facts).0, facts.bus_port);
+        let known = (facts.ip.as_str(), self.order_ports(facts).port, facts.bus_port);
         let told = (entry.ip.as_str(), entry.port, entry.bus_port);
         let has_address = entry.flags & flags::NO_ADDRESS == 0 && is_address(&entry.ip);
         if facts.health != Health::Up
@@ -54,7 +54,7 @@ impl Machine {
             && known != told
             && entry.bus_port != 0
         {
-            self.move_node(key, &entry.ip, (entry.port, entry.other_port), entry.bus_port);
+            self.move_node(key, &entry.ip, entry.ports(), entry.bus_port);
         }
     }
 
@@ -71,7 +71,7 @@ impl Machine {
         facts.ip.clone_from(&entry.ip);
         facts.bus_port = entry.bus_port;
         facts.is_replica = entry.flags & flags::REPLICA != 0;
-        self.set_ports(&mut facts, (entry.port, entry.other_port));
+        self.set_ports(&mut facts, entry.ports());
         // The first PING then carries the host name, so the node never shows these slots without it.
         let capabilities = entry.flags & flags::EXTENSIONS;
         if self.nodes.add(Node { capabilities, ..Node::new(facts, self.now) }).is_some() {
@@ -80,9 +80,14 @@ impl Machine {
         }
     }
 
-    pub(super) fn set_ports(&self, facts: &mut view::Node, (port, other): (u16, u16)) {
-        (facts.port, facts.tls_port) =
-            if self.config.has_tls { (other, port) } else { (port, other) };
+    pub(super) fn set_ports(&self, facts: &mut view::Node, ports: ClientPorts) {
+        if self.config.has_tls {
+            facts.tls_port = ports.port;
+            facts.port = ports.other_port;
+        } else {
+            facts.port = ports.port;
+            facts.tls_port = ports.other_port;
+        }
     }
 
     /// Records a failure report from a voting primary.

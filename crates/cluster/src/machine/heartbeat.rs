@@ -7,7 +7,8 @@ use crate::LinkId;
 use crate::output::PubSub;
 use crate::view::{self, Health};
 use crate::wire::{
-    Body, Extensions, Forgotten, Gossip, Header, Heartbeat, Message, flags, message_flags,
+    Body, ClientPorts, Extensions, Forgotten, Gossip, Header, Heartbeat, Message, flags,
+    message_flags,
 };
 
 /// Capability flags that this node advertises.
@@ -21,7 +22,7 @@ impl Machine {
     pub(super) fn header(&self, message_flags: u8) -> Header {
         let me = &self.my().facts;
         let primary = &self.nodes[self.my_shard_primary()];
-        let (port, other_port) = self.order_ports(me);
+        let ClientPorts { port, other_port } = self.order_ports(me);
         let role = if me.is_replica { flags::REPLICA } else { flags::PRIMARY };
         let mut node_flags = role | flags::MYSELF | CAPABILITIES;
         if me.no_failover {
@@ -51,10 +52,11 @@ impl Machine {
     }
 
     /// A node's client ports in wire order: the TLS port comes first if the bus uses TLS.
-    pub(super) fn order_ports(&self, facts: &view::Node) -> (u16, u16) {
-        match self.config.has_tls {
-            true => (facts.tls_port, facts.port),
-            false => (facts.port, facts.tls_port),
+    pub(super) fn order_ports(&self, facts: &view::Node) -> ClientPorts {
+        if self.config.has_tls {
+            ClientPorts { port: facts.tls_port, other_port: facts.port }
+        } else {
+            ClientPorts { port: facts.port, other_port: facts.tls_port }
         }
     }
 
@@ -64,17 +66,17 @@ impl Machine {
             || to.is_some_and(|to| self.nodes[to].capabilities & flags::EXTENSIONS != 0);
         let is_valkey =
             to.is_some_and(|to| self.nodes[to].capabilities & flags::LIGHT_PUBLISH != 0);
-        let extensions = match understands {
-            true => self.extensions(is_valkey),
-            false => Extensions::default(),
-        };
+        let extensions =
+            if understands { self.extensions(is_valkey) } else { Extensions::default() };
         let is_paused = self.manual.as_ref().is_some_and(|manual| manual.is_paused);
         let paused = if is_paused { message_flags::PAUSED } else { 0 };
         let header = Some(self.header(paused | message_flags::EXTENSIONS));
         let body = Body::Heartbeat { kind, gossip: self.gossip(to), extensions };
         let number = body.number();
         self.send(link, number, &Message { header, body }.encode().into());
-        if let Some(to) = to.filter(|_| kind != Heartbeat::Pong) {
+        if let Some(to) = to
+            && kind != Heartbeat::Pong
+        {
             self.nodes[to].ping_sent.get_or_insert(self.now);
         }
     }
@@ -141,6 +143,7 @@ impl Machine {
     fn gossip(&mut self, to: Option<Key>) -> Vec<Gossip> {
         let keys = self.nodes.keys();
         let share = keys.len() * self.config.gossip_percent as usize / 100;
+        // The sender and the receiver are the two nodes that gossip never names.
         let wanted = share.max(GOSSIP_MIN).min(keys.len().saturating_sub(2));
         let mut chosen: Vec<Key> = Vec::with_capacity(wanted);
         let is_fit = |key: Key| {
@@ -171,6 +174,7 @@ impl Machine {
             let facts = &self.nodes[*key].facts;
             facts.health == Health::Suspected && !facts.in_handshake && Some(*key) != to
         };
+        // Every suspicion is sent, because a failure needs the reports of a majority.
         chosen.extend(keys.iter().copied().filter(suspected));
         chosen.truncate(usize::from(u16::MAX));
         chosen.into_iter().map(|key| self.describe(&self.nodes[key])).collect()
@@ -179,7 +183,7 @@ impl Machine {
     /// Builds the gossip entry for a node.
     fn describe(&self, node: &Node) -> Gossip {
         let facts = &node.facts;
-        let (port, other_port) = self.order_ports(facts);
+        let ClientPorts { port, other_port } = self.order_ports(facts);
         let seconds = |at: Option<i64>| at.map_or(0, |at| ((at + self.unix_offset) / 1000) as u32);
         let role = if facts.is_replica { flags::REPLICA } else { flags::PRIMARY };
         let health = match facts.health {
@@ -211,7 +215,8 @@ impl Machine {
         let number = body.number();
         let light = Message { header: None, body };
         let full = Message { header: Some(self.header(0)), body: light.body.clone() };
-        let (light, full): (Arc<[u8]>, Arc<[u8]>) = (light.encode().into(), full.encode().into());
+        let light: Arc<[u8]> = light.encode().into();
+        let full: Arc<[u8]> = full.encode().into();
         let shard = self.my().facts.shard;
         for key in self.nodes.keys() {
             let node = &self.nodes[key];

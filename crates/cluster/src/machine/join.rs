@@ -17,7 +17,7 @@ use crate::LinkId;
 use crate::id::NodeId;
 use crate::output::{Level, Output};
 use crate::view::{self, Health};
-use crate::wire::{Header, Heartbeat};
+use crate::wire::{ClientPorts, Header, Heartbeat};
 
 impl Machine {
     /// Adds a node whose id is not known yet. Returns false if a handshake with that address is in
@@ -25,7 +25,7 @@ impl Machine {
     pub(super) fn shake_hands(
         &mut self,
         ip: &str,
-        ports: (u16, u16),
+        ports: ClientPorts,
         bus_port: u16,
         needs_meet: bool,
     ) -> bool {
@@ -36,7 +36,9 @@ impl Machine {
             return false;
         }
         let mut facts = view::Node::new(NodeId::random(&mut self.rng));
-        (facts.ip, facts.bus_port, facts.in_handshake) = (ip.to_owned(), bus_port, true);
+        facts.ip = ip.to_owned();
+        facts.bus_port = bus_port;
+        facts.in_handshake = true;
         self.set_ports(&mut facts, ports);
         let node = Node { needs_meet, ..Node::new(facts, self.now) };
         self.is_view_stale = true;
@@ -54,10 +56,11 @@ impl Machine {
             self.cut(link);
         }
         // Other links may refer to the node too.
-        self.links
-            .values_mut()
-            .filter(|link| link.node == Some(key))
-            .for_each(|link| link.node = None);
+        for link in self.links.values_mut() {
+            if link.node == Some(key) {
+                link.node = None;
+            }
+        }
         self.migrating.retain(|_, other| *other != key);
         self.importing.retain(|_, other| *other != key);
         let Some(node) = self.nodes.remove(key) else { return };
@@ -72,8 +75,12 @@ impl Machine {
     /// Finds the node that sent a heartbeat. `None` if the rest of the message must not be trusted.
     pub(super) fn identify(&mut self, link: LinkId, header: &Header) -> Option<Key> {
         let known = self.nodes.find(&header.sender);
-        let expected = self.links.get(&link)?.node.filter(|_| self.links[&link].is_outbound);
-        let Some(expected) = expected else { return known };
+        let link = self.links.get(&link)?;
+        // Only a link that this node has opened is expected to lead to a certain node.
+        if !link.is_outbound {
+            return known;
+        }
+        let Some(expected) = link.node else { return known };
         if self.nodes[expected].facts.in_handshake {
             return match known {
                 Some(known) => {
@@ -101,10 +108,11 @@ impl Machine {
         self.nodes.rename(key, header.sender);
         self.assign_links_of(header.sender);
         let node = &mut self.nodes[key];
-        (node.facts.in_handshake, node.needs_meet) = (false, false);
+        node.facts.in_handshake = false;
+        node.needs_meet = false;
         node.facts.shard = header.sender;
         let mut facts = node.facts.clone();
-        self.set_ports(&mut facts, (header.port, header.other_port));
+        self.set_ports(&mut facts, header.ports());
         self.nodes[key].facts = facts;
         self.changed();
         key
@@ -113,11 +121,12 @@ impl Machine {
     /// Handles a handshake that led to a known node. The handshake's address is known to work.
     fn meet_again(&mut self, known: Key, shaken: Key, header: &Header) {
         let facts = &self.nodes[shaken].facts;
-        let (ip, bus_port) = (facts.ip.clone(), facts.bus_port);
+        let ip = facts.ip.clone();
+        let bus_port = facts.bus_port;
         self.remove_node(shaken);
         let old = &self.nodes[known].facts;
         if known != self.me && (old.ip != ip || old.bus_port != bus_port) {
-            self.move_node(known, &ip, (header.port, header.other_port), bus_port);
+            self.move_node(known, &ip, header.ports(), bus_port);
         }
     }
 
@@ -132,7 +141,8 @@ impl Machine {
         self.cut_outbound(expected);
         let facts = &mut self.nodes[expected].facts;
         facts.has_no_address = true;
-        let (ip, bus_port) = (std::mem::take(&mut facts.ip), facts.bus_port);
+        let ip = std::mem::take(&mut facts.ip);
+        let bus_port = facts.bus_port;
         let ports = self.order_ports(&self.nodes[expected].facts);
         self.changed();
         let Some(found) = found.filter(|found| *found != self.me) else { return };
@@ -143,9 +153,11 @@ impl Machine {
     }
 
     /// Changes a node's address.
-    pub(super) fn move_node(&mut self, key: Key, ip: &str, ports: (u16, u16), bus_port: u16) {
+    pub(super) fn move_node(&mut self, key: Key, ip: &str, ports: ClientPorts, bus_port: u16) {
         let mut facts = self.nodes[key].facts.clone();
-        (facts.ip, facts.bus_port, facts.has_no_address) = (ip.to_owned(), bus_port, false);
+        facts.ip = ip.to_owned();
+        facts.bus_port = bus_port;
+        facts.has_no_address = false;
         self.set_ports(&mut facts, ports);
         if facts == self.nodes[key].facts {
             return;
@@ -161,16 +173,17 @@ impl Machine {
     /// Updates a known node's address to the one it announces or connects from.
     pub(super) fn follow_caller(&mut self, key: Key, link: LinkId, header: &Header) {
         let peer = self.links.get(&link).and_then(|link| link.peer);
-        let ip = match is_address(&header.ip) {
-            true => header.ip.clone(),
-            false => peer.map(|ip| ip.to_string()).unwrap_or_default(),
+        let ip = if is_address(&header.ip) {
+            header.ip.clone()
+        } else {
+            peer.map(|ip| ip.to_string()).unwrap_or_default()
         };
         if key != self.me && is_address(&ip) && header.bus_port != 0 {
-            self.move_node(key, &ip, (header.port, header.other_port), header.bus_port);
+            self.move_node(key, &ip, header.ports(), header.bus_port);
         }
     }
 
-    /// Learns this node's address from a MEET, or from the first PING of a member since the start.
+    /// Learns this node's address from a MEET, or from a member's first PING after startup.
     pub(super) fn learn_own_address(&mut self, link: LinkId, kind: Heartbeat, is_member: bool) {
         let is_unsure = self.my().facts.ip.is_empty() || (is_member && !self.knows_address);
         if !self.config.announced.ip.is_empty() || (kind != Heartbeat::Meet && !is_unsure) {
@@ -189,7 +202,8 @@ impl Machine {
     /// Requests a DNS lookup of an unreachable node's host name.
     pub(super) fn look_up(&mut self, key: Key) {
         let patience = self.config.node_timeout.max(1000);
-        let (now, started_at) = (self.now, self.started_at);
+        let now = self.now;
+        let started_at = self.started_at;
         let node = &mut self.nodes[key];
         let is_lost = node.facts.has_no_address || node.facts.health != Health::Up;
         let last = node.resolved_at.unwrap_or(started_at);
@@ -217,7 +231,7 @@ impl Machine {
     /// Asks the node at an address for its ID. If the node is known, its address is updated.
     fn probe(&mut self, ip: IpAddr, bus_port: u16) {
         let ip = ip.to_string();
-        if !self.shake_hands(&ip, (0, 0), bus_port, false) {
+        if !self.shake_hands(&ip, ClientPorts::default(), bus_port, false) {
             return;
         }
         let is_it = |node: &Node| node.facts.in_handshake && node.facts.ip == ip;
@@ -232,7 +246,9 @@ impl Machine {
     pub(super) fn resolved(&mut self, host: &str, addresses: &[IpAddr]) {
         for (_, bus_port) in self.config.seeds.clone().into_iter().filter(|(seed, _)| seed == host)
         {
-            addresses.iter().for_each(|ip| self.probe(*ip, bus_port));
+            for ip in addresses {
+                self.probe(*ip, bus_port);
+            }
         }
         for key in self.nodes.keys() {
             let facts = &self.nodes[key].facts;
@@ -242,7 +258,8 @@ impl Machine {
             }
             let known = facts.ip.parse::<IpAddr>().ok();
             if let Some(ip) = addresses.iter().find(|ip| Some(**ip) != known) {
-                let (ports, bus_port) = (self.order_ports(facts), facts.bus_port);
+                let ports = self.order_ports(facts);
+                let bus_port = facts.bus_port;
                 self.move_node(key, &ip.to_string(), ports, bus_port);
             }
         }

@@ -75,18 +75,22 @@ impl Machine {
     /// Opens a connection to a node.
     pub(super) fn connect(&mut self, key: Key) {
         let link = self.next_link;
+        // Outbound links have odd IDs. The driver assigns the even ones.
         self.next_link += 2;
         let node = &mut self.nodes[key];
-        (node.link, node.tried_at) = (Some(link), Some(self.now));
+        node.link = Some(link);
+        node.tried_at = Some(self.now);
         let facts = &node.facts;
         self.out.push(Output::Open { link, ip: facts.ip.clone(), port: facts.bus_port });
         self.links.insert(link, Link::new(Some(key), self.now));
     }
 
     pub(super) fn link_opened(&mut self, id: LinkId, local: IpAddr, peer: IpAddr) {
+        // An even ID is an inbound link, which the machine has not seen before.
         if id.is_multiple_of(2) {
             self.links.insert(id, Link::new(None, self.now));
-            let (most, links) = (STRANGERS_MAX + self.nodes.len(), self.links.values());
+            let most = STRANGERS_MAX + self.nodes.len();
+            let links = self.links.values();
             if links.len() > most && links.filter(|link| link.node.is_none()).count() > most {
                 self.log(
                     Level::Verbose,
@@ -97,7 +101,9 @@ impl Machine {
             }
         }
         let Some(link) = self.links.get_mut(&id) else { return };
-        (link.is_open, link.local, link.peer) = (true, Some(local), Some(peer));
+        link.is_open = true;
+        link.local = Some(local);
+        link.peer = Some(peer);
         if link.is_outbound
             && let Some(key) = link.node
         {
@@ -117,7 +123,8 @@ impl Machine {
             node.ping_sent.get_or_insert(now);
         }
         if node.inbound == Some(id) {
-            (node.inbound, node.inbound_lost_at) = (None, now);
+            node.inbound = None;
+            node.inbound_lost_at = now;
         }
     }
 
@@ -188,14 +195,14 @@ impl Machine {
         let Some(link) = self.links.get_mut(&id) else { return };
         let mut input = std::mem::take(&mut link.input);
         // Most messages arrive whole and are parsed in place.
-        let mut rest = match input.is_empty() {
-            true => bytes,
-            false => {
-                input.extend_from_slice(bytes);
-                &input
-            }
+        let mut rest = if input.is_empty() {
+            bytes
+        } else {
+            input.extend_from_slice(bytes);
+            &input
         };
         loop {
+            // The last message may have closed the link, or identified its sender.
             let Some(link) = self.links.get(&id) else { return };
             let limit = if link.node.is_some() { KNOWN_MAX } else { STRANGER_MAX };
             match wire::frame(rest, limit) {
@@ -241,6 +248,7 @@ impl Machine {
             self.stats.bytes_sent[usize::from(number)] += bytes.len() as u64;
         }
         debug_assert!(usize::from(number) < MESSAGE_TYPES.len());
+        debug_assert!(self.unsaved != Unsaved::Promise || self.has(Mutation::UnsyncedVote));
         self.out.push(Output::Send { link: id, bytes: Arc::clone(bytes) });
     }
 

@@ -71,7 +71,7 @@ impl Machine {
         }
     }
 
-    /// Tells the replica the final offset.
+    /// Sends this paused primary's final replication offset to the replica that takes over.
     fn tell_offset(&mut self) {
         let manual = self.manual.as_ref().filter(|manual| manual.is_paused);
         if let Some(replica) = manual.and_then(|manual| manual.replica) {

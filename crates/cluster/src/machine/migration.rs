@@ -24,7 +24,7 @@ impl Machine {
         }
     }
 
-    /// Follows an orphaned primary, if this replica is the chosen candidate.
+    /// Becomes a replica of an orphaned primary, if this replica is the chosen candidate.
     pub(super) fn consider_migration(&mut self) {
         let is_old = |at: Millis| self.now - at > ORPHAN_DELAY;
         let orphan = self.nodes.iter().find(|(_, node)| node.orphaned_at.is_some_and(is_old));

@@ -59,7 +59,8 @@ use links::Link;
 use manual::Manual;
 use nodes::{Key, Node, Nodes};
 
-/// Time after the start in which a primary neither serves nor votes, so that it hears of changes first.
+/// Time after startup in which a primary neither serves nor votes, so that it learns of cluster
+/// changes first.
 const WARM_UP: Millis = 2000;
 
 /// Largest drift between the two clocks that does not count as a clock jump, in milliseconds.
@@ -90,9 +91,11 @@ pub struct Machine {
     importing: BTreeMap<u16, Key>,
     /// Imported slots that their source may still claim.
     acquired: BTreeMap<u16, acquire::Acquired>,
-    /// After a promotion: slots of other shards whose keys go once their owner has confirmed its claim.
+    /// After a promotion: slots of other shards whose local keys are deleted once the owner
+    /// confirms its claim.
     unconfirmed: crate::SlotSet,
-    /// In a replica: SETSLOT steps of its primary that cannot be applied yet, with their time of arrival.
+    /// In a replica: the primary's SETSLOT commands that cannot be applied yet, with their arrival
+    /// times.
     deferred_steps: BTreeMap<u16, (Action, Millis)>,
     links: BTreeMap<LinkId, Link>,
     next_link: LinkId,
@@ -115,7 +118,8 @@ pub struct Machine {
     manual: Option<Manual>,
     recovery: Option<recovery::Recovery>,
     faults: faults::Faults,
-    /// Whether this node's address was learned since the start. The one in nodes.conf may be stale.
+    /// Whether this node has learned its address since startup. The address in nodes.conf may be
+    /// stale.
     knows_address: bool,
     /// Whether to resume writes once the slot map is published.
     resumes_writes: bool,
@@ -125,9 +129,9 @@ pub struct Machine {
     view: Arc<View>,
     /// Time at which the last view was published.
     published_at: Millis,
-    /// Address of the primary that the server was told to follow.
+    /// Address of the primary that the server was instructed to replicate from.
     told_to_follow: Option<(String, u16)>,
-    /// Whether the next primary to follow belongs to another shard.
+    /// Whether the next primary to replicate from belongs to another shard.
     leaves_shard: bool,
     stats: Stats,
     out: Vec<Output>,
@@ -350,10 +354,7 @@ impl Machine {
         }
         let Some(primary) = self.my_primary() else { return };
         let facts = &self.nodes[primary].facts;
-        let port = match self.config.replicates_with_tls {
-            true => facts.tls_port,
-            false => facts.port,
-        };
+        let port = if self.config.replicates_with_tls { facts.tls_port } else { facts.port };
         if facts.ip.is_empty() || port == 0 {
             return;
         }

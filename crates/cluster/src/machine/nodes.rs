@@ -41,7 +41,7 @@ pub(crate) struct Node {
     pub(crate) heard_at: Option<Millis>,
     /// Time at which the node was marked as failed.
     pub(crate) failed_at: Option<Millis>,
-    /// The time at which it last reported itself as failed, to give way to a replica that is ahead.
+    /// Time at which the node last reported itself as failed, to yield to a replica that is ahead.
     pub(crate) yielded_at: Option<Millis>,
     /// The time of each voting primary's last failure report about the node.
     pub(crate) reports: BTreeMap<Key, Millis>,
@@ -109,10 +109,12 @@ impl Node {
     /// Name for log lines: `<id> (<node name or address>)`.
     pub(crate) fn shown(&self) -> String {
         let view::Node { id, nodename, ip, port, .. } = &self.facts;
-        match (nodename.is_empty(), ip.contains(':')) {
-            (false, _) => format!("{id} ({nodename})"),
-            (true, false) => format!("{id} ({ip}:{port})"),
-            (true, true) => format!("{id} ([{ip}]:{port})"),
+        if !nodename.is_empty() {
+            format!("{id} ({nodename})")
+        } else if ip.contains(':') {
+            format!("{id} ([{ip}]:{port})")
+        } else {
+            format!("{id} ({ip}:{port})")
         }
     }
 }
@@ -162,7 +164,7 @@ impl Nodes {
         self.keys.get(id).copied()
     }
 
-    /// The keys in the order of the nodes' ids.
+    /// The slab indices of all nodes, ordered by node ID.
     pub(crate) fn keys(&self) -> Vec<Key> {
         self.keys.values().copied().collect()
     }
@@ -217,6 +219,7 @@ impl Nodes {
     /// Assigns a slot to `owner`, or unassigns it for `None`.
     pub(crate) fn set_owner(&mut self, slot: u16, owner: Option<Key>) {
         if let Some(old) = self.owner(slot) {
+            debug_assert!(self[old].slots.contains(slot), "the two records of ownership differ");
             self[old].slots.remove(slot);
         }
         self.unclaimed.remove(slot);
@@ -231,13 +234,13 @@ impl Nodes {
         self.iter().filter(|(_, node)| node.votes()).count()
     }
 
-    /// Keys of a node's replicas.
+    /// The slab indices of a node's replicas.
     pub(crate) fn replicas(&self, id: &NodeId) -> Vec<Key> {
         let follows = |(_, node): &(Key, &Node)| node.facts.primary.as_ref() == Some(id);
         self.iter().filter(follows).map(|(key, _)| key).collect()
     }
 
-    /// For each key, the number of that node's replicas that are not known to be down.
+    /// For each node, by slab index, the number of its replicas that are not known to be down.
     pub(crate) fn working_replicas(&self) -> Vec<usize> {
         let mut counts = vec![0; self.slab.len()];
         let up = self.slab.iter().flatten().filter(|node| node.is_up());
@@ -255,7 +258,9 @@ impl Nodes {
         }
         let rank = |key: &Key| ranks.get(usize::from(*key)).copied().unwrap_or(view::NO_OWNER);
         let mut owners = [view::NO_OWNER; SLOTS];
-        owners.iter_mut().zip(self.owners.iter()).for_each(|(to, key)| *to = rank(key));
+        for (to, key) in owners.iter_mut().zip(self.owners.iter()) {
+            *to = rank(key);
+        }
         Arc::new(owners)
     }
 }

@@ -71,7 +71,7 @@ impl Machine {
         self.put_view(view);
     }
 
-    /// See [`View::elsewhere`].
+    /// The slots of other shards, except those being imported key by key: see [`View::elsewhere`].
     fn slots_elsewhere(&self) -> SlotSet {
         let ours = [self.me, self.my_shard_primary()];
         let others = self.nodes.iter().filter(|(key, _)| !ours.contains(key));
@@ -122,8 +122,8 @@ impl Machine {
         }
     }
 
-    /// Lists the links of known nodes. One that is still connecting is included: it may be open a
-    /// moment later, and the view stays for [`VITALS_PERIOD`].
+    /// Lists the bus links of known nodes. Includes links that are still connecting, because they
+    /// may open during the view's lifetime of [`VITALS_PERIOD`].
     fn shown_links(&self) -> Vec<view::Link> {
         let mut links = Vec::new();
         for (_, node) in self.nodes.iter() {
@@ -171,11 +171,13 @@ impl Machine {
 
     /// Restores the state of nodes.conf. The machine knows only itself so far.
     pub(super) fn restore(&mut self, saved: Saved) {
-        (self.current_epoch, self.last_vote_epoch) = (saved.current_epoch, saved.last_vote_epoch);
+        self.current_epoch = saved.current_epoch;
+        self.last_vote_epoch = saved.last_vote_epoch;
         self.unknown_vars = saved.unknown_vars;
         for Entry { node: facts, unknown } in saved.nodes {
-            let (ranges, ping_sent_at, pong_at) =
-                (Arc::clone(&facts.ranges), facts.ping_sent_at, facts.pong_at);
+            let ranges = Arc::clone(&facts.ranges);
+            let ping_sent_at = facts.ping_sent_at;
+            let pong_at = facts.pong_at;
             let mut node = Node::new(facts, self.now);
             node.unknown = unknown;
             // The file's timestamps are from an earlier process. An unanswered PING stays
@@ -212,7 +214,8 @@ impl Machine {
 
     /// Copies addresses and names of this node from the configuration.
     pub(super) fn describe_myself(&mut self) {
-        let (config, announced) = (&self.config, &self.config.announced);
+        let config = &self.config;
+        let announced = &self.config.announced;
         let or = |announced: u16, own: u16| if announced == 0 { own } else { announced };
         let old = &self.nodes[self.me].facts;
         let facts = view::Node {

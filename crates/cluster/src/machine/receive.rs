@@ -124,8 +124,9 @@ impl Machine {
             Heartbeat::Ping if !is_mine => self.follow_caller(sender, link, header),
             Heartbeat::Pong if is_mine => {
                 let node = &mut self.nodes[sender];
-                (node.pong_at, node.ping_sent, node.heard_at) =
-                    (Some(self.now), None, Some(self.now));
+                node.pong_at = Some(self.now);
+                node.ping_sent = None;
+                node.heard_at = Some(self.now);
                 self.recover(sender);
             }
             _ => {}
@@ -150,12 +151,13 @@ impl Machine {
             return;
         }
         let peer = self.links.get(&link).and_then(|link| link.peer);
-        let ip = match super::gossip::is_address(&header.ip) {
-            true => header.ip.clone(),
-            false => peer.map(|ip| ip.to_string()).unwrap_or_default(),
+        let ip = if super::gossip::is_address(&header.ip) {
+            header.ip.clone()
+        } else {
+            peer.map(|ip| ip.to_string()).unwrap_or_default()
         };
         if header.sender != self.my().facts.id && !ip.is_empty() && header.bus_port != 0 {
-            self.shake_hands(&ip, (header.port, header.other_port), header.bus_port, false);
+            self.shake_hands(&ip, header.ports(), header.bus_port, false);
         }
     }
 

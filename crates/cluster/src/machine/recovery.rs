@@ -51,7 +51,8 @@ impl Machine {
         }
     }
 
-    /// Whether no replica that this node has heard of may be ahead, or the time for that is over.
+    /// Whether this restarted primary can stop waiting for its replicas' offsets: no known replica
+    /// may be ahead, or the wait has timed out.
     fn has_listened(&self) -> bool {
         let Some(cleared) = self.facts.cleared_offset else { return true };
         let age = self.now - self.started_at;
@@ -67,7 +68,7 @@ impl Machine {
             || self.nodes.iter().all(|(key, node)| key == self.me || node.heard_at.is_some())
     }
 
-    /// Reports this node as failed, again and again.
+    /// Periodically reports this node as failed, so that a replica takes over.
     fn yield_slots(&mut self) {
         match self.recovery {
             // Before the warm-up ends, this node would not vote.
@@ -87,7 +88,8 @@ impl Machine {
         self.send_to_all(Body::Fail(self.my().facts.id), 0);
     }
 
-    /// The offset of a primary that counts as failed only because it has asked for that.
+    /// The replication offset of a live primary that has reported itself as failed; `None` for
+    /// other nodes.
     pub(super) fn yielded_offset(&self, key: Key) -> Option<u64> {
         if key == self.me {
             return self.recovery.map(|_| self.facts.offset);

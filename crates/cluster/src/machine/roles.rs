@@ -70,10 +70,12 @@ impl Machine {
         true
     }
 
-    /// Redirects the migrating and importing marks from a node to its successor.
+    /// Points the slots that migrate to or from a node at that node's successor.
     fn pass_marks(&mut self, from: Key, to: Key) {
         let marks = self.migrating.values_mut().chain(self.importing.values_mut());
-        marks.filter(|key| **key == from).for_each(|key| *key = to);
+        for key in marks.filter(|key| **key == from) {
+            *key = to;
+        }
     }
 
     /// Takes all slots from a node.
@@ -87,7 +89,8 @@ impl Machine {
     pub(super) fn make_primary(&mut self, key: Key) {
         let old = self.primary_of(key);
         let node = &mut self.nodes[key];
-        (node.facts.is_replica, node.facts.primary) = (false, None);
+        node.facts.is_replica = false;
+        node.facts.primary = None;
         // A failure from before the promotion would make its replicas depose a working primary.
         if node.failed_at.take().is_some() {
             node.facts.health = Health::Up;
@@ -102,7 +105,8 @@ impl Machine {
         let old = self.primary_of(key);
         let known = primary.map(|key| (self.nodes[key].facts.id, self.nodes[key].facts.shard));
         let facts = &mut self.nodes[key].facts;
-        (facts.is_replica, facts.primary) = (true, known.map(|(id, _)| id));
+        facts.is_replica = true;
+        facts.primary = known.map(|(id, _)| id);
         facts.config_epoch = 0;
         if let Some((_, shard)) = known {
             facts.shard = shard;
@@ -122,8 +126,8 @@ impl Machine {
         }
     }
 
-    /// Keeps this replica in the shard of its primary. Gossip names a node without its shard, so a
-    /// replica may join before it knows the true one.
+    /// Copies the primary's shard ID to this replica. Gossip carries no shard ID, so a replica may
+    /// join before it knows the right one.
     pub(super) fn adopt_shard(&mut self) {
         let Some(primary) = self.my_primary() else { return };
         let theirs = &self.nodes[primary].facts;

@@ -47,12 +47,15 @@ impl Machine {
             Replicated::Step(step) => self.mark(step),
             Replicated::Snapshot(open) => {
                 self.close_all_slots();
-                open.into_iter().for_each(|step| self.mark(step));
+                for step in open {
+                    self.mark(step);
+                }
             }
         }
     }
 
-    /// Opens or closes a slot. The step is deferred while its node is unknown, or is not the owner yet.
+    /// Sets or clears a slot's migrating or importing state. The change is deferred while the named
+    /// node is unknown, or is not the owner yet.
     fn mark(&mut self, SetSlot { slot, action }: SetSlot) {
         self.deferred_steps.remove(&slot);
         let owner = self.nodes.owner(slot).map(|key| self.nodes[key].facts.id);
@@ -74,7 +77,7 @@ impl Machine {
         self.changed();
     }
 
-    /// Applies the deferred steps that have become possible.
+    /// Applies the deferred SETSLOT commands that have become possible.
     pub(super) fn retry_deferred_steps(&mut self) {
         let heard_at = self.my_primary().and_then(|primary| self.nodes[primary].heard_at);
         for (slot, (action, since)) in std::mem::take(&mut self.deferred_steps) {
@@ -90,9 +93,8 @@ impl Machine {
     pub(super) fn inherit_open_slots(&mut self, old: Key) {
         for (slot, (action, _)) in std::mem::take(&mut self.deferred_steps) {
             let Action::Node(id) = action else { continue };
-            let (Some(to), Some(from)) = (self.nodes.find(&id), self.nodes.owner(slot)) else {
-                continue;
-            };
+            let Some(to) = self.nodes.find(&id) else { continue };
+            let Some(from) = self.nodes.owner(slot) else { continue };
             if to == old && self.importing.get(&slot) == Some(&from) {
                 self.nodes.set_owner(slot, Some(self.me));
             } else if from == self.me && self.migrating.get(&slot) == Some(&to) {
@@ -104,7 +106,7 @@ impl Machine {
         self.importing.retain(|slot, _| !mine.contains(*slot));
     }
 
-    /// Updates the open slots after a heartbeat from `sender`.
+    /// Updates the migrating and importing slots after a heartbeat from `sender`.
     pub(super) fn review_open_slots(&mut self, sender: Key) {
         // Redis does not replicate SETSLOT, so nothing else would close the slots of its replica.
         let is_redis = self.nodes[sender].capabilities & flags::LIGHT_PUBLISH == 0;
@@ -117,7 +119,8 @@ impl Machine {
             let old = &self.nodes[*other_end].facts;
             let is_newer = new.shard == old.shard && new.config_epoch > old.config_epoch;
             if is_newer && !new.is_replica && !self.nodes[*other_end].votes() {
-                (*other_end, has_changed) = (sender, true);
+                *other_end = sender;
+                has_changed = true;
             }
         }
         if has_changed {

@@ -110,7 +110,9 @@ impl Net {
     fn handle(&mut self, at: usize, input: Input<'_>) {
         if self.hosts[at].is_up {
             let outputs = self.hosts[at].machine.handle(time(self.now), input);
-            outputs.into_iter().for_each(|output| self.carry_out(at, output));
+            for output in outputs {
+                self.carry_out(at, output);
+            }
         }
     }
 
@@ -182,7 +184,8 @@ impl Net {
                 }
                 Event::Opened(at, link, other) => {
                     let ip = |at: usize| self.hosts[at].ip.parse().unwrap();
-                    let (local, peer) = (ip(at), ip(other));
+                    let local = ip(at);
+                    let peer = ip(other);
                     self.handle(at, Input::Opened { link, local, peer });
                 }
                 Event::Closed(at, link) => self.handle(at, Input::Closed { link }),
@@ -222,7 +225,9 @@ impl Net {
         let disk = self.hosts[at].disk.clone();
         let machine = Machine::new(config(), Some(&disk), 99 + at as u64, time(self.now)).unwrap();
         let host = &mut self.hosts[at];
-        (host.machine, host.is_up, host.follows) = (machine, true, None);
+        host.machine = machine;
+        host.is_up = true;
+        host.follows = None;
         host.ends.clear();
     }
 

@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn replies_are_not_shared_between_clients_or_views() {
         let slots = |view: &View, has_tls, protocol| {
-            let (mut out, client) = (Vec::new(), Client { has_tls, is_ipv6: false });
+            let mut out = Vec::new();
+            let client = Client { has_tls, is_ipv6: false };
             view.listing_reply(Listing::Slots, client, &mut Reply::new(&mut out, protocol));
             out
         };
@@ -68,7 +69,9 @@ mod tests {
         let before = slots(&view, true, Protocol::Resp2);
         assert_ne!(slots(&view, true, Protocol::Resp3), before);
         let mut next = view.clone();
-        next.nodes.iter_mut().for_each(|node| node.client_tls_port = 1);
+        for node in &mut next.nodes {
+            node.client_tls_port = 1;
+        }
         assert_ne!(slots(&next, true, Protocol::Resp2), before);
         assert_eq!(slots(&next, false, Protocol::Resp2), slots(&view, false, Protocol::Resp2));
     }

@@ -22,9 +22,10 @@ impl Client {
 
     /// The node's port for this client.
     pub(super) fn port(self, node: &Node) -> u16 {
-        let (announced, port, other) = match self.has_tls {
-            true => (node.client_tls_port, node.tls_port, node.port),
-            false => (node.client_port, node.port, node.tls_port),
+        let (announced, port, other) = if self.has_tls {
+            (node.client_tls_port, node.tls_port, node.port)
+        } else {
+            (node.client_port, node.port, node.tls_port)
         };
         match (announced, port) {
             // Fall back to the other port if the node has none of this kind.

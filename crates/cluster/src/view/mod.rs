@@ -161,7 +161,7 @@ pub const MESSAGE_TYPES: [&str; 11] = [
     "publishshard",
 ];
 
-/// Counters of the bus since the start.
+/// Counters of the cluster bus since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Messages sent, by type.
@@ -185,7 +185,8 @@ pub struct View {
     pub myself: NodeIndex,
     /// Whether the cluster serves requests (`cluster_state:ok`).
     pub is_ok: bool,
-    /// This primary has restarted, and its replicas may have more data. It serves neither clients nor them.
+    /// Whether this primary has restarted and may have less data than its replicas. It then serves
+    /// neither clients nor replicas.
     pub is_recovering: bool,
     /// All known nodes, in the order of their identifiers.
     pub nodes: Vec<Node>,

@@ -69,7 +69,7 @@ fn written(protocol: Protocol, write: impl Fn(&mut Reply<'_>)) -> String {
 const ME: &str = "$40~b47f88489104007273c4910a9e778ebd1b3d9ba6~";
 
 #[test]
-fn nodes_and_info_are_those_of_redis() {
+fn cluster_nodes_and_info_reply_as_redis_does() {
     let view = sample();
     let lines = "\
 78fa5d0412d8d52c0374d989ad7794e58015eaf1 127.0.0.1:22003@32003 master - 0 1797794016963 2 connected
@@ -78,7 +78,9 @@ b48564d7fe3a9d85fbade03cdeb077a8ce71ada4 127.0.0.1:22002@32002 slave b47f8848910
 ";
     assert_eq!(view.nodes_text(Client::default()), lines);
     let mut stats = Stats::default();
-    (stats.sent[0], stats.sent[2], stats.received[1]) = (10, 2, 12);
+    stats.sent[0] = 10;
+    stats.sent[2] = 2;
+    stats.received[1] = 12;
     let info = "cluster_state:fail\r\ncluster_slots_assigned:16383\r\ncluster_slots_ok:16383\r\n\
         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:3\r\ncluster_size:1\r\n\
         cluster_current_epoch:2\r\ncluster_my_epoch:1\r\ncluster_stats_messages_ping_sent:10\r\n\
@@ -89,7 +91,7 @@ b48564d7fe3a9d85fbade03cdeb077a8ce71ada4 127.0.0.1:22002@32002 slave b47f8848910
 }
 
 #[test]
-fn slots_name_the_preferred_endpoint_and_the_rest_beside_it() {
+fn cluster_slots_lists_the_preferred_endpoint_and_the_other_addresses() {
     let cases = [
         (Endpoint::Ip, "$9~127.0.0.1~", "*2~$8~hostname~$14~host-1.example~"),
         (Endpoint::Hostname, "$14~host-1.example~", "*2~$2~ip~$9~127.0.0.1~"),
@@ -105,7 +107,7 @@ fn slots_name_the_preferred_endpoint_and_the_rest_beside_it() {
 }
 
 #[test]
-fn shards_are_those_of_redis() {
+fn cluster_shards_replies_as_redis_does() {
     let view = sample();
     let member = |start: &str, id: &str, port: u16, host: &str, role: &str, health: &str| {
         let ip = "$2~ip~$9~127.0.0.1~$8~endpoint~$9~127.0.0.1~";
@@ -163,7 +165,7 @@ fn redirections_name_what_the_client_can_reach() {
 }
 
 #[test]
-fn open_slots_are_marked_on_the_own_line_only() {
+fn migrating_and_importing_slots_appear_only_on_the_myself_line() {
     let mut view = sample();
     view.migrating.insert(7, 0);
     view.importing.insert(6, 2);
@@ -191,7 +193,7 @@ fn replicas_are_listed_or_the_error_says_why_not() {
 }
 
 #[test]
-fn links_are_those_of_redis() {
+fn cluster_links_replies_as_redis_does() {
     let node = id("78fa5d0412d8d52c0374d989ad7794e58015eaf1");
     let link = |is_outbound, queued_bytes| Link { node, is_outbound, created_at: 7, queued_bytes };
     let view = View { links: vec![link(true, 0), link(false, 9)], ..sample() };
@@ -201,7 +203,8 @@ fn links_are_those_of_redis() {
              $21~send-buffer-allocated~:{bytes}~$16~send-buffer-used~:{bytes}~"
         )
     };
-    let (first, second) = (expected("$2~to", "$1~r", 0), expected("$4~from", "$2~rw", 9));
+    let first = expected("$2~to", "$1~r", 0);
+    let second = expected("$4~from", "$2~rw", 9);
     let reply = |reply: &mut Reply<'_>| view.links_reply(reply);
     assert_eq!(written(Protocol::Resp3, reply), format!("*2~{first}{second}"));
 }

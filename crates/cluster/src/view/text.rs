@@ -20,21 +20,18 @@ pub(crate) fn push_flags(out: &mut String, node: &Node, is_myself: bool) {
         (node.no_failover, "nofailover,"),
     ];
     let before = out.len();
-    flags.iter().filter(|(is_set, _)| *is_set).for_each(|(_, name)| out.push_str(name));
-    match out.len() == before {
-        true => out.push_str("noflags"),
-        false => out.truncate(out.len() - 1),
+    for (_, name) in flags.iter().filter(|(is_set, _)| *is_set) {
+        out.push_str(name);
     }
+    if out.len() == before { out.push_str("noflags") } else { out.truncate(out.len() - 1) }
 }
 
 /// Appends ranges of slots, each preceded by a space: ` 0-5 7`.
 pub(crate) fn push_ranges(out: &mut String, ranges: &[(u16, u16)]) {
     for (first, last) in ranges {
         // Writing to a string cannot fail.
-        let _ = match first == last {
-            true => write!(out, " {first}"),
-            false => write!(out, " {first}-{last}"),
-        };
+        let _ =
+            if first == last { write!(out, " {first}") } else { write!(out, " {first}-{last}") };
     }
 }
 
@@ -52,7 +49,8 @@ impl View {
     /// Appends a node's line of CLUSTER NODES and REPLICAS, without the newline.
     pub(super) fn push_node(&self, out: &mut String, node: &Node, client: Client) {
         let is_myself = node.id == self.me().id;
-        let (ip, port) = (client.ip(node), client.port(node));
+        let ip = client.ip(node);
+        let port = client.port(node);
         let _ = write!(out, "{} {ip}:{port}@{}", node.id, node.bus_port);
         if !node.hostname.is_empty() {
             let _ = write!(out, ",{}", node.hostname);
@@ -60,7 +58,9 @@ impl View {
         out.push(' ');
         push_flags(out, node, is_myself);
         let primary = node.primary.as_ref().map_or("-", |id| id.as_str());
-        let (ping, pong, epoch) = (node.ping_sent_at, node.pong_at, self.config_epoch(node));
+        let ping = node.ping_sent_at;
+        let pong = node.pong_at;
+        let epoch = self.config_epoch(node);
         let state = if node.is_connected || is_myself { "connected" } else { "disconnected" };
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");
         push_ranges(out, &node.ranges);
@@ -86,7 +86,8 @@ impl View {
         let assigned: usize =
             [Health::Up, Health::Suspected, Health::Failed].map(count).iter().sum();
         debug_assert!(assigned <= SLOTS);
-        let (pfail, fail) = (count(Health::Suspected), count(Health::Failed));
+        let pfail = count(Health::Suspected);
+        let fail = count(Health::Failed);
         let mut out = String::with_capacity(1024);
         let mut line = |name: &str, value: &dyn std::fmt::Display| {
             let _ = write!(out, "{name}:{value}\r\n");

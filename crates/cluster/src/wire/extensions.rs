@@ -69,7 +69,8 @@ impl Extensions {
     pub(super) fn parse(rest: &mut Reader<'_>, count: u16) -> Result<Self, Invalid> {
         let mut found = Self::default();
         for _ in 0..count {
-            let (length, kind) = (rest.u32()? as usize, rest.u16()?);
+            let length = rest.u32()? as usize;
+            let kind = rest.u16()?;
             rest.take(2)?;
             if !length.is_multiple_of(8) {
                 return Err(Invalid::Length);
@@ -100,7 +101,9 @@ impl Extensions {
             out.extend_from_slice(&(8 + padded as u32).to_be_bytes());
             out.extend_from_slice(&kind.to_be_bytes());
             out.extend_from_slice(&[0; 2]);
-            data.iter().for_each(|part| out.extend_from_slice(part));
+            for part in data {
+                out.extend_from_slice(part);
+            }
             out.resize(out.len() + padded - bytes, 0);
             count += 1;
         };

@@ -110,7 +110,7 @@ pub mod message_flags {
 pub struct Header {
     /// Client port; the TLS port if the bus uses TLS.
     pub port: u16,
-    /// The other client port, or 0.
+    /// The plaintext client port if the bus uses TLS, otherwise the TLS port; 0 for none.
     pub other_port: u16,
     /// Port of the bus.
     pub bus_port: u16,
@@ -149,12 +149,33 @@ pub struct Gossip {
     pub ip: String,
     /// Client port; the TLS port if the bus uses TLS.
     pub port: u16,
-    /// The other client port, or 0.
+    /// The plaintext client port if the bus uses TLS, otherwise the TLS port; 0 for none.
     pub other_port: u16,
     /// Port of the bus.
     pub bus_port: u16,
     /// The described node's [`flags`].
     pub flags: u16,
+}
+
+/// A node's two client ports, in the order that the bus sends them. 0 means no port.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ClientPorts {
+    /// The TLS port if the bus uses TLS, and otherwise the plaintext port.
+    pub(crate) port: u16,
+    /// The plaintext port if the bus uses TLS, and otherwise the TLS port.
+    pub(crate) other_port: u16,
+}
+
+impl Header {
+    pub(crate) fn ports(&self) -> ClientPorts {
+        ClientPorts { port: self.port, other_port: self.other_port }
+    }
+}
+
+impl Gossip {
+    pub(crate) fn ports(&self) -> ClientPorts {
+        ClientPorts { port: self.port, other_port: self.other_port }
+    }
 }
 
 /// Kind of a message that carries gossip.

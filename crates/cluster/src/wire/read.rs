@@ -55,13 +55,14 @@ pub fn frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, Broken> {
     let Some(start) = bytes.first_chunk::<14>() else { return Ok(None) };
     let length = u32::from_be_bytes([start[4], start[5], start[6], start[7]]) as usize;
     let is_light = u16::from_be_bytes([start[12], start[13]]) & LIGHT != 0;
-    match length {
-        _ if length < if is_light { LIGHT_HEADER } else { FULL_HEADER } => {
-            Err(Broken::Short(length))
-        }
-        _ if length > limit => Err(Broken::Long(length)),
-        _ => Ok(Some(length)),
+    let header = if is_light { LIGHT_HEADER } else { FULL_HEADER };
+    if length < header {
+        return Err(Broken::Short(length));
     }
+    if length > limit {
+        return Err(Broken::Long(length));
+    }
+    Ok(Some(length))
 }
 
 /// A cursor over the unread bytes of a message.
@@ -131,6 +132,7 @@ impl Message {
     /// Decodes a complete message, as delimited by [`frame`].
     pub fn parse(bytes: &[u8]) -> Result<Self, Invalid> {
         let mut rest = Reader(bytes);
+        // `frame` has checked the signature.
         rest.take(4)?;
         if rest.u32()? as usize != bytes.len() {
             return Err(Invalid::Length);
@@ -144,6 +146,7 @@ impl Message {
         let gossip = rest.u16()?;
         if number & LIGHT != 0 {
             let number = number & !LIGHT;
+            // Only PUBLISH, MODULE and PUBLISHSHARD may have the light header.
             if !matches!(number, 4 | 9 | 10) {
                 return Err(Invalid::Light(number));
             }
@@ -158,12 +161,19 @@ impl Message {
 
 /// Parses the full header from offset 16. Also returns the number of extensions.
 fn parse_header(rest: &mut Reader<'_>, port: u16) -> Result<(Header, u16), Invalid> {
-    let (current_epoch, config_epoch, offset) = (rest.u64()?, rest.u64()?, rest.u64()?);
-    let (sender, slots) = (rest.id()?, rest.slots()?);
-    let (primary, ip) = (rest.optional_id()?, rest.ip()?);
+    let current_epoch = rest.u64()?;
+    let config_epoch = rest.u64()?;
+    let offset = rest.u64()?;
+    let sender = rest.id()?;
+    let slots = rest.slots()?;
+    let primary = rest.optional_id()?;
+    let ip = rest.ip()?;
     let extensions = rest.u16()?;
+    // These bytes are reserved.
     rest.take(30)?;
-    let (other_port, bus_port, flags) = (rest.u16()?, rest.u16()?, rest.u16()?);
+    let other_port = rest.u16()?;
+    let bus_port = rest.u16()?;
+    let flags = rest.u16()?;
     let [state, message_flags, _, _] = *rest.array()?;
     let header = Header {
         port,
@@ -200,7 +210,8 @@ fn parse_body(
         }
         3 => Body::Fail(rest.id()?),
         4 | 10 => {
-            let (channel, message) = (rest.u32()? as usize, rest.u32()? as usize);
+            let channel = rest.u32()? as usize;
+            let message = rest.u32()? as usize;
             let kind = if number == 4 { PubSub::Everywhere } else { PubSub::Shard };
             let channel = rest.take(channel)?.to_owned();
             Body::Publish { kind, channel, message: rest.take(message)?.to_owned() }
@@ -219,8 +230,14 @@ fn parse_body(
 }
 
 fn parse_gossip(rest: &mut Reader<'_>) -> Result<Gossip, Invalid> {
-    let (id, ping_sent_s, pong_s, ip) = (rest.id()?, rest.u32()?, rest.u32()?, rest.ip()?);
-    let (port, bus_port, flags, other_port) = (rest.u16()?, rest.u16()?, rest.u16()?, rest.u16()?);
+    let id = rest.id()?;
+    let ping_sent_s = rest.u32()?;
+    let pong_s = rest.u32()?;
+    let ip = rest.ip()?;
+    let port = rest.u16()?;
+    let bus_port = rest.u16()?;
+    let flags = rest.u16()?;
+    let other_port = rest.u16()?;
     rest.take(2)?;
     Ok(Gossip { id, ping_sent_s, pong_s, ip, port, other_port, bus_port, flags })
 }

@@ -35,7 +35,7 @@ fn messages_of_real_servers_are_read_and_written_alike() {
 }
 
 #[test]
-fn a_ping_of_valkey_says_what_its_node_was_told_to_announce() {
+fn a_valkey_ping_carries_the_announce_settings_of_its_node() {
     let message = Message::parse(CAUGHT[6].1).unwrap();
     let header = message.header.unwrap();
     assert_eq!((header.port, header.bus_port, header.flags), (22_021, 31_021, 7185));
@@ -50,7 +50,7 @@ fn a_ping_of_valkey_says_what_its_node_was_told_to_announce() {
 }
 
 #[test]
-fn cut_and_damaged_messages_are_refused_without_harm() {
+fn truncated_and_damaged_messages_are_refused_without_harm() {
     for (_, bytes) in CAUGHT {
         for end in 0..bytes.len() {
             assert!(Message::parse(&bytes[..end]).is_err());
@@ -70,7 +70,7 @@ fn cut_and_damaged_messages_are_refused_without_harm() {
 }
 
 #[test]
-fn a_frame_that_cannot_be_is_told_at_once() {
+fn an_invalid_frame_is_refused_by_its_first_bytes() {
     let mut bytes = CAUGHT[0].1[..14].to_vec();
     assert_eq!(frame(b"RCmb", NO_LIMIT), Ok(None));
     assert_eq!(frame(b"RCx", NO_LIMIT), Err(Broken::Signature));
@@ -164,7 +164,7 @@ fn body() -> impl Strategy<Value = Body> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again(header in header(), body in body()) {
+    fn messages_survive_a_round_trip(header in header(), body in body()) {
         let message = Message { header: Some(header), body };
         let bytes = message.encode();
         prop_assert_eq!(frame(&bytes, NO_LIMIT), Ok(Some(bytes.len())));

@@ -11,6 +11,7 @@ impl Message {
     /// Encodes the message in wire format.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(FULL_HEADER + 1024);
+        // The signature, room for the length, and the protocol version.
         out.extend_from_slice(b"RCmb\0\0\0\0\0\x01");
         match &self.header {
             Some(header) => write_header(&mut out, header, self.body.number()),
@@ -39,6 +40,7 @@ fn write_header(out: &mut Vec<u8>, header: &Header, number: u16) {
     out.extend_from_slice(header.slots.as_bytes());
     out.extend_from_slice(header.primary.as_ref().map_or(&[0; ID_BYTES], |id| id.as_bytes()));
     write_ip(out, &header.ip);
+    // Room for the number of extensions, and the reserved bytes.
     out.resize(out.len() + 2 + 30, 0);
     for value in [header.other_port, header.bus_port, header.flags] {
         out.extend_from_slice(&value.to_be_bytes());
@@ -67,7 +69,9 @@ fn write_gossip(out: &mut Vec<u8>, entry: &Gossip) {
 fn write_body(out: &mut Vec<u8>, body: &Body) {
     match body {
         Body::Heartbeat { gossip, extensions, .. } => {
-            gossip.iter().for_each(|entry| write_gossip(out, entry));
+            for entry in gossip {
+                write_gossip(out, entry);
+            }
             let extensions = extensions.write(out);
             out[GOSSIP_AT..][..2].copy_from_slice(&(gossip.len() as u16).to_be_bytes());
             out[EXTENSIONS_AT..][..2].copy_from_slice(&extensions.to_be_bytes());

@@ -23,7 +23,7 @@ fn get(config: &Config, patterns: &[&str]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn get_by_name_and_pattern() {
+fn get_finds_directives_by_name_and_pattern() {
     let config = fresh();
     let pair = |n: &str, v: &str| (n.to_string(), v.to_string());
     assert_eq!(get(&config, &["PORT"]), [pair("PORT", "6379")]);
@@ -41,7 +41,7 @@ fn get_by_name_and_pattern() {
 }
 
 #[test]
-fn values_are_refused_in_the_peers_words() {
+fn invalid_values_are_refused_with_the_messages_of_redis() {
     for (name, value, message) in [
         ("maxmemory", "abc", "argument must be a memory value"),
         ("maxmemory", "-1", "argument must be a memory value"),
@@ -147,7 +147,7 @@ fn the_form_of_the_command_is_checked_in_order() {
 }
 
 #[test]
-fn all_or_nothing() {
+fn set_applies_all_values_or_none() {
     let mut config = fresh();
     error_of(&mut config, &["maxmemory", "1gb", "port", "abc"], HERE);
     assert_eq!(get(&config, &["maxmemory"])[0].1, "0");
@@ -172,7 +172,7 @@ fn all_or_nothing() {
 }
 
 #[test]
-fn values_are_shown_as_the_peer_shows_them() {
+fn values_are_shown_as_in_redis() {
     let mut config = fresh();
     for (name, value, shown) in [
         ("hz", "100000", "500"),
@@ -202,7 +202,7 @@ fn values_are_shown_as_the_peer_shows_them() {
 }
 
 #[test]
-fn guards() {
+fn protected_directives_change_only_if_the_guard_allows_the_client() {
     let guard = id("enable-protected-configs");
     for (value, local, allowed) in
         [(0, true, false), (1, false, true), (GUARD_LOCAL, true, true), (GUARD_LOCAL, false, false)]

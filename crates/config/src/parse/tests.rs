@@ -42,7 +42,7 @@ fn shown(config: &Config, name: &str) -> String {
 }
 
 #[test]
-fn a_file_as_people_write_it() {
+fn a_typical_handwritten_file_loads() {
     let config = loaded(
         "# comment\n\n  PORT 7000\r\nmaxmemory 100MB\nrequirepass \"a \\x41\\\"b\"\n\
          bind 127.0.0.1 ::1\nsave 900 1\nsave 300 10\nclient-output-buffer-limit replica 1mb 0 5\n\
@@ -79,7 +79,7 @@ fn save_lines_add_up() {
 }
 
 #[test]
-fn errors_as_the_peer_reports_them() {
+fn errors_are_reported_as_in_redis() {
     for (text, line, message) in [
         ("foo bar", 1, "Bad directive or wrong number of arguments"),
         ("# c\n\nport", 3, "wrong number of arguments"),
@@ -126,7 +126,7 @@ fn errors_as_the_peer_reports_them() {
 
 /// Unimplemented directives accept only their default; ineffective ones produce a notice.
 #[test]
-fn standing_of_directives() {
+fn unimplemented_directives_accept_only_their_default() {
     let config = loaded("appendonly no\ncluster-enabled no\ntls-port 0\nport 1\n");
     assert_eq!(shown(&config, "appendonly"), "no");
     let error = load(&mut fresh(), b"mptcp yes", &Fake::default()).unwrap_err();
@@ -139,7 +139,7 @@ fn standing_of_directives() {
 }
 
 #[test]
-fn lines_that_are_no_directives_are_handed_over() {
+fn lines_that_are_not_directives_are_returned_to_the_caller() {
     let text = b"user alice on >pw\nrename-command FLUSHALL \"\"\nrename-command GET G\n";
     let loaded = load(&mut fresh(), text, &Fake::default()).unwrap();
     assert_eq!(loaded.users, [[b"alice".to_vec(), b"on".to_vec(), b">pw".to_vec()]]);
@@ -148,7 +148,7 @@ fn lines_that_are_no_directives_are_handed_over() {
 }
 
 #[test]
-fn includes() {
+fn include_loads_matching_files_and_refuses_loops() {
     let files = Fake::with(&[
         ("/etc/a.conf", "port 1\n"),
         ("/etc/b.conf", "port 2\nhz 50"),
@@ -186,7 +186,7 @@ fn includes() {
 }
 
 #[test]
-fn options_are_lines() {
+fn command_line_options_become_configuration_lines() {
     let text = options_text(&["--port", "7000", "--save", "--bind", "::1", "a\"b", "--SAVE", ""]);
     assert_eq!(
         String::from_utf8(text).unwrap(),
@@ -205,7 +205,7 @@ fn options_are_lines() {
 
 proptest! {
     #[test]
-    fn noise_never_panics(
+    fn random_input_causes_no_panic(
         text in "(port|save|bind|include|client-output-buffer-limit|\"| |[0-9]|kb|\n|#|x){0,40}",
     ) {
         let _ = load(&mut fresh(), text.as_bytes(), &Fake::default());
@@ -222,7 +222,7 @@ proptest! {
 
 /// `sentinel` lines are returned with their line numbers; other directives are parsed as usual.
 #[test]
-fn lines_of_a_sentinel() {
+fn sentinel_lines_are_returned_with_their_line_numbers() {
     let mut config = fresh();
     let text = b"port 1\n\nsentinel monitor m 127.0.0.1 6379 2\nsentinel auth-pass m \"a b\"";
     let loaded = load_sentinel(&mut config, text, &Fake::with(&[])).unwrap();

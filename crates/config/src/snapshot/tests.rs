@@ -5,7 +5,7 @@ use crate::get_set::SetContext;
 use crate::store::Surroundings;
 
 #[test]
-fn defaults_are_those_of_the_peer() {
+fn defaults_match_redis() {
     let surroundings = Surroundings { cores: 20, folder: PathBuf::from("/srv") };
     let settings = Settings::of(&Config::new(&surroundings));
     assert_eq!(settings.port, 6379);

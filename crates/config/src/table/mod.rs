@@ -56,7 +56,8 @@ const GROUPS: [&[Directive]; 11] = [
 ];
 
 const COUNT: usize = {
-    let (mut count, mut group) = (0, 0);
+    let mut count = 0;
+    let mut group = 0;
     while group < GROUPS.len() {
         count += GROUPS[group].len();
         group += 1;
@@ -69,7 +70,8 @@ pub static TABLE: [Directive; COUNT] = joined();
 
 const fn joined() -> [Directive; COUNT] {
     let mut table = [row("", Kind::Bool, "no", ""); COUNT];
-    let (mut at, mut group) = (0, 0);
+    let mut at = 0;
+    let mut group = 0;
     while group < GROUPS.len() {
         let mut index = 0;
         while index < GROUPS[group].len() {
@@ -105,7 +107,8 @@ impl Id {
 
 /// Looks up a directive by its canonical name at compile time. An unknown name fails to compile.
 pub const fn id(name: &str) -> Id {
-    let (mut at, mut group) = (0, 0);
+    let mut at = 0;
+    let mut group = 0;
     while group < GROUPS.len() {
         let mut index = 0;
         while index < GROUPS[group].len() {
@@ -121,7 +124,8 @@ pub const fn id(name: &str) -> Id {
 }
 
 const fn same(a: &str, b: &str) -> bool {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
+    let a = a.as_bytes();
+    let b = b.as_bytes();
     if a.len() != b.len() {
         return false;
     }
@@ -182,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_find_their_rows() {
+    fn id_constants_refer_to_their_directives() {
         assert_eq!(id("port").directive().name, "port");
         assert_eq!(
             find(b"SlaveOf").map(|(name, id)| (name, id.directive().name)),
@@ -194,7 +198,7 @@ mod tests {
     /// The table has every directive of Redis and Valkey (`names/config.txt` of the specification,
     /// plus hidden ones), with the same visibility.
     #[test]
-    fn all_names_of_the_peers_are_there() {
+    fn every_directive_of_redis_and_valkey_is_known() {
         for line in include_str!("../../tests/peer-names.txt").lines() {
             let name = line.trim();
             if name.is_empty() || name.starts_with('#') {

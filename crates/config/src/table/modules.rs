@@ -167,7 +167,7 @@ pub(crate) struct Argument<'a> {
     pub(crate) value: &'a [u8],
 }
 
-/// Reads the words after `loadmodule`. Fails for a module that is not built in.
+/// Parses the arguments of `loadmodule`. Fails for a module that is not built in.
 pub(crate) fn arguments<'a>(
     path: &[u8],
     words: &'a [Vec<u8>],
@@ -179,7 +179,8 @@ pub(crate) fn arguments<'a>(
         b"rejson.so" | b"rediscompat.so" => "json-",
         _ => return Err("modules cannot be loaded".into()),
     };
-    let (mut words, mut all) = (words.iter().peekable(), Vec::new());
+    let mut words = words.iter().peekable();
+    let mut all = Vec::new();
     while let Some(name) = words.next() {
         let wrong = |why| format!("the module's argument '{}' {why}", name.escape_ascii());
         let id = find_argument(prefix, name).ok_or_else(|| wrong("is unknown"))?;
@@ -205,7 +206,7 @@ pub fn find_argument(prefix: &str, argument: &[u8]) -> Option<Id> {
     NAMES.iter().find(|(name, _)| is_it(name)).map(|(_, id)| *id)
 }
 
-/// An older form of a value, as the directive takes it.
+/// Converts the value of a legacy module argument to the directive's syntax.
 pub fn argument_value(id: Id, value: &[u8]) -> &[u8] {
     match (id.directive().kind, &value.to_ascii_lowercase()[..]) {
         (Kind::Bool, b"true" | b"1") => b"yes",

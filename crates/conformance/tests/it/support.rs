@@ -39,9 +39,7 @@ pub(crate) fn strings_of(value: &Value) -> Vec<String> {
 
 /// Waits until exactly `count` clients are blocked.
 pub(crate) fn await_blocked(client: &mut Client, count: usize) {
-    wait_until("clients wait", || {
-        (client.info("clients", "blocked_clients") == count.to_string()).then_some(())
-    });
+    wait_until("clients wait", || client.info("clients", "blocked_clients") == count.to_string());
 }
 
 /// Creates an executable shell script that runs `line`.

@@ -23,13 +23,13 @@ pub(super) struct Content {
 pub(super) enum Tear {
     Lost,
     Kept,
-    /// The first half arrives.
+    /// The first half of the unsynced data reaches the disk.
     Prefix,
-    /// The new length arrives without the data.
+    /// The file's new length reaches the disk, but the data does not.
     Zeros,
-    /// All arrives except the page with this number.
+    /// All data reaches the disk, except the page with this number.
     PageMissing(usize),
-    /// All arrives except the page with this number and the last bytes.
+    /// All data reaches the disk, except the page with this number and the last bytes.
     PageAndEndMissing(usize),
 }
 
@@ -64,7 +64,7 @@ impl Content {
         self.dirty.clear();
     }
 
-    /// The fates that are worth trying; none if the file is synced.
+    /// The kinds of data loss to test for this file; none if it is synced.
     pub(super) fn tears(&self) -> Vec<Tear> {
         if self.dirty.is_empty() && self.cached.len() == self.stored.len() {
             return Vec::new();

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::content::{Content, Tear};
 
-/// The target of a name.
+/// The file or directory that a path refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
     Directory,
@@ -21,7 +21,7 @@ pub(super) enum Node {
 
 type Names = BTreeMap<PathBuf, Node>;
 
-/// A node loses a name, gains one, or both.
+/// A directory change: a file or directory loses a name, gains one, or both.
 #[derive(Debug, Clone)]
 struct Change {
     node: Node,
@@ -59,7 +59,7 @@ pub struct Image {
 /// One state that a power cut may leave.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// The losses, in words for a failed test.
+    /// A description of what was lost, for the message of a failed test.
     pub description: String,
     /// The disk when the power is back.
     pub image: Image,
@@ -122,7 +122,8 @@ impl Image {
         self.after(|_| false, |_| Tear::Lost)
     }
 
-    /// The state after a cut that keeps the changes with some indexes, and tears each inode.
+    /// The state after a power cut. `keeps` selects the surviving directory changes by index, and
+    /// `fate` gives each inode's data loss.
     fn after(&self, keeps: impl Fn(usize) -> bool, fate: impl Fn(usize) -> Tear) -> Image {
         let mut names = self.stored_names.clone();
         for (index, change) in self.changes.iter().enumerate() {

@@ -83,8 +83,8 @@ impl TestDisk {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Makes this the disk of the calling process, which is a simulated one. Its life is long, so
-    /// no moments are recorded.
+    /// Makes this the disk of the calling simulated process. No intermediate states are recorded,
+    /// because such a process runs for long.
     pub fn mount(&self) {
         self.0.lock().records = false;
         crate::device::install(Box::new(self.clone()));
@@ -217,7 +217,7 @@ impl Disk for TestDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        /// The disk is full only if a hook says so.
+        /// The reported disk space, in bytes. The test disk is full only if a hook says so.
         const PLENTY: u64 = 1 << 40;
         self.run(Operation::Read, path, |_| Ok(Space { free: PLENTY, total: PLENTY }))
     }

@@ -55,7 +55,7 @@ fn a_rename_needs_the_syncs_of_its_file_and_its_directory() {
 }
 
 #[test]
-fn a_lost_directory_takes_its_files() {
+fn the_files_of_a_lost_directory_are_lost_too() {
     let disk = disk_with_file(b"x");
     disk.create_directory(Path::new("/d/e")).unwrap();
     disk.link(Path::new("/d/file"), Path::new("/d/e/file")).unwrap();

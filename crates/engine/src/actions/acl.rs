@@ -10,10 +10,13 @@
 //! Source: behaviour and texts of Redis 7.0, Redis 7.2 and Valkey 9.1, by `compat`.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_acl::Grant;
+use ochre_acl::file::{FileError, LineError};
 use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
 use ochre_base::clock::Now;
 use ochre_command::keys::patterns;
@@ -40,8 +43,8 @@ pub(crate) const WRONG_PASSWORD: ReplyError =
 /// Maximum bytes of a key, and of the client's description, in the ACL log.
 const OBJECT_BYTES: usize = 4096;
 
-/// Resets a session to the user `default`, which may require a login. The gate rechecks the session
-/// if anything has changed since its last check.
+/// Resets a session to the user `default`, which may require a login. The session is rechecked
+/// before its next command if anything has changed since its last check.
 pub fn admit(engine: &Engine, session: &mut Session) {
     let version = session.access.version;
     session.access = Access::default();
@@ -57,24 +60,25 @@ fn renew(engine: &Engine, session: &mut Session) -> bool {
     // Read under the lock, so that the version matches the users.
     access.version = engine.acl.version();
     let default = users.find(b"default");
-    let open = default.is_some_and(|user| user.is_open());
+    let needs_no_login = default.is_some_and(|user| user.is_open());
     let user = match &access.user {
         None => {
-            access.logged_in = open;
+            access.logged_in = needs_no_login;
             default.cloned()
         }
+        // A user that was deleted and created again has another ID, and is not this one.
         Some(old) => users.find(&old.name).filter(|user| user.id == old.id).cloned(),
     };
     drop(users);
-    let there = user.is_some();
+    let exists = user.is_some();
     access.unrestricted = user.as_ref().is_some_and(|user| user.is_unrestricted());
-    access.authenticated = there && (access.logged_in || open);
-    if there {
+    access.authenticated = exists && (access.logged_in || needs_no_login);
+    if exists {
         access.user = user;
     }
     session.authenticated = access.authenticated;
     session.info.set_flag(FLAG_UNAUTHENTICATED, !access.authenticated);
-    there
+    exists
 }
 
 /// Updates the session's permissions. If its user was deleted, the connection is closed.
@@ -114,8 +118,11 @@ pub fn log_in_browser(
     if user.is_none() {
         let info = ClientInfo { addr: addr.to_owned(), ..ClientInfo::internal() };
         info.change_names(|names| names.name = "console".to_owned());
-        let (now, runtime) = (engine.host.now(), engine.runtime().0);
-        note_of(engine, &info, (now, &runtime.settings), (Reason::Auth, "toplevel"), b"AUTH", name);
+        let now = engine.host.now();
+        let runtime = engine.runtime().0;
+        let denial =
+            Denial { reason: Reason::Auth, context: "toplevel", object: b"AUTH", username: name };
+        log_denial(engine, &info, now, &runtime.settings, denial);
     }
     user
 }
@@ -134,8 +141,8 @@ fn end_forbidden_subscriptions(cx: &mut Context<'_>) {
     }
 }
 
-/// Assigns an authenticated user to a session. The cached version is unchanged, so that the gate
-/// still notices a kill or pause since its last check.
+/// Assigns an authenticated user to a session. The cached version is unchanged, so that the checks
+/// before the next command still notice a kill or pause.
 pub fn become_user(session: &mut Session, user: Arc<User>) {
     session.info.change_names(|names| names.user = Some(user.name.clone()));
     session.access = Access {
@@ -168,8 +175,9 @@ pub fn admit_certified(
         return Some(name);
     }
     let name = names.first().map_or(&b""[..], Vec::as_slice);
-    let moment = (worker.now, &worker.runtime.settings);
-    note_of(engine, &session.info, moment, (Reason::TlsCert, "toplevel"), b"", name);
+    let denial =
+        Denial { reason: Reason::TlsCert, context: "toplevel", object: b"", username: name };
+    log_denial(engine, &session.info, worker.now, &worker.runtime.settings, denial);
     None
 }
 
@@ -244,20 +252,31 @@ fn note_denied(cx: &Context<'_>, denied: Denied, row: &Row, args: &[&[u8]], cont
 
 #[cold]
 fn note(cx: &Context<'_>, reason: Reason, context: &'static str, object: &[u8], username: &[u8]) {
-    let moment = (cx.worker.now, &cx.runtime().settings);
-    note_of(cx.engine, &cx.session.info, moment, (reason, context), object, username);
+    let denial = Denial { reason, context, object, username };
+    log_denial(cx.engine, &cx.session.info, cx.worker.now, &cx.runtime().settings, denial);
+}
+
+/// A denied access, as the ACL log records it.
+#[derive(Clone, Copy)]
+struct Denial<'a> {
+    reason: Reason,
+    /// The command's context: `toplevel`, `multi` or `lua`.
+    context: &'static str,
+    /// The command, key, channel or database that was denied.
+    object: &'a [u8],
+    username: &'a [u8],
 }
 
 /// Counts a denial and adds it to the ACL log.
 #[cold]
-fn note_of(
+fn log_denial(
     engine: &Engine,
     info: &ClientInfo,
-    (now, settings): (Now, &Settings),
-    (reason, context): (Reason, &'static str),
-    object: &[u8],
-    username: &[u8],
+    now: Now,
+    settings: &Settings,
+    denial: Denial<'_>,
 ) {
+    let Denial { reason, context, object, username } = denial;
     let acl = &engine.acl;
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
     let now = now.unix_ms;
@@ -277,7 +296,7 @@ fn note_of(
     acl.log().note(entry, settings.acl_log_max);
 }
 
-/// Checks a restricted user's command for the gate.
+/// Checks a restricted user's permissions before a command runs.
 #[cold]
 pub(crate) fn check(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
     if let Err(denied) = verdict(cx, row, args) {
@@ -306,7 +325,8 @@ pub(crate) fn still_allows(
     let name = info.user();
     let user = engine.acl.users().find(&name).cloned();
     let row = outer(engine.registry, row);
-    let (db, databases) = (waiter.command.db.into(), engine.runtime().0.databases.into());
+    let db = waiter.command.db.into();
+    let databases = engine.runtime().0.databases.into();
     let request = Request { row: row.id, spec: &row.spec, args, db, databases };
     let denied = user.map_or(Err(Denied::Command), |user| user.check(&request));
     denied
@@ -321,20 +341,20 @@ fn words_for(cx: &Context<'_>, denied: Denied, row: &Row) -> String {
 
 /// The denial text for user `name` in this compatibility mode, without the error code.
 fn words(compat: Compat, name: &[u8], denied: Denied, row: &Row) -> String {
-    let old = compat == Compat::Redis70;
+    let is_redis_70 = compat == Compat::Redis70;
     match denied {
-        Denied::Command if old => {
+        Denied::Command if is_redis_70 => {
             format!("this user has no permissions to run the '{}' command", row.full_name)
         }
         Denied::Command => {
             let name = String::from_utf8_lossy(name);
             format!("User {name} has no permissions to run the '{}' command", row.full_name)
         }
-        Denied::Key(_) if old => {
+        Denied::Key(_) if is_redis_70 => {
             "this user has no permissions to access one of the keys used as arguments".to_owned()
         }
         Denied::Key(_) => "No permissions to access a key".to_owned(),
-        Denied::Channel(_) if old => {
+        Denied::Channel(_) if is_redis_70 => {
             "this user has no permissions to access one of the channels used as arguments"
                 .to_owned()
         }
@@ -440,27 +460,56 @@ pub(crate) fn close_listeners_of(cx: &mut Context<'_>, user: &User) {
     kill(cx, listeners.filter(|info| *info.user() == *user.name));
 }
 
-/// Loads the users from the configuration or the ACL file at startup. The error is for the
-/// operator.
-pub fn load_at_start(engine: &Engine, settings: &Settings) -> std::result::Result<(), String> {
-    let lines = {
-        let config = engine.config.lock();
-        config.users().to_vec()
-    };
-    let context = context(engine.registry, settings);
-    if let Some(path) = &settings.aclfile {
-        let shown = path.display().to_string();
-        let text = engine.host.read_file(path).map_err(|error| {
-            let reason = error.to_string();
-            let reason = reason.split(" (os error").next().unwrap_or_default().to_owned();
-            format!("Error loading ACLs, opening file '{shown}': {reason}")
-        })?;
-        engine.acl.change(|users| {
-            *users = Users::parse_file(&text, &shown, users, context)?;
-            Ok(())
-        })
-    } else {
-        let added = engine.acl.change(|users| users.add_lines(&lines, context));
-        added.map_err(|error| error.message)
+/// The reason why the users could not be loaded.
+#[derive(Debug)]
+pub enum LoadError {
+    /// The ACL file at this path cannot be read.
+    Read(PathBuf, io::Error),
+    /// The ACL file has errors.
+    File(FileError),
+    /// A `user` line of the configuration has an error.
+    Line(LineError),
+}
+
+impl std::fmt::Display for LoadError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Read(path, error) => {
+                // Redis prints the system's message without the error number that Rust appends.
+                let reason = error.to_string();
+                let reason = reason.split(" (os error").next().unwrap_or_default();
+                write!(f, "Error loading ACLs, opening file '{}': {reason}", path.display())
+            }
+            Self::File(error) => error.fmt(f),
+            Self::Line(error) => f.write_str(&error.message),
+        }
     }
+}
+
+impl std::error::Error for LoadError {}
+
+/// Replaces all users by those of an ACL file, and returns the old ones. An error changes nothing.
+pub(crate) fn load_file(
+    engine: &Engine,
+    path: &Path,
+    settings: &Settings,
+) -> std::result::Result<Users, LoadError> {
+    let text = engine.host.read_file(path).map_err(|error| LoadError::Read(path.into(), error))?;
+    let shown = path.display().to_string();
+    let context = context(engine.registry, settings);
+    engine.acl.change(|users| {
+        let new = Users::parse_file(&text, &shown, users, context).map_err(LoadError::File)?;
+        Ok(std::mem::replace(users, new))
+    })
+}
+
+/// Loads the users from the ACL file at startup, or else from the configuration.
+pub fn load_at_start(engine: &Engine, settings: &Settings) -> std::result::Result<(), LoadError> {
+    if let Some(path) = &settings.aclfile {
+        load_file(engine, path, settings)?;
+        return Ok(());
+    }
+    let lines = engine.config.lock().users().to_vec();
+    let context = context(engine.registry, settings);
+    engine.acl.change(|users| users.add_lines(&lines, context)).map_err(LoadError::Line)
 }

@@ -81,7 +81,9 @@ impl Sum {
     /// Adds bytes order-independently.
     fn xor(&mut self, bytes: &[u8]) {
         let hash = Sha1::digest(bytes);
-        self.0.iter_mut().zip(hash).for_each(|(a, b)| *a ^= b);
+        for (a, b) in self.0.iter_mut().zip(hash) {
+            *a ^= b;
+        }
     }
 
     /// Adds bytes in order.
@@ -106,7 +108,8 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
         Type::Module(_) => 5,
     };
     sum.mix(&number.to_be_bytes());
-    let (mut room, mut other) = ([0; 20], [0; 20]);
+    let mut room = [0; 20];
+    let mut other = [0; 20];
     match kind {
         Type::String => match db.text(entry) {
             Some(Text::Bytes(bytes)) => sum.mix(bytes),
@@ -174,9 +177,12 @@ fn seventeen_digits(n: f64) -> String {
     let scientific = format!("{n:.16e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let trim = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
+    let trim = |text: &str| {
+        if text.contains('.') {
+            text.trim_end_matches('0').trim_end_matches('.').to_owned()
+        } else {
+            text.to_owned()
+        }
     };
     if (-4..17).contains(&exponent) {
         return trim(&format!("{n:.*}", (16 - exponent) as usize));
@@ -195,7 +201,7 @@ fn stream_view(stored: Stored<'_>) -> Option<&Stream> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn prints_numbers_as_c_does() {
+    fn scores_are_printed_as_c_prints_them() {
         let cases = [
             (0.0, "0"),
             (2.5, "2.5"),

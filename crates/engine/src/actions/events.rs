@@ -16,7 +16,7 @@ use crate::state::clients::ClientInfo;
 use crate::state::registry::Row;
 use crate::worker::{Source, Worker};
 
-/// The most arguments of a recorded command, and the most bytes of each.
+/// Maximum number of arguments of a recorded command.
 const ARGS_MAX: usize = 12;
 const ARG_BYTES_MAX: usize = 64;
 
@@ -32,19 +32,25 @@ pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if cx.worker.source == Source::File || cx.worker.put_back.is_some() {
         return;
     }
-    let (hidden, first) = (redacted(row, args), 1 + usize::from(row.parent.is_some()));
+    let hidden = redacted(row, args);
+    let first = 1 + usize::from(row.parent.is_some());
     let mut rest = hidden.as_deref().unwrap_or(args)[first..].to_vec();
     // The first argument says what was changed: a user, a directive or a node. It is never a secret.
-    rest.iter_mut().take(1).for_each(|subject| *subject = args[first]);
+    if let Some(subject) = rest.first_mut() {
+        *subject = args[first];
+    }
     rest.dedup_by(|next, last| [*next, *last] == [REDACTED; 2]);
     let mut words = vec![row.full_name.replace('|', " ").to_uppercase()];
     words.extend(rest.iter().take(ARGS_MAX).map(|arg| shown(arg, ARG_BYTES_MAX)));
-    words.extend((rest.len() > ARGS_MAX).then(|| "...".to_owned()));
-    let (unix_s, text) = (cx.worker.now.unix_ms / 1000, phrase!("{0}", words.join(" ")));
+    if rest.len() > ARGS_MAX {
+        words.push("...".to_owned());
+    }
+    let unix_s = cx.worker.now.unix_ms / 1000;
+    let text = phrase!("{0}", words.join(" "));
     cx.engine.past.events.lock().add(unix_s, Kind::Command, text, who(&cx.session.info));
 }
 
-/// Looks at the deletions of a command that is about to commit, and records a mass deletion.
+/// Checks the deletions of a command that is about to commit, and records a mass deletion.
 ///
 /// A primary also sends DEL for keys that have expired or moved. So only its flushes count.
 #[inline]
@@ -70,10 +76,12 @@ fn is_large(deleted: &Deleted) -> bool {
     deleted.flush.is_some() || deleted.keys >= MANY_KEYS || deleted.bytes >= MANY_BYTES
 }
 
-/// Lists a mass deletion, or the rest of one. Returns its ID if the AOF must learn the place of its record.
+/// Records a new mass deletion, or extends an earlier one. Returns its ID if its position in the
+/// AOF must be recorded.
 #[cold]
 fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
-    let (deleted, now) = (&worker.work.deleted, worker.now);
+    let deleted = &worker.work.deleted;
+    let now = worker.now;
     let client = engine.clients.by_id(worker.work.writer);
     let mut new = Deletion {
         id: now.unix_ms.unsigned_abs(),
@@ -94,12 +102,11 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
         new.who.user = "(replicated)".to_owned();
     }
     if !is_large(deleted) {
-        engine
-            .past
-            .deletions
-            .lock()
-            .takes_rest(&new, client?.commands.load(Relaxed))
-            .then_some(())?;
+        // A small DEL counts only as the last command of a listed deletion.
+        let commands = client?.commands.load(Relaxed);
+        if !engine.past.deletions.lock().takes_rest(&new, commands) {
+            return None;
+        }
     } else if new.verb == Verb::Del {
         engine.past.rest_until_s.store(new.last_s + PAUSE_MAX_S, Relaxed);
     }
@@ -124,5 +131,6 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     } else {
         engine.past.events.lock().reword(Kind::Deletion, deletion.event, deletion.summary());
     }
-    deletion.hold.as_ref().filter(|hold| hold.snapshot_s.is_none()).map(|_| deletion.id)
+    let holds_aof = deletion.hold.as_ref().is_some_and(|hold| hold.snapshot_s.is_none());
+    holds_aof.then_some(deletion.id)
 }

@@ -30,7 +30,7 @@ use crate::state::pause::Holder;
 use crate::state::primary_link::Primary;
 use crate::state::replicas::Replica;
 
-/// The replica's address, as a primary to follow.
+/// The replica's address, as a primary to replicate from.
 fn server_of(replica: &Replica) -> Primary {
     let host = replica.ip.trim_matches(['[', ']']).to_owned();
     Primary { host, port: replica.port.load(Ordering::Relaxed) }
@@ -44,12 +44,12 @@ pub(crate) fn show_primary(engine: &Engine, primary: Option<&Primary>) {
 }
 
 /// Starts a failover. Returns false if one is in progress.
-pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, wish: FailoverRequest) -> bool {
+pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, request: FailoverRequest) -> bool {
     let mut stage = engine.failover.lock();
     if stage.is_some() {
         return false;
     }
-    *stage = Some(Stage::Waiting(wish));
+    *stage = Some(Stage::Waiting(request));
     engine.failover.on.store(true, Ordering::Release);
     engine.failover.barrier.store(engine.hold_writes(Holder::Failover, true), Ordering::Release);
     // Ask the replicas for their offsets.
@@ -78,12 +78,14 @@ pub(crate) fn abort(engine: &'static Engine) -> bool {
     end(engine, &role, "Failover manually aborted")
 }
 
-/// Whether the link that was made under this role version carries the current handover.
+/// Whether the replication link opened under this role version belongs to the running FAILOVER
+/// handover.
 fn hands_over(engine: &Engine, version: u64) -> bool {
     engine.failover.is_in_progress() && engine.primary_link.version() == version
 }
 
-/// Handles the target's promotion. Does nothing unless the link of this role `version` hands over.
+/// Handles the promotion of the FAILOVER target. Does nothing unless the replication link of this
+/// role `version` belongs to the handover.
 pub fn complete(engine: &Engine, version: u64) {
     let role = engine.failover.change_role();
     if hands_over(engine, version) {
@@ -112,7 +114,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
         return;
     }
     let role = engine.failover.change_role();
-    let Some(Stage::Waiting(wish)) = engine.failover.lock().clone() else { return };
+    let Some(Stage::Waiting(request)) = engine.failover.lock().clone() else { return };
     // The log's end is final once the commands that began before the hold have committed.
     let is_settled =
         engine.shards.behind_barrier(engine.failover.barrier.load(Ordering::Acquire)).is_none();
@@ -121,16 +123,18 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
         is_settled
             && replica.online.load(Ordering::Relaxed)
             && replica.acknowledged.load(Ordering::Relaxed) >= log_end
-            && wish.target.as_ref().is_none_or(|target| *target == server_of(replica))
+            && request.target.as_ref().is_none_or(|target| *target == server_of(replica))
     };
     let all = engine.replicas.all();
-    let level = all.iter().find(|replica| fits(replica)).map(|replica| server_of(replica));
-    let late = wish.deadline_ms.is_some_and(|deadline| now_ms >= deadline);
-    let target = match (level, wish.target) {
+    let caught_up = all.iter().find(|replica| fits(replica)).map(|replica| server_of(replica));
+    let late = request.deadline_ms.is_some_and(|deadline| now_ms >= deadline);
+    let target = match (caught_up, request.target) {
         (Some(target), _) => target,
-        (None, Some(_)) if wish.force && !is_settled => return,
-        (None, Some(target)) if late && wish.force => {
-            let (host, port) = (&target.host, target.port);
+        // Even FORCE waits for the writes that still run.
+        (None, Some(_)) if request.force && !is_settled => return,
+        (None, Some(target)) if late && request.force => {
+            let host = &target.host;
+            let port = target.port;
             engine.host.log(&format!("Replica {host}:{port}: time out exceeded, failing over."));
             target
         }

@@ -1,6 +1,7 @@
 //! The changes of the replication history. Each one changes the log and the lineage together.
 //!
-//! The caller of a change holds all shard locks, so no write is half logged.
+//! The caller of a change holds all shard locks or is in exclusive mode, so no write is half
+//! logged. Only [`forget`] does not assert that: DEBUG CHANGE-REPL-ID calls it without locks.
 //!
 //! Invariant: only one server ever writes under an ID. So each start as a primary and each promotion
 //! takes a new one.
@@ -16,16 +17,16 @@ use ochre_replication::lineage::{Lineage, Point};
 use crate::engine::Engine;
 use crate::state::history::Descent;
 
-/// The place of loaded data in its history.
+/// The position of loaded data in its replication history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Position {
-    /// The lineage, which ends with the data.
+    /// The replication histories that led to the loaded data.
     pub lineage: Lineage,
-    /// The database that the stream has selected there.
+    /// The database that the replication stream has selected at this position.
     pub db: DbIndex,
 }
 
-/// A replication ID that a text stands for.
+/// Derives a replication ID from a text. The same text always gives the same ID.
 pub fn id_of(text: &[u8]) -> String {
     let mut rng = Rng::new(ochre_base::hash::key_of(text));
     (0..20).map(|_| format!("{:02x}", rng.next_u64() as u8)).collect()
@@ -40,7 +41,7 @@ fn new_id(old: &str) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Locks the lineage, and brings it up to date.
+/// Locks the record of the data's replication histories, and brings it up to date.
 pub(super) fn descent(engine: &Engine) -> MutexGuard<'_, Descent> {
     let mut guard = engine.history.descent.lock();
     let Descent { lineage, changes, .. } = &mut *guard;
@@ -58,12 +59,12 @@ pub(super) fn descent(engine: &Engine) -> MutexGuard<'_, Descent> {
     guard
 }
 
-/// The lineage of the data as it is now.
+/// The replication histories that led to the current data.
 pub fn lineage(engine: &Engine) -> Lineage {
     descent(engine).lineage.clone()
 }
 
-/// Makes a change that gives the data another ID.
+/// Applies a change that gives the data a new replication ID.
 fn change(engine: &Engine, change: impl FnOnce(&mut Lineage)) {
     let mut descent = descent(engine);
     change(&mut descent.lineage);
@@ -72,38 +73,52 @@ fn change(engine: &Engine, change: impl FnOnce(&mut Lineage)) {
     engine.history.epoch.fetch_add(1, Ordering::AcqRel);
 }
 
-/// Switches the log on, for a replica, the AOF or a migration.
+/// Asserts that the caller holds all shard locks, or is in exclusive mode.
+#[track_caller]
+fn assert_no_command_runs(engine: &Engine) {
+    debug_assert!(engine.shards.has_exclusive_runner(), "a write could be half logged");
+}
+
+/// Enables the replication log, for a replica, the AOF or a migration.
 pub fn start_log(engine: &Engine) {
+    assert_no_command_runs(engine);
     // The changes up to here are counted as unlogged.
     let _descent = descent(engine);
     engine.log.turn_on();
 }
 
-/// Switches the log off, which ends the history.
+/// Disables the replication log, which ends the current replication history.
 pub fn stop_log(engine: &Engine) {
+    assert_no_command_runs(engine);
     if engine.log.is_on() {
         engine.log.turn_off();
         forget(engine);
     }
 }
 
-/// Begins a history without ancestors, because the data has changed in a way that is not logged.
+/// Begins a replication history without ancestors, because the data has changed in a way that is
+/// not logged.
 pub fn forget(engine: &Engine) {
-    change(engine, |it| {
-        *it = Lineage { idle: it.idle, ..Lineage::at(new_id(&it.current.id), Point::Unlogged(1)) };
+    change(engine, |lineage| {
+        *lineage = Lineage {
+            idle: lineage.idle,
+            ..Lineage::at(new_id(&lineage.current.id), Point::Unlogged(1))
+        };
     });
 }
 
-/// Makes the log take a primary's stream from here on.
+/// Switches the replication log to recording a primary's stream.
 pub fn follow(engine: &Engine) {
+    assert_no_command_runs(engine);
     let mut descent = descent(engine);
     descent.start = None;
     engine.history.yields_until_ms.store(0, Ordering::Release);
     engine.log.follow();
 }
 
-/// Begins the history of a replica that is promoted.
+/// Begins a new replication history when this replica is promoted.
 pub(crate) fn lead(engine: &Engine) {
+    assert_no_command_runs(engine);
     debug_assert!(engine.log.follows());
     change(engine, |lineage| {
         lineage.fork(new_id(&lineage.current.id));
@@ -111,14 +126,16 @@ pub(crate) fn lead(engine: &Engine) {
     });
 }
 
-/// Goes on under the new ID of the primary.
+/// Continues a replica's history under its primary's new replication ID.
 pub fn rename(engine: &Engine, id: String) {
+    assert_no_command_runs(engine);
     debug_assert!(engine.log.follows());
     change(engine, |lineage| lineage.fork(id));
 }
 
-/// Takes over the history of data that was just loaded, from a file or from the primary.
+/// Adopts the replication history of data just loaded from a file or from the primary.
 pub fn adopt(engine: &Engine, position: Position) {
+    assert_no_command_runs(engine);
     let is_replica = engine.primary_link.is_on();
     change(engine, |lineage| {
         let own_id = new_id(&lineage.current.id);
@@ -134,9 +151,11 @@ pub fn adopt(engine: &Engine, position: Position) {
     });
 }
 
-/// Leaves a gap in the log of a primary that has just adopted its history. The gap stands for
-/// `bytes` of writes that no replica can get, so none goes on from before it.
+/// Advances the replication offset by `bytes`, on a primary that has just adopted a loaded history.
+/// The gap represents writes that no replica can get, so it prevents a partial resync from an
+/// earlier offset.
 pub fn skip(engine: &Engine, bytes: u64) {
+    assert_no_command_runs(engine);
     debug_assert!(!engine.log.follows() && bytes > 0);
     let mut descent = descent(engine);
     let end = engine.log.end() + bytes;

@@ -21,8 +21,8 @@ pub(crate) fn quit(cx: &mut Context<'_>) {
     pubsub::unsubscribe_all(cx.engine, cx.session);
 }
 
-/// Kills clients, the calling one after its reply. After the barrier, none of the others runs
-/// another command or takes an element that it waited for.
+/// Kills clients; the calling client gets its reply first. Once the running commands have
+/// committed, no other killed client runs a command or pops an element that it was blocked on.
 pub(crate) fn kill(cx: &mut Context<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
     let mut others = Vec::new();
     for victim in victims {

@@ -103,7 +103,8 @@ pub fn quote(bytes: &[u8], out: &mut Vec<u8>) {
             0x20..=0x7E => out.push(byte),
             _ => {
                 const HEX: &[u8; 16] = b"0123456789abcdef";
-                let (high, low) = (HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]);
+                let high = HEX[usize::from(byte >> 4)];
+                let low = HEX[usize::from(byte & 15)];
                 out.extend_from_slice(&[b'\\', b'x', high, low]);
             }
         }
@@ -114,7 +115,7 @@ pub fn quote(bytes: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn quotes_what_is_not_printable() {
+    fn unprintable_bytes_are_escaped() {
         let mut out = Vec::new();
         super::quote(b"a\"\\\n\x00\xffz", &mut out);
         assert_eq!(out, br#""a\"\\\n\x00\xffz""#);

@@ -100,7 +100,7 @@ fn show(engine: &Engine, session: &mut Session) {
     }
 }
 
-/// Stops new messages on these subscriptions, and writes those that wait. The caller ends the
+/// Stops new messages on these subscriptions, and writes the queued messages. The caller ends the
 /// subscriptions afterwards.
 pub(crate) fn drain(cx: &mut Context<'_>, kind: Kind, names: &[impl AsRef<[u8]>]) {
     for name in names {
@@ -111,15 +111,19 @@ pub(crate) fn drain(cx: &mut Context<'_>, kind: Kind, names: &[impl AsRef<[u8]>]
 
 /// Adds a message to the command's pending pushes. Returns the number of its receivers.
 pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload: &[u8]) -> usize {
-    let (engine, pushes) = (cx.engine, cx.worker.work.pushes());
+    let engine = cx.engine;
+    let pushes = cx.worker.work.pushes();
     let horizon = *pushes.horizon.get_or_insert_with(|| engine.channels.newest());
     let receivers = match horizon {
         0 => 0,
-        _ => engine.channels.publisher().receivers((kind, channel), horizon),
+        _ => engine.channels.publisher().receivers(kind, channel, horizon),
     };
+    // In a cluster, other nodes may have subscribers.
     if receivers > 0 || engine.cluster.is_on() {
         pushes.bytes += size_of::<Notice>() + channel.len() + payload.len();
-        let (is_sharded, channel, payload) = (kind == Kind::Shard, channel.into(), payload.into());
+        let is_sharded = kind == Kind::Shard;
+        let channel = channel.into();
+        let payload = payload.into();
         pushes.notices.push((horizon, Notice::Published { is_sharded, channel, payload }));
     }
     if kind == Kind::Shard && cx.counts_slots() {
@@ -131,38 +135,42 @@ pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload:
 
 /// Delivers a message that has come over the cluster bus.
 pub fn relay(engine: &Engine, kind: Kind, channel: &[u8], payload: &[u8]) {
-    post(engine, (&engine.channels.publisher(), u64::MAX), kind, channel, payload);
+    post(engine, &engine.channels.publisher(), u64::MAX, kind, channel, payload);
 }
 
 /// Publishes a message that no command has sent, such as an event of a sentinel.
 pub fn announce(engine: &Engine, channel: &[u8], payload: &[u8]) {
-    post(engine, (&engine.channels.publisher(), u64::MAX), Kind::Channel, channel, payload);
+    post(engine, &engine.channels.publisher(), u64::MAX, Kind::Channel, channel, payload);
 }
 
-/// Delivers a command's notices.
+/// Delivers a command's Pub/Sub messages, keyspace events and MONITOR lines.
 pub(crate) fn send(engine: &Engine, publisher: &Publisher<'_>, notices: &[(u64, Notice)]) {
     for (horizon, notice) in notices {
-        let to = (publisher, *horizon);
-        let publish =
-            |channel: &[u8], payload: &[u8]| post(engine, to, Kind::Channel, channel, payload);
+        let publish = |channel: &[u8], payload: &[u8]| {
+            post(engine, publisher, *horizon, Kind::Channel, channel, payload);
+        };
         match notice {
-            Notice::Event { event, db, key, subkeys } => match subkeys.is_empty() {
-                true => key_event(engine.interest(), (event, *db, key), publish),
-                false => subkey_event(engine.interest(), (event, *db, key), subkeys, publish),
-            },
+            Notice::Event { event, db, key, subkeys } => {
+                if subkeys.is_empty() {
+                    key_event(engine.interest(), event, *db, key, publish);
+                } else {
+                    subkey_event(engine.interest(), event, *db, key, subkeys, publish);
+                }
+            }
             Notice::Published { is_sharded, channel, payload } => {
-                let (kind, reach) = match is_sharded {
-                    true => (Kind::Shard, PubSub::Shard),
-                    false => (Kind::Channel, PubSub::Everywhere),
+                let (kind, reach) = if *is_sharded {
+                    (Kind::Shard, PubSub::Shard)
+                } else {
+                    (Kind::Channel, PubSub::Everywhere)
                 };
-                post(engine, to, kind, channel, payload);
+                post(engine, publisher, *horizon, kind, channel, payload);
                 if let Some(handle) = engine.cluster.handle() {
                     // If the queue is full the message is dropped, as on a broken link.
                     handle.publish(reach, channel, payload);
                 }
             }
             Notice::Monitor(line) => {
-                publisher.each_match((Kind::Monitor, b""), *horizon, |_, monitors| {
+                publisher.each_match(Kind::Monitor, b"", *horizon, |_, monitors| {
                     let monitors = monitors.map(|monitor| (monitor.event_loop, monitor.client));
                     inbox::post(engine, monitors, &Push::Monitor(Arc::clone(line)));
                 });
@@ -183,12 +191,13 @@ fn encode(parts: &[&[u8]]) -> Arc<[u8]> {
 
 fn post(
     engine: &Engine,
-    (publisher, horizon): (&Publisher<'_>, u64),
+    publisher: &Publisher<'_>,
+    horizon: u64,
     kind: Kind,
     channel: &[u8],
     payload: &[u8],
 ) {
-    publisher.each_match((kind, channel), horizon, |pattern, subscribers| {
+    publisher.each_match(kind, channel, horizon, |pattern, subscribers| {
         let message = match (kind, pattern) {
             (Kind::Shard, _) => encode(&[b"smessage", channel, payload]),
             (_, Some(pattern)) => encode(&[b"pmessage", pattern, channel, payload]),
@@ -207,7 +216,9 @@ fn sized(name: &[u8]) -> Vec<u8> {
 /// Calls `publish` with the channel and the message of each enabled notification of an event.
 fn key_event(
     Interest(interest): Interest,
-    (event, db, key): (&str, DbIndex, &[u8]),
+    event: &str,
+    db: DbIndex,
+    key: &[u8],
     publish: impl Fn(&[u8], &[u8]),
 ) {
     if interest & KEYSPACE != 0 {
@@ -223,7 +234,9 @@ fn key_event(
 /// Like [`key_event`], for an event that lists subkeys.
 fn subkey_event(
     Interest(interest): Interest,
-    (event, db, key): (&str, DbIndex, &[u8]),
+    event: &str,
+    db: DbIndex,
+    key: &[u8],
     parts: &[Box<[u8]>],
     publish: impl Fn(&[u8], &[u8]),
 ) {

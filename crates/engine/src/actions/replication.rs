@@ -69,6 +69,7 @@ pub(crate) fn wait(engine: &Engine, waiter: Arc<Waiter>, wait: AckWait) {
         waiting.push((waiter, wait));
         engine.replicas.waiting_count.store(waiting.len(), Ordering::Release);
     }
+    // One request serves all clients that wait for the same end of the log.
     if engine.replicas.asked_at.load(Ordering::Relaxed) != engine.log.end() {
         let end = engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
         engine.replicas.asked_at.store(end, Ordering::Relaxed);
@@ -98,9 +99,10 @@ pub fn serve_waiting(engine: &Engine) {
                 _ => Protocol::Resp2,
             };
             let mut reply = Vec::new();
-            match is_in_vain {
-                true => Reply::new(&mut reply, protocol).error(NO_AOF),
-                false => wait.write(engine, &mut Reply::new(&mut reply, protocol)),
+            if is_in_vain {
+                Reply::new(&mut reply, protocol).error(NO_AOF);
+            } else {
+                wait.write(engine, &mut Reply::new(&mut reply, protocol));
             }
             engine.send_to(waiter.event_loop, Message::reply(waiter.client, reply));
         }

@@ -20,7 +20,7 @@ use crate::state::history::{Descent, SetAside, Start};
 
 /// The longest wait for a failover, in milliseconds.
 pub const YIELD_MS: i64 = 30_000;
-/// The time after a start in which the primary's own writes may be given up, in milliseconds.
+/// Time after startup in which a failover may discard the primary's new writes, in milliseconds.
 const RECENT_MS: i64 = 60_000;
 
 /// Records the data that this process has loaded. No client has written yet.
@@ -34,8 +34,8 @@ pub fn note_start(engine: &Engine) {
     descent.start = Some(Start { loaded, at_ms, cleared_offset: engine.log.end() });
 }
 
-/// Compares a replica's data with this server's, and yields if that is due. `holds_out` says that
-/// the replica would wait for a failover.
+/// Compares a replica's data with this primary's. If the replica is ahead, the primary may refuse
+/// writes and wait for a failover. `holds_out` means that the replica would wait for that failover.
 pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms: i64) -> Relation {
     let mut descent = history::descent(engine);
     let Descent { lineage, start, .. } = &mut *descent;
@@ -84,13 +84,15 @@ pub(crate) fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
         && engine.runtime().0.settings.restart_protection
 }
 
-/// An offset that gives no reason to take a replica for ahead; `None` if no replica can be ahead.
+/// The offset up to which a replica does not count as ahead of this restarted primary; `None` if no
+/// replica can be ahead.
 pub(crate) fn cleared_offset(engine: &Engine) -> Option<u64> {
     let offset = engine.history.descent.lock().start.as_ref()?.cleared_offset;
     engine.runtime().0.settings.restart_protection.then_some(offset)
 }
 
-/// Names a copy of replaced data, made at `unix_s`, in the event list, in INFO and to the doctor.
+/// Reports the file that keeps the data from before a full synchronization: in the event list, in
+/// INFO and to the doctor. `unix_s` is the time of the copy.
 pub fn note_copy(engine: &Engine, file: String, unix_s: i64) {
     let text = phrase!("The data before a full synchronization is kept in {0}", file);
     engine.past.events.lock().add(unix_s, Kind::Replication, text, Who::default());

@@ -25,6 +25,7 @@ use ochre_resp::push_command;
 
 use crate::actions::replication;
 use crate::engine::Engine;
+use crate::host::AskError;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
 use crate::state::replicas::Replica;
@@ -45,14 +46,15 @@ pub enum Begun {
     Waits,
 }
 
-fn is_level(replica: &Replica, end: u64) -> bool {
+fn has_caught_up(replica: &Replica, end: u64) -> bool {
     replica.acknowledged.load(Ordering::Relaxed) >= end
 }
 
 /// Saves as requested and stops the event loops. Returns false if the server must keep running.
 fn finish(engine: &'static Engine, order: Order) -> bool {
-    let (end, all) = (engine.log.end(), engine.replicas.all());
-    for replica in all.iter().filter(|replica| !is_level(replica, end)) {
+    let end = engine.log.end();
+    let all = engine.replicas.all();
+    for replica in all.iter().filter(|replica| !has_caught_up(replica, end)) {
         let acknowledged = replica.acknowledged.load(Ordering::Relaxed);
         engine.host.log(&format!(
             "Lagging replica {}:{} reported offset {} behind master, state={}.",
@@ -63,7 +65,7 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         ));
     }
     if !all.is_empty() {
-        let level = all.iter().filter(|replica| is_level(replica, end)).count();
+        let level = all.iter().filter(|replica| has_caught_up(replica, end)).count();
         let of = all.len();
         engine.host.log(&format!("{level} of {of} replicas are in sync when shutting down."));
     }
@@ -107,7 +109,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     new.is_final = is_final;
     if is_final {
         drop(stage);
-        return finish_or_go_on(engine, order);
+        return finish_or_resume(engine, order);
     }
     engine.shutdown.on.store(true, Ordering::Release);
     if now_ms < deadline_ms && engine.replicas.count() > 0 {
@@ -122,6 +124,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
 
 /// Whether the wait is over: the running commands have ended, and the replicas have their effects.
 fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
+    // A busy script may never end, so the shutdown does not wait for it.
     if engine.scripts.is_busy() {
         return true;
     }
@@ -133,7 +136,7 @@ fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
     let end = engine.log.end();
     let is_hopeless =
         |it: &Replica| it.has_diverged.load(Ordering::Relaxed) && !is_planted("AwaitDiverged");
-    is_late || engine.replicas.all().iter().all(|it| is_level(it, end) || is_hopeless(it))
+    is_late || engine.replicas.all().iter().all(|it| has_caught_up(it, end) || is_hopeless(it))
 }
 
 /// Completes the shutdown if all replicas have caught up or the timeout has passed.
@@ -143,21 +146,23 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
         let mut stage = engine.shutdown.lock();
         let Some(stage) = stage.as_mut().filter(|stage| !stage.is_final) else { return };
         stage.is_final = may_finish(engine, stage, now_ms);
-        stage.is_final.then_some(stage.order)
+        if !stage.is_final {
+            return;
+        }
+        stage.order
     };
-    if let Some(order) = order {
-        // The final save may wait for a script, and SHUTDOWN NOSAVE must get through meanwhile.
-        engine.host.takes_long(0);
-        finish_or_go_on(engine, order);
-    }
+    // The final save may wait for a script, and SHUTDOWN NOSAVE must get through meanwhile.
+    engine.host.takes_long(0);
+    finish_or_resume(engine, order);
 }
 
-/// Runs the final stage. Only the thread that made the stage final calls this.
-fn finish_or_go_on(engine: &'static Engine, order: Order) -> Begun {
+/// Runs the final stage of a shutdown. Only the thread that entered that stage calls this.
+fn finish_or_resume(engine: &'static Engine, order: Order) -> Begun {
+    debug_assert!(engine.pauses.holds_writes(), "a write after the final save would be lost");
     if finish(engine, order) {
         return Begun::Ends;
     }
-    go_on(engine, &mut engine.shutdown.lock());
+    resume_service(engine, &mut engine.shutdown.lock());
     Begun::Failed
 }
 
@@ -184,26 +189,27 @@ pub(crate) fn abort(engine: &Engine) -> bool {
         return false;
     }
     engine.host.log("Shutdown manually aborted.");
-    go_on(engine, &mut stage);
+    resume_service(engine, &mut stage);
     true
 }
 
 /// Resumes service after a failed or aborted shutdown.
-fn go_on(engine: &Engine, stage: &mut Option<Stage>) {
+fn resume_service(engine: &Engine, stage: &mut Option<Stage>) {
     engine.shutdown.restarts.store(false, Ordering::Relaxed);
     let Some(stage) = stage.take() else { return };
     engine.shutdown.on.store(false, Ordering::Release);
     engine.hold_writes(Holder::Shutdown, false);
     for waiter in stage.waiting.iter().filter(|waiter| waiter.claim()) {
-        let (event_loop, client) = (waiter.event_loop, waiter.client);
+        let event_loop = waiter.event_loop;
+        let client = waiter.client;
         let reply = format!("-{FAILED_TEXT}\r\n").into_bytes();
         engine.send_to(event_loop, Message::reply(client, reply));
     }
     engine.send_to_all(|| Message::Wake);
 }
 
-/// SHUTDOWN FAILOVER: asks a replica that has the log up to `end` to start an election at once.
-/// Waits for its end, because it may need this node's vote.
+/// SHUTDOWN FAILOVER: asks a replica that has reached offset `end` to start an election at once.
+/// Waits for the election, because the replica may need this node's vote.
 fn promote_replica(engine: &'static Engine, end: u64) {
     let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
     let linked = engine.replicas.all();
@@ -211,12 +217,12 @@ fn promote_replica(engine: &'static Engine, end: u64) {
     let mut candidates: Vec<_> = view.replicas(&view.me().id).collect();
     candidates.sort_by_key(|node| node.no_failover);
     for node in candidates {
-        let is_level = linked.iter().any(|replica| {
+        let has_caught_up = linked.iter().any(|replica| {
             replica.ip == node.ip
                 && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
                 && replica.acknowledged.load(Ordering::Relaxed) >= end
         });
-        if is_level {
+        if has_caught_up {
             match ask_to_take_over(engine, &node.id) {
                 Ok(()) => return await_successor(engine),
                 Err(why) => {
@@ -228,9 +234,9 @@ fn promote_replica(engine: &'static Engine, end: u64) {
     engine.host.log("Unable to find a replica to perform the auto failover on shutdown.");
 }
 
-/// Sends the order in the replication stream if all replicas understand it there, as Valkey does.
-/// A connection of its own needs a user who may run CLUSTER FAILOVER.
-fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), String> {
+/// Asks a replica to take over. Uses the replication stream if all replicas support that, as Valkey
+/// does. A separate connection needs a user who may run CLUSTER FAILOVER.
+fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), AskError> {
     let command = ["CLUSTER", "FAILOVER", "FORCE", "REPLICAID", node.as_str()];
     if engine.replicas.all().iter().all(|it| it.obeys_failover) && !is_planted("HandOverAsClient") {
         let mut bytes = Vec::new();
@@ -244,7 +250,7 @@ fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), String> {
 }
 
 fn await_successor(engine: &Engine) {
-    /// Seconds between two looks at the slots.
+    /// Interval between checks of whether this node still owns slots, in seconds.
     const STEP_S: f64 = 0.01;
     let timeout_ms = engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
     let deadline_ms = engine.host.now().steady_ms.saturating_add(timeout_ms);

@@ -74,15 +74,18 @@ fn note(
         (large_reply, LogKind::LargeReply, &settings.large_replies, call.reply_bytes),
     ] {
         if is_due {
-            let entry = (cx.worker.now.unix_ms / 1000, value);
-            cx.engine.command_log(kind, |log| log.push(entry, shown, call.clone(), limits(rule)));
+            let unix_s = cx.worker.now.unix_ms / 1000;
+            cx.engine.command_log(kind, |log| {
+                log.push(unix_s, value, shown, call.clone(), limits(rule));
+            });
         }
     }
 }
 
 /// Returns the arguments with secrets redacted, if the command can contain any.
 pub(crate) fn redacted<'a>(row: &Row, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-    let (redact, mut shown) = (row.spec.redact?, args.to_vec());
+    let redact = row.spec.redact?;
+    let mut shown = args.to_vec();
     redact(&mut shown);
     Some(shown)
 }

@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::session::WaitingCall;
 use crate::state::clients::ClientInfo;
 use crate::state::registry::Row;
+use crate::worker::FailedCall;
 
 impl Context<'_> {
     /// Records a call that ran, with its time and the bytes of its reply.
@@ -18,7 +19,8 @@ impl Context<'_> {
     #[inline]
     pub(crate) fn count_call(&mut self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
         self.worker.calls.push((row.counts_as, time_ns));
-        let (runtime, request) = (&self.worker.runtime, slowlog::request_bytes(args));
+        let runtime = &self.worker.runtime;
+        let request = slowlog::request_bytes(args);
         if time_ns >= runtime.notable_ns || request.max(replied) as u64 >= runtime.notable_bytes {
             self.consider_call(row, args, time_ns, replied);
         }
@@ -63,19 +65,27 @@ impl Context<'_> {
     /// Records an error reply.
     #[cold]
     pub(crate) fn count_error(&mut self, row: Option<&Row>, rejected: bool, error: &ReplyError) {
-        self.worker.errors.push((row.map(|row| row.counts_as), rejected, error.code().to_owned()));
+        self.worker.errors.push(FailedCall {
+            row: row.map(|row| row.counts_as),
+            rejected,
+            code: error.code().to_owned(),
+        });
     }
 
     /// Counts a failed call whose error was already counted for a command inside the script.
     #[cold]
     pub(crate) fn count_failure(&mut self, row: &Row) {
-        self.worker.errors.push((Some(row.counts_as), false, String::new()));
+        self.worker.errors.push(FailedCall {
+            row: Some(row.counts_as),
+            rejected: false,
+            code: String::new(),
+        });
     }
 
     /// Records a protocol error.
     #[cold]
     pub(crate) fn count_protocol_error(&mut self) {
-        self.worker.errors.push((None, true, "ERR".to_owned()));
+        self.worker.errors.push(FailedCall { row: None, rejected: true, code: "ERR".to_owned() });
     }
 
     /// Flushes buffered counts to the client's and the event loop's statistics.
@@ -87,7 +97,8 @@ impl Context<'_> {
     /// Flushes buffered counts to the client's statistics.
     pub(crate) fn count_for_client(&mut self) {
         let worker = &mut *self.worker;
-        let (info, calls) = (&self.session.info, &worker.calls[worker.calls_attributed..]);
+        let info = &self.session.info;
+        let calls = &worker.calls[worker.calls_attributed..];
         if let Some((row, _)) = calls.last() {
             info.last_row.store(row + 1, Ordering::Relaxed);
             info.last_seen.store(worker.now.steady_ms / 1000, Ordering::Relaxed);

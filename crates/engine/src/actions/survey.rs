@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::state::key_counts::KeyCounts;
 use crate::worker::Worker;
 
-/// The way in which a survey reaches the shards.
+/// The way to access the shards when counting their keys.
 #[derive(Debug, Clone, Copy)]
 pub enum Reach<'a> {
     /// The caller holds all locks.
@@ -20,10 +20,11 @@ pub enum Reach<'a> {
     Within(u32),
 }
 
-/// Counts all shards. O(shards).
+/// Sums the key counts of all shards. O(shards).
 pub fn survey(engine: &Engine, mut reach: Reach<'_>) -> KeyCounts {
     let view = engine.cluster.handle().map(|handle| handle.view());
-    let (hidden, now_ms) = (view.as_ref().map(|view| &view.elsewhere), engine.host.now().unix_ms);
+    let hidden = view.as_ref().map(|view| &view.elsewhere);
+    let now_ms = engine.host.now().unix_ms;
     let mut sum = KeyCounts::default();
     for (id, last) in (0..).zip(&engine.key_counts) {
         // The shard's lock orders the counts, so an older one never replaces a newer one.
@@ -34,7 +35,7 @@ pub fn survey(engine: &Engine, mut reach: Reach<'_>) -> KeyCounts {
     sum
 }
 
-/// Renews the numbers of keys of all shards that are free.
+/// Refreshes the cached key counts of all unlocked shards.
 pub(crate) fn renew(engine: &Engine) {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let hidden = view.as_ref().map(|view| &view.elsewhere);
@@ -43,7 +44,8 @@ pub(crate) fn renew(engine: &Engine) {
     }
 }
 
-/// Renews the numbers of keys of shards that a command may hold for long, and has not changed yet.
+/// Refreshes the cached key counts of shards that a command may keep locked for long, before it
+/// changes them.
 pub(crate) fn renew_held(
     engine: &Engine,
     worker: &Worker,
@@ -56,7 +58,7 @@ pub(crate) fn renew_held(
     }
 }
 
-/// Calls `count` on a shard, unless it stays busy. Returns whether it has.
+/// Calls `count` on a shard. Returns false instead if the shard stays locked.
 fn visit(engine: &Engine, reach: &mut Reach<'_>, id: ShardId, count: impl Fn(&Shard)) -> bool {
     match reach {
         Reach::Held(locked) => count(locked.shard(u64::from(id))),

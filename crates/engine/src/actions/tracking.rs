@@ -38,9 +38,9 @@ use crate::state::tracking::{Cause, NameList, Names};
 /// Maximum keys evicted from the tracking tables per command, which bounds its latency.
 const TRIM: usize = 100;
 
-/// Bytes of names and registrations that the tables may hold for each key of their limit.
+/// Bytes that the tracking tables may use for each key that `tracking-table-max-keys` allows.
 const KEY_BYTES: i64 = 256;
-/// Bytes that the tables may hold under any limit.
+/// Bytes that the tracking tables may always use, however low their key limit is.
 const TABLE_BYTES_MIN: i64 = 1 << 20;
 
 /// The channel on which clients of RESP2 get the invalidations that others redirect to them.
@@ -215,7 +215,9 @@ fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &
         None => reply.null_array(),
         Some(list) => {
             reply.array(list.names.len());
-            list.names.iter().for_each(|name| reply.bulk(name));
+            for name in &list.names {
+                reply.bulk(name);
+            }
         }
     }
 }
@@ -228,6 +230,7 @@ pub(crate) fn send(engine: &Engine, locked: &mut Locked<'_>, pushes: &Pushes, wr
     for (name, readers) in &pushes.stale {
         invalidate(engine, name, readers, writer);
     }
+    // Expired and evicted keys have no writer, so NOLOOP does not hide them.
     for (keys, writer) in [(&pushes.removed_keys, 0), (&pushes.changed_keys, writer)] {
         if !keys.is_empty() {
             broadcast(engine, keys, writer);
@@ -256,6 +259,7 @@ fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
 
 /// Invalidates every tracking client's cache. The caller holds all locks.
 pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
+    debug_assert!(locked.holds_all());
     let known = engine.tracking.keys.load(Ordering::Relaxed) > 0;
     if !known && engine.tracking.clients.load(Ordering::Relaxed) == 0 {
         return;
@@ -272,6 +276,7 @@ pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
 
 /// Posts an invalidation to tracking clients, or to the clients that they redirect to.
 fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cause) {
+    // `inbox::post` needs the clients in ascending order.
     targets.sort_unstable();
     if engine.tracking.has_redirects.load(Ordering::Acquire) {
         targets.retain(|(_, client)| {

@@ -52,7 +52,7 @@ pub struct NodeData {
     /// Slots that this node has lost. Their deletion waits for the next view, because the old view
     /// would cancel it.
     lost: Vec<u16>,
-    /// The primary that the server was last asked to follow.
+    /// The primary that the server was last asked to replicate from.
     wanted: Option<Primary>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
@@ -80,6 +80,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
     loop {
         let job = match queue.recv_timeout(patience) {
             Ok(job) => job,
+            // A pause ends by itself when its time limit has passed.
             Err(RecvTimeoutError::Timeout) => Job::Resume,
             Err(RecvTimeoutError::Disconnected) => return,
         };
@@ -135,7 +136,8 @@ impl Server for NodeData {
                 ..Facts::default()
             };
         }
-        let (view, now) = (primary_link.view(), (self.clock)().steady_ms);
+        let view = primary_link.view();
+        let now = (self.clock)().steady_ms;
         let link_is_up = primary_link.is_linked();
         // During a full synchronization there is no data, so clients must not be sent here.
         // A replica that lacks a write must rank last.
@@ -262,14 +264,15 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
     let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { return };
     // This node may own the slot again, and a replica receives deletions from its primary. An import
     // ends after its view is published, so the view is read second.
-    let is_over = worker.follows
-        || engine.cluster.imports_slot(slot)
-        || {
-            let view = handle.view();
-            view.is_mine(slot) || view.importing.contains_key(&slot)
-        }
-        || delete_some(engine, worker, &mut locked, slot)
-            && !locked.each().any(Shard::has_detached);
+    let is_back = |view: &View| view.is_mine(slot) || view.importing.contains_key(&slot);
+    let keeps_keys = worker.follows || engine.cluster.imports_slot(slot) || is_back(&handle.view());
+    let is_over = if keeps_keys {
+        true
+    } else {
+        let is_empty = delete_some(engine, worker, &mut locked, slot);
+        // A detached key may belong to the slot, and returns to the shard later.
+        is_empty && !locked.each().any(Shard::has_detached)
+    };
     commit(engine, worker, &mut locked, 0);
     drop(locked);
     let mut leaving = engine.cluster.leaving();
@@ -280,7 +283,9 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
 
 /// Deletes all keys of a slot now. The command is exclusive.
 pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
-    let (engine, worker, db) = (cx.engine, &mut **cx.worker, cx.session.db);
+    let engine = cx.engine;
+    let worker = &mut **cx.worker;
+    let db = cx.session.db;
     if let Some(held) = &mut cx.held {
         while !delete_some(engine, worker, held, slot) {}
         return;
@@ -302,6 +307,7 @@ fn delete_some(
     slot: u16,
 ) -> bool {
     let Some(at) = stretch(slot) else { return true };
+    debug_assert!(locked.holds(at.hash));
     let mut left = STEP;
     for index in locked.shard(at.hash).numbers() {
         let entries = locked.shard(at.hash).db(index).slot_entries(slot);
@@ -309,7 +315,9 @@ fn delete_some(
         left -= names.len();
         worker.with_data(engine, locked, Caller::server(index), |data| {
             // The keys live on elsewhere, so no keyspace event tells of their deletion.
-            names.iter().for_each(|name| _ = data.remove_unannounced(Key::new(name)));
+            for name in &names {
+                data.remove_unannounced(Key::new(name));
+            }
         });
     }
     left > 0

@@ -44,10 +44,32 @@ use crate::worker::{Caller, Worker};
 const BATCH_KEYS: usize = 64;
 /// Bytes after which a batch ends early, and bytes copied from the log at once.
 const BATCH_BYTES: usize = 256 << 10;
-/// Memory of a value, in bytes, above which its key is followed.
+/// Value size in bytes above which a key is sent only once, and then updated by forwarding its
+/// logged commands.
 const LARGE: usize = 64 << 10;
 
-const LOG_LOST: &str = "The replication log was reset";
+/// The reason why the source of a migration cannot produce its stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceError {
+    /// A database was flushed or swapped.
+    Flushed,
+    /// The replication log no longer has the commands to forward for a large key.
+    LogLost,
+    /// A command in the replication log exceeds the limits of the parser.
+    CommandTooLarge,
+}
+
+impl std::fmt::Display for SourceError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Flushed => FLUSHED,
+            Self::LogLost => "The replication log was reset",
+            Self::CommandTooLarge => "A logged command is too large",
+        })
+    }
+}
+
+impl std::error::Error for SourceError {}
 
 /// A key with its database.
 type Name = (DbIndex, Box<[u8]>);
@@ -103,22 +125,26 @@ impl LogReader {
     }
 
     /// Visits each command up to the current end of the log, with its database and end offset.
-    fn read(&mut self, mut visit: impl FnMut(DbIndex, u64, &[&[u8]])) -> Result<(), &'static str> {
+    fn read(&mut self, mut visit: impl FnMut(DbIndex, u64, &[&[u8]])) -> Result<(), SourceError> {
         let log = &self.engine.log;
-        let (end, mut copied) = (log.end(), self.offset);
-        let (mut parser, mut input) = (ReplyParser::new(ReplyLimits::default()), Vec::new());
+        let end = log.end();
+        let mut copied = self.offset;
+        let mut parser = ReplyParser::new(ReplyLimits::default());
+        let mut input = Vec::new();
         while copied < end && self.engine.history.epoch() == self.epoch {
             let most = (end - copied).min(BATCH_BYTES as u64) as usize;
-            copied = log.read(copied, most, &mut input).map_err(|_| LOG_LOST)?;
+            copied = log.read(copied, most, &mut input).map_err(|_| SourceError::LogLost)?;
             let mut parsed = 0;
             loop {
                 let (length, command) =
-                    parser.next(&input[parsed..]).map_err(|_| "A logged command is too large")?;
+                    parser.next(&input[parsed..]).map_err(|_| SourceError::CommandTooLarge)?;
                 parsed += length;
                 let Some(command) = command else { break };
                 let args = command.items().unwrap_or_default().iter().filter_map(Value::bytes);
                 match &args.collect::<Vec<_>>()[..] {
-                    [b"SELECT", db] => self.db = parse_i64(db).ok_or(LOG_LOST)? as DbIndex,
+                    [b"SELECT", db] => {
+                        self.db = parse_i64(db).ok_or(SourceError::LogLost)? as DbIndex;
+                    }
                     args => visit(self.db, self.offset + parsed as u64, args),
                 }
             }
@@ -126,7 +152,7 @@ impl LogReader {
             self.offset += parsed as u64;
             log.pin(self.pin, self.offset);
         }
-        if self.engine.history.epoch() == self.epoch { Ok(()) } else { Err(LOG_LOST) }
+        if self.engine.history.epoch() == self.epoch { Ok(()) } else { Err(SourceError::LogLost) }
     }
 }
 
@@ -146,9 +172,11 @@ pub struct Exporter {
     slots: VecDeque<u16>,
     /// Keys to be sent whole.
     names: VecDeque<Name>,
-    /// Followed keys: for each name and database, the log offset at which the key was sent.
+    /// Large keys whose commands are forwarded: for each name and database, the log offset at which
+    /// the key was sent.
     followed: BTreeMap<Box<[u8]>, BTreeMap<DbIndex, u64>>,
-    /// Keys that are no longer followed. They wait for the next round, so that each round ends.
+    /// Keys whose commands could not be forwarded. They are resent in the next round, so that each
+    /// round ends.
     stale: Vec<Name>,
     /// The replication log reader, created when the first large key is sent.
     reader: Option<LogReader>,
@@ -162,8 +190,18 @@ impl Exporter {
     pub fn new(engine: &'static Engine, job: Arc<Move>) -> Self {
         let worker = Worker::new(engine, 0, LazyFree::inline(), 0);
         let slots = job.slots().collect();
-        let (names, followed, stale, reader, out) = Default::default();
-        Self { engine, worker, job, slots, names, followed, stale, reader, out, batch_keys: 0 }
+        Self {
+            engine,
+            worker,
+            job,
+            slots,
+            names: VecDeque::new(),
+            followed: BTreeMap::new(),
+            stale: Vec::new(),
+            reader: None,
+            out: Stream::default(),
+            batch_keys: 0,
+        }
     }
 
     /// Returns the commands for the next batch of queued keys; `None` if the queue is empty, or if
@@ -175,8 +213,8 @@ impl Exporter {
         }
         self.worker.begin_iteration(self.engine, now);
         let queued = self.names.len();
-        if let Some(large) = self.push_small_keys()? {
-            self.push_large_key(large)?;
+        if let Some((db, name)) = self.push_small_keys()? {
+            self.push_large_key(db, name)?;
         }
         self.batch_keys = queued.saturating_sub(self.names.len());
         self.worker.runner.leave();
@@ -196,18 +234,19 @@ impl Exporter {
     }
 
     /// Queues the keys that have changed since they were sent.
-    pub fn queue_changes(&mut self) -> Result<(), &'static str> {
-        let (shards, job) = (&self.engine.shards, &self.job);
+    pub fn queue_changes(&mut self) -> Result<(), SourceError> {
+        let shards = &self.engine.shards;
+        let job = &self.job;
         for id in 0..shards.count() {
             let changed =
                 shards.visit(id as u16, |shard| shard.take_exported(|slot| job.has(slot)));
             self.names.extend(changed);
         }
-        if job.was_flushed(&self.engine.shards) { Err(FLUSHED) } else { Ok(()) }
+        if job.was_flushed(&self.engine.shards) { Err(SourceError::Flushed) } else { Ok(()) }
     }
 
-    /// Returns the newly logged commands for followed keys.
-    pub fn logged(&mut self) -> Result<Vec<u8>, &'static str> {
+    /// Returns the newly logged commands on large keys that were already sent.
+    pub fn logged(&mut self) -> Result<Vec<u8>, SourceError> {
         let Self { engine, stale, followed, reader: Some(reader), out, .. } = self else {
             return Ok(Vec::new());
         };
@@ -249,7 +288,8 @@ impl Exporter {
         let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
         let mut locked = admit::blocking(engine, worker, Scope::Read(&keys), |_| true)?;
         worker.work.writes = false;
-        let (mut done, mut is_large) = (0, false);
+        let mut done = 0;
+        let mut is_large = false;
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             // Compression would multiply the time under the locks.
             let env = Env { compress: false, ..*data.env };
@@ -274,12 +314,13 @@ impl Exporter {
         Some(if is_large { names.pop_front() } else { None })
     }
 
-    /// Serializes a large key and follows it from then on.
-    fn push_large_key(&mut self, (db, name): Name) -> Option<()> {
+    /// Serializes a large key, and forwards its logged commands from then on.
+    fn push_large_key(&mut self, db: DbIndex, name: Box<[u8]>) -> Option<()> {
         let Self { engine, worker, out, .. } = self;
         let key = Key::new(&name);
         self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
         let mut locked = admit::blocking(engine, worker, Scope::Read(&[key]), |_| true)?;
+        // The key is locked, so its value has exactly the commands before this offset.
         let offset = engine.log.end();
         // While the key is detached, only its own clients wait.
         let detached = detach::begin(engine, worker, &mut locked, &[key], false, None);
@@ -304,8 +345,8 @@ impl Drop for Exporter {
     }
 }
 
-/// Whether a value is sent once, and then followed by its logged commands. A value with companions
-/// is not: commands that do not name it change it, and its own commands change others.
+/// Whether a value can be sent once and then updated by forwarding its logged commands. False for a
+/// value linked to other keys, because a command on one such key changes the others.
 fn can_follow(value: &ochre_types::value::Value) -> bool {
     use ochre_types::value::Value::Module;
     value.heap_bytes() > LARGE && !matches!(value, Module(it) if !it.companions().is_empty())

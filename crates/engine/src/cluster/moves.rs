@@ -56,7 +56,7 @@ pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: i64) {
     }
 }
 
-/// The reason why a migration cannot go on with its other node, if there is one.
+/// The reason why a migration cannot continue with the node at its other end, if any.
 pub fn lost_partner(engine: &Engine, job: &Move) -> Option<&'static str> {
     let view = engine.cluster.handle()?.view();
     let (id, why) = match job.side {

@@ -93,7 +93,8 @@ fn collect<'a>(
         if flags.contains(KeyFlags::PATTERN) {
             return;
         }
-        let (name, slot) = ((db, args[at]), slot_of(args[at]));
+        let name = (db, args[at]);
+        let slot = slot_of(args[at]);
         let are_keys = !flags.contains(KeyFlags::NOT_KEY);
         let are_channels = !are_keys && row.spec.flags.contains(Flags::PUBSUB);
         match found.iter_mut().find(|keys| keys.slot == slot) {
@@ -158,7 +159,8 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     if !is_exec && row.spec.keys.is_empty() {
         return None;
     }
-    let (mut slots, mut db) = (Slots::new(), cx.session.db);
+    let mut slots = Slots::new();
+    let mut db = cx.session.db;
     let collected = match (is_exec, &cx.session.multi) {
         (true, Some(multi)) => multi.queue.iter().try_for_each(|queued| {
             let args: SmallVec<[&[u8]; 8]> = queued.args.iter().map(Vec::as_slice).collect();
@@ -199,10 +201,12 @@ fn refused_in_cluster(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Option<&'s
     let error = row.spec.cluster_error?;
     let has_one_database =
         cx.worker.runtime.databases == 1 && cx.worker.runtime.settings.compat != Compat::Valkey9;
-    let is_refused = match () {
-        () if row.spec.flags.contains(Flags::SELECTS) => has_one_database && args[1] != b"0",
-        () if row.spec.databases.may_cross() => has_one_database,
-        () => true,
+    let is_refused = if row.spec.flags.contains(Flags::SELECTS) {
+        has_one_database && args[1] != b"0"
+    } else if row.spec.databases.may_cross() {
+        has_one_database
+    } else {
+        true
     };
     is_refused.then_some(error)
 }
@@ -228,9 +232,10 @@ fn decide(
     }
     let has_lease = |handle: &Arc<Handle>| handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
     if !view.is_ok || !cx.engine.cluster.handle().is_some_and(has_lease) {
-        let is_served = match keys.are_channels {
-            true => settings.shard_channels_when_down,
-            false => settings.reads_when_down,
+        let is_served = if keys.are_channels {
+            settings.shard_channels_when_down
+        } else {
+            settings.reads_when_down
         };
         if !is_served || view.is_recovering {
             return Err(DOWN.into());
@@ -239,7 +244,7 @@ fn decide(
             return Err(READS_ONLY.into());
         }
     }
-    let may_read = keys.are_channels || cx.session.info.has_flag(FLAG_READONLY) && !writes();
+    let may_read = keys.are_channels || (cx.session.info.has_flag(FLAG_READONLY) && !writes());
     let may_serve = !view.me().is_replica || may_read;
     let is_importing = may_serve && view.importing.contains_key(&slot);
     let is_migrating = may_serve && view.migrating.contains_key(&slot);
@@ -250,8 +255,9 @@ fn decide(
     if (is_importing || is_migrating) && keys.changes_database {
         return Err(TRY_AGAIN.into());
     }
+    // Whether the keys of a queued command exist is checked at EXEC.
     let is_queueing = cx.session.multi.is_some() && !row.spec.flags.contains(Flags::RUNS_QUEUE);
-    if view.is_mine(slot) || view.is_my_primarys(slot) && may_read {
+    if view.is_mine(slot) || (view.is_my_primarys(slot) && may_read) {
         if !is_migrating || !keys.are_keys || is_queueing {
             return Ok(());
         }
@@ -270,7 +276,12 @@ fn decide(
         let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names)? == 0;
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN.into()) };
     }
-    Err(view.moved(slot, client_of(&cx.session.info)).map_or(NOT_SERVED, ReplyError::new).into())
+    Err(moved(view, slot, cx.session).into())
+}
+
+/// The `MOVED` error that sends a client to the owner of a slot.
+fn moved(view: &View, slot: u16, session: &Session) -> ReplyError {
+    view.moved(slot, client_of(&session.info)).map_or(NOT_SERVED, ReplyError::new)
 }
 
 /// Whether a command writes a key into another database than `db`.
@@ -280,15 +291,20 @@ fn changes_database(row: &Row, args: &[&[u8]], db: DbIndex) -> bool {
         && databases.positions(args).any(|at| parse_i64(args[at]) != Some(db.into()))
 }
 
-/// Counts the keys that are absent or expired. The command is put back if one of them is in use.
+/// Counts the keys that are absent or expired. If one of the keys is in use, the command is retried
+/// later.
 fn missing(cx: &Context<'_>, names: &[(DbIndex, &[u8])]) -> Result<usize, Stop> {
     let keys: SmallVec<[Key<'_>; 4]> = names.iter().map(|(_, name)| Key::new(name)).collect();
     let locked = cx.worker.runner.lock_keys(&keys).map_err(Stop::PutBack)?;
-    let is_missing = |((db, _), key): &(&(DbIndex, &[u8]), &Key<'_>)| {
-        let db = locked.db(*db, **key);
-        !db.find(**key).is_some_and(|at| db.entry(at).is_live(cx.worker.now.unix_ms))
-    };
-    Ok(names.iter().zip(&keys).filter(is_missing).count())
+    let mut missing = 0;
+    for (&(index, _), &key) in names.iter().zip(&keys) {
+        let db = locked.db(index, key);
+        let exists = db.find(key).is_some_and(|at| db.entry(at).is_live(cx.worker.now.unix_ms));
+        if !exists {
+            missing += 1;
+        }
+    }
+    Ok(missing)
 }
 
 /// The error for a blocked client whose keys have moved; `None` if it can keep waiting.
@@ -310,7 +326,10 @@ pub fn refusal_of_wait(
     let reads = !writes && session.info.has_flag(FLAG_READONLY) && view.is_my_primarys(slot);
     let imports = view.importing.contains_key(&slot) && !view.me().is_replica;
     let stays = view.is_mine(slot) || imports || reads;
-    (!stays).then(|| view.moved(slot, client_of(&session.info)).map_or(NOT_SERVED, ReplyError::new))
+    if stays {
+        return None;
+    }
+    Some(moved(view, slot, session))
 }
 
 /// The redirection for a blocked client whose key is missing; `None` unless the slot moves key by key.
@@ -383,8 +402,7 @@ pub(crate) fn refusal_in_script(
     }
     // A replica sends writers to its primary, as it does outside of scripts.
     let is_away = row.spec.flags.contains(Flags::WRITE) && view.me().is_replica;
-    is_away
-        .then(|| view.moved(slot, client_of(&cx.session.info)).map_or(NOT_SERVED, ReplyError::new))
+    is_away.then(|| moved(&view, slot, cx.session))
 }
 
 /// Clears ASKING after a command, except inside a transaction.

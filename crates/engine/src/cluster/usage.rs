@@ -36,11 +36,12 @@ impl Context<'_> {
         });
     }
 
-    /// Adds to the usage of the client's open call. Gives all of it to the slot if the call is over.
+    /// Adds CPU time and traffic to the client's current call. Once the call has ended, adds the
+    /// totals to its slot's statistics.
     #[cold]
     pub(crate) fn count_for_slot(&mut self, time_ns: u64, bytes_in: usize, bytes_out: usize) {
-        let (is_queued, is_blocked) =
-            (self.session.multi.is_some(), self.session.blocked().is_some());
+        let is_queued = self.session.multi.is_some();
+        let is_blocked = self.session.blocked().is_some();
         let used = &mut self.session.open_call.get_or_insert_default().used;
         let copies =
             std::mem::take(&mut self.worker.work.logged_bytes) * self.engine.replicas.count();

@@ -2,7 +2,7 @@
 
 use ochre_acl::commands::{CATEGORIES, category};
 use ochre_acl::file::is_valid_name;
-use ochre_acl::{Commands, Selector, User, Users, merged, password};
+use ochre_acl::{Commands, Selector, User, merged, password};
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::facts::REDACTED;
@@ -24,14 +24,8 @@ const CHANGES: Flags = ADMIN.union(Flags::BARRIER);
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 const USERS: &str = "O(N) with N the number of users";
 
-const fn sub(
-    name: &'static str,
-    arity: i32,
-    flags: Flags,
-    run: SessionFn,
-    (since, summary, complexity, syntax): (&'static str, &'static str, &'static str, &'static str),
-) -> SessionRow {
-    SessionRow::new(name, arity, flags, Group::Server, run).docs(since, summary, complexity, syntax)
+const fn sub(name: &'static str, arity: i32, flags: Flags, run: SessionFn) -> SessionRow {
+    SessionRow::new(name, arity, flags, Group::Server, run)
 }
 
 /// Specs of the commands in this file.
@@ -41,81 +35,67 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "6.0.0",
     "Commands on users and their rights.",
     &[
-        sub(
-            "cat",
-            -2,
-            BASIC,
-            cat,
-            ("6.0.0", "Lists categories, or a category's commands.", "O(1)", "[category]"),
-        ),
-        sub(
-            "deluser",
-            -3,
-            CHANGES,
-            deluser,
-            (
+        sub("cat", -2, BASIC, cat)
+            .docs("6.0.0", "Lists categories, or a category's commands.", "O(1)", "[category]")
+            .with(Flags::INSPECTS),
+        sub("deluser", -3, CHANGES, deluser)
+            .docs(
                 "6.0.0",
                 "Removes users and closes their connections.",
                 "O(N) with N the number of connections",
                 "username [username ...]",
-            ),
-        )
-        .redact(|args| args[2..].fill(REDACTED))
-        .tips(ALL_NODES),
-        sub(
-            "dryrun",
-            -4,
-            ADMIN,
-            dryrun,
-            (
+            )
+            .redact(|args| args[2..].fill(REDACTED))
+            .tips(ALL_NODES),
+        sub("dryrun", -4, ADMIN, dryrun)
+            .docs(
                 "7.0.0",
                 "Says whether a user may run a command, without running it.",
                 "O(1)",
                 "username command [arg [arg ...]]",
-            ),
+            )
+            .with(Flags::INSPECTS),
+        sub("genpass", -2, BASIC, genpass).docs(
+            "6.0.0",
+            "Makes a random password.",
+            "O(1)",
+            "[bits]",
         ),
-        sub("genpass", -2, BASIC, genpass, ("6.0.0", "Makes a random password.", "O(1)", "[bits]")),
-        sub(
-            "getuser",
-            3,
-            ADMIN,
-            getuser,
-            ("6.0.0", "Gives a user's rules.", "O(N) with N the number of rules", "username"),
-        )
-        .redact(|args| args[2..].fill(REDACTED)),
+        sub("getuser", 3, ADMIN, getuser)
+            .docs("6.0.0", "Gives a user's rules.", "O(N) with N the number of rules", "username")
+            .with(Flags::INSPECTS)
+            .redact(|args| args[2..].fill(REDACTED)),
         help::row("6.0.0", Group::Server),
-        sub("list", 2, ADMIN, list, ("6.0.0", "Gives all users as lines of rules.", USERS, "")),
-        sub("load", 2, CHANGES, load, ("6.0.0", "Reads the file of users again.", USERS, "")),
-        sub(
-            "log",
-            -2,
-            ADMIN,
-            log,
-            (
+        sub("list", 2, ADMIN, list)
+            .docs("6.0.0", "Gives all users as lines of rules.", USERS, "")
+            .with(Flags::INSPECTS),
+        sub("load", 2, CHANGES, load).docs("6.0.0", "Reads the file of users again.", USERS, ""),
+        sub("log", -2, ADMIN, log)
+            .docs(
                 "6.0.0",
                 "Gives the latest refused accesses, or forgets them.",
                 "O(N) with N the number of entries shown",
                 "[count | RESET]",
-            ),
-        ),
-        sub("save", 2, ADMIN, save, ("6.0.0", "Writes the file of users.", USERS, ""))
+            )
+            .with(Flags::INSPECTS),
+        sub("save", 2, ADMIN, save)
+            .docs("6.0.0", "Writes the file of users.", USERS, "")
             .tips(ALL_NODES),
-        sub(
-            "setuser",
-            -3,
-            CHANGES,
-            setuser,
-            (
+        sub("setuser", -3, CHANGES, setuser)
+            .docs(
                 "6.0.0",
                 "Makes a user, or changes one's rules.",
                 "O(N) with N the number of rules",
                 "username [rule [rule ...]]",
-            ),
-        )
-        .redact(|args| args[2..].fill(REDACTED))
-        .tips(ALL_NODES),
-        sub("users", 2, ADMIN, users, ("6.0.0", "Gives the names of all users.", USERS, "")),
-        sub("whoami", 2, BASIC, whoami, ("6.0.0", "Gives the connection's user.", "O(1)", "")),
+            )
+            .redact(|args| args[2..].fill(REDACTED))
+            .tips(ALL_NODES),
+        sub("users", 2, ADMIN, users)
+            .docs("6.0.0", "Gives the names of all users.", USERS, "")
+            .with(Flags::INSPECTS),
+        sub("whoami", 2, BASIC, whoami)
+            .docs("6.0.0", "Gives the connection's user.", "O(1)", "")
+            .with(Flags::INSPECTS),
     ],
 )];
 
@@ -137,7 +117,9 @@ fn cat(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         [] => {
             let mut reply = cx.reply();
             reply.array(CATEGORIES.len());
-            CATEGORIES.iter().for_each(|(_, name)| reply.bulk(name));
+            for (_, name) in CATEGORIES {
+                reply.bulk(name);
+            }
         }
         [name] => {
             let (wanted, _) = category(name).ok_or_else(|| {
@@ -151,7 +133,9 @@ fn cat(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 .collect();
             let mut reply = cx.reply();
             reply.array(rows.len());
-            rows.iter().for_each(|row| reply.bulk(&row.full_name));
+            for row in &rows {
+                reply.bulk(&row.full_name);
+            }
         }
         _ => return Err(too_many(args)),
     }
@@ -210,7 +194,9 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let lines = cx.engine.acl.users().lines(compat);
     let mut reply = cx.reply();
     reply.array(lines.len());
-    lines.iter().for_each(|line| reply.bulk(line));
+    for line in &lines {
+        reply.bulk(line);
+    }
     Ok(())
 }
 
@@ -218,7 +204,9 @@ fn users(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let names: Vec<Vec<u8>> = cx.engine.acl.users().iter().map(|user| user.name.to_vec()).collect();
     let mut reply = cx.reply();
     reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name));
+    for name in &names {
+        reply.bulk(name);
+    }
     Ok(())
 }
 
@@ -247,10 +235,14 @@ fn describe(user: &User, compat: Compat, reply: &mut Reply<'_>) {
     reply.bulk("flags");
     let flags = user.flags(compat);
     reply.set(flags.len());
-    flags.iter().for_each(|flag| reply.bulk(flag));
+    for flag in &flags {
+        reply.bulk(flag);
+    }
     reply.bulk("passwords");
     reply.array(user.passwords().len());
-    user.passwords().iter().for_each(|digest| reply.bulk(digest.to_string()));
+    for digest in user.passwords() {
+        reply.bulk(digest.to_string());
+    }
     describe_selector(user.root(), databases, reply);
     reply.bulk("selectors");
     reply.array(user.selectors().len());
@@ -380,22 +372,13 @@ fn no_file(cx: &Context<'_>) -> ReplyError {
 
 fn load(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let Some(path) = cx.runtime().settings.aclfile.clone() else { return Err(no_file(cx)) };
-    let shown = path.display().to_string();
-    let text = cx.engine.host.read_file(&path).map_err(|error| {
-        let reason = error.to_string();
-        let reason = reason.split(" (os error").next().unwrap_or_default();
-        ReplyError::new(format!("ERR Error loading ACLs, opening file '{shown}': {reason}"))
-    })?;
-    let context = context(cx);
-    let old = cx.engine.acl.change(|users| {
-        let new = Users::parse_file(&text, &shown, users, context)?;
-        Ok(std::mem::replace(users, new))
-    });
-    let old = old.map_err(|errors: String| {
-        ReplyError::new(format!(
-            "ERR {errors}WARNING: ACL errors detected, no change to the previously active ACL rules \
-             was performed"
-        ))
+    let loaded = acl::load_file(cx.engine, &path, &cx.runtime().settings);
+    let old = loaded.map_err(|error| match error {
+        acl::LoadError::File(errors) => ReplyError::new(format!(
+            "ERR {errors}WARNING: ACL errors detected, no change to the previously active ACL \
+             rules was performed"
+        )),
+        other => ReplyError::new(format!("ERR {other}")),
     })?;
     if cx.runtime().settings.compat <= Compat::Redis72 {
         // Redis up to 7.2 closes all clients that are not the default user's.

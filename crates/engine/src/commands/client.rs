@@ -34,7 +34,9 @@ const fn sub(
     arity: i32,
     flags: Flags,
     run: SessionFn,
-    (since, summary, syntax): (&'static str, &'static str, &'static str),
+    since: &'static str,
+    summary: &'static str,
+    syntax: &'static str,
 ) -> SessionRow {
     SessionRow::new(name, arity, flags, Group::Connection, run).docs(since, summary, "O(1)", syntax)
 }
@@ -66,14 +68,18 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -3,
         ALWAYS,
         capa,
-        ("8.0.0", "Says what the client can do.", "capability [capability ...]"),
+        "8.0.0",
+        "Says what the client can do.",
+        "capability [capability ...]",
     ),
     sub(
         "caching",
         3,
         ALWAYS,
         super::tracking::caching,
-        ("6.0.0", "Says whether the next command's keys are tracked.", "YES | NO"),
+        "6.0.0",
+        "Says whether the next command's keys are tracked.",
+        "YES | NO",
     )
     .with(Flags::SETS_CACHING),
     sub(
@@ -81,89 +87,106 @@ const SUBCOMMANDS: &[SessionRow] = &[
         2,
         ALWAYS,
         super::tracking::getredir,
-        ("6.0.0", "Gives the client that invalidations go to.", ""),
+        "6.0.0",
+        "Gives the client that invalidations go to.",
+        "",
     ),
-    sub("getname", 2, ALWAYS, getname, ("2.6.9", "Gives the connection's name.", "")),
+    sub("getname", 2, ALWAYS, getname, "2.6.9", "Gives the connection's name.", ""),
     help::row("5.0.0", Group::Connection),
-    sub("id", 2, ALWAYS, id, ("5.0.0", "Gives the connection's id.", "")),
+    sub("id", 2, ALWAYS, id, "5.0.0", "Gives the connection's id.", ""),
     sub(
         "import-source",
         3,
         BASIC,
         import_source,
-        ("8.1.0", "Shows the connection what is past its time, in import mode.", "ON | OFF"),
+        "8.1.0",
+        "Shows the connection what is past its time, in import mode.",
+        "ON | OFF",
     ),
-    sub("info", 2, BASIC, info, ("6.2.0", "Describes the connection.", "")).tips(VARIES),
-    sub(
-        "kill",
-        -3,
-        ADMIN.union(Flags::BARRIER),
-        kill,
-        ("2.4.0", "Closes connections.", KILL_SYNTAX),
-    )
-    .also(Categories::CONNECTION),
-    sub("list", -2, ADMIN, list, ("2.4.0", "Describes all connections.", LIST_SYNTAX)).tips(VARIES),
+    sub("info", 2, BASIC, info, "6.2.0", "Describes the connection.", "")
+        .with(Flags::INSPECTS)
+        .tips(VARIES),
+    sub("kill", -3, ADMIN.union(Flags::BARRIER), kill, "2.4.0", "Closes connections.", KILL_SYNTAX)
+        .also(Categories::CONNECTION),
+    sub("list", -2, ADMIN, list, "2.4.0", "Describes all connections.", LIST_SYNTAX)
+        .with(Flags::INSPECTS)
+        .tips(VARIES),
     sub(
         "no-evict",
         3,
         ADMIN,
         no_evict,
-        ("7.0.0", "Exempts the connection from eviction.", "ON | OFF"),
+        "7.0.0",
+        "Exempts the connection from eviction.",
+        "ON | OFF",
     ),
     sub(
         "no-touch",
         3,
         ALWAYS,
         no_touch,
-        ("7.2.0", "Keeps reads from counting as accesses.", "ON | OFF"),
+        "7.2.0",
+        "Keeps reads from counting as accesses.",
+        "ON | OFF",
     ),
     sub(
         "pause",
         -3,
         ADMIN.union(Flags::BARRIER),
         pause,
-        ("3.0.0", "Holds commands back for a time.", "timeout [WRITE | ALL]"),
+        "3.0.0",
+        "Holds commands back for a time.",
+        "timeout [WRITE | ALL]",
     ),
     sub(
         "reply",
         3,
         ALWAYS.union(Flags::SETS_REPLY_MODE),
         reply,
-        ("3.2.0", "Chooses whether replies are sent.", "ON | OFF | SKIP"),
+        "3.2.0",
+        "Chooses whether replies are sent.",
+        "ON | OFF | SKIP",
     ),
     sub(
         "setinfo",
         4,
         ALWAYS,
         setinfo,
-        ("7.2.0", "Names the client's library.", "LIB-NAME libname | LIB-VER libver"),
+        "7.2.0",
+        "Names the client's library.",
+        "LIB-NAME libname | LIB-VER libver",
     )
     .tips(ALL_NODES),
-    sub("setname", 3, ALWAYS, setname, ("2.6.9", "Names the connection.", "connection-name"))
+    sub("setname", 3, ALWAYS, setname, "2.6.9", "Names the connection.", "connection-name")
         .tips(ALL_NODES),
     sub(
         "tracking",
         -3,
         BASIC,
         super::tracking::tracking,
-        ("6.0.0", "Has the client told when keys change that it may have cached.", TRACKING_SYNTAX),
+        "6.0.0",
+        "Has the client told when keys change that it may have cached.",
+        TRACKING_SYNTAX,
     ),
     sub(
         "trackinginfo",
         2,
         BASIC,
         super::tracking::trackinginfo,
-        ("6.2.0", "Describes how the connection tracks keys.", ""),
+        "6.2.0",
+        "Describes how the connection tracks keys.",
+        "",
     ),
     sub(
         "unblock",
         -3,
         ADMIN,
         unblock,
-        ("5.0.0", "Ends another client's wait.", "client-id [TIMEOUT | ERROR]"),
+        "5.0.0",
+        "Ends another client's wait.",
+        "client-id [TIMEOUT | ERROR]",
     ),
-    sub("unpause", 2, ADMIN, unpause, ("6.2.0", "Ends CLIENT PAUSE.", ""))
-        .with(Flags::ALLOW_PAUSED),
+    sub("unpause", 2, ADMIN, unpause, "6.2.0", "Ends CLIENT PAUSE.", "").with(Flags::ALLOW_PAUSED),
 ];
 
 fn capa(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
@@ -245,7 +268,8 @@ fn info(cx: &mut Context<'_>, _args: &[&[u8]], row: &Row) -> Result {
 
 fn list(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     refresh(cx, row);
-    let (me, compat) = (cx.session.id(), cx.runtime().settings.compat);
+    let me = cx.session.id();
+    let compat = cx.runtime().settings.compat;
     let filter = Filter::parse(&args[2..], me, compat, &|name| is_user(cx, name))?;
     let now = cx.worker.now.steady_ms / 1000;
     let mut text = String::new();
@@ -265,7 +289,8 @@ fn is_user(cx: &Context<'_>, name: &[u8]) -> bool {
 fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     refresh(cx, row);
     let old_form = args.len() == 3;
-    let (me, compat) = (cx.session.id(), cx.runtime().settings.compat);
+    let me = cx.session.id();
+    let compat = cx.runtime().settings.compat;
     let filter = if old_form {
         Filter::by_address(args[2])
     } else {

@@ -105,7 +105,7 @@ pub const COMMANDS: &[SessionRow] = &[
         "O(N) with N the number of keys that are looked at.",
         "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
     ),
-    session("readonly", ANY_TIME, readonly, "Allows reads from a replica."),
+    session("readonly", ANY_TIME, readonly, "Allows reads from a replica.").with(Flags::INSPECTS),
     session("readwrite", ANY_TIME, readwrite, "Ends what READONLY allowed."),
 ];
 
@@ -137,7 +137,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "node-id",
     )
     .tips(CHANGES),
-    sub("countkeysinslot", 3, COUNTS, "3.0.0", "Counts the keys of a slot.", "slot"),
+    sub("countkeysinslot", 3, COUNTS, "3.0.0", "Counts the keys of a slot.", "slot").with(Flags::INSPECTS),
     sub("delslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Takes slots from this node.", "slot [slot ...]"),
     sub(
         "delslotsrange",
@@ -174,12 +174,12 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "9.0.0",
         "Lists atomic migrations, running and past ones.",
         "",
-    ),
+    ).with(Flags::INSPECTS),
     // Unlike other HELP subcommands, this one is refused outside cluster mode.
     sub("help", 2, ANY_TIME, "5.0.0", "Explains the subcommands.", ""),
-    sub("info", 2, ANY_TIME, "3.0.0", "Tells the cluster's state.", "").tips(CHANGES),
-    sub("keyslot", 3, ANY_TIME, "3.0.0", "Tells the slot of a key.", "key"),
-    sub("links", 2, ANY_TIME, "7.0.0", "Lists the connections to other nodes.", "").tips(CHANGES),
+    sub("info", 2, ANY_TIME, "3.0.0", "Tells the cluster's state.", "").with(Flags::INSPECTS).tips(CHANGES),
+    sub("keyslot", 3, ANY_TIME, "3.0.0", "Tells the slot of a key.", "key").with(Flags::INSPECTS),
+    sub("links", 2, ANY_TIME, "7.0.0", "Lists the connections to other nodes.", "").with(Flags::INSPECTS).tips(CHANGES),
     sub(
         "meet",
         -4,
@@ -196,9 +196,9 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Moves slots to other nodes with all of their keys at once.",
         "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [SLOTSRANGE ...]",
     ).databases(Databases::All),
-    sub("myid", 2, ANY_TIME, "3.0.0", "Tells this node's id.", ""),
+    sub("myid", 2, ANY_TIME, "3.0.0", "Tells this node's id.", "").with(Flags::INSPECTS),
     sub("myshardid", 2, ANY_TIME, "7.2.0", "Tells the id of this node's shard.", "").tips(CHANGES),
-    sub("nodes", 2, ANY_TIME, "3.0.0", "Lists all nodes, as their files have them.", "").tips(CHANGES),
+    sub("nodes", 2, ANY_TIME, "3.0.0", "Lists all nodes, as their files have them.", "").with(Flags::INSPECTS).tips(CHANGES),
     sub(
         "rebalance",
         -2,
@@ -250,7 +250,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Sets a slot's state or owner.",
         "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT milliseconds]",
     ).with(Flags::IN_STREAM),
-    sub("shards", 2, ANY_TIME, "7.0.0", "Lists the shards with their slots and nodes.", "")
+    sub("shards", 2, ANY_TIME, "7.0.0", "Lists the shards with their slots and nodes.", "").with(Flags::INSPECTS)
         .tips(CHANGES),
     sub(
         "slaves",
@@ -269,7 +269,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "8.0.0",
         "Tells what the slots of this shard hold and take.",
         "SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]",
-    )
+    ).with(Flags::INSPECTS)
     .tips(CHANGES),
     sub(
         "syncslots",
@@ -279,7 +279,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "What nodes tell each other in an atomic migration.",
         "subcommand [argument ...]",
     ).databases(Databases::All).with(Flags::IN_STREAM.union(Flags::SPEAKS_TO_SOURCE)),
-    sub("slots", 2, ANY_TIME, "3.0.0", "Lists ranges of slots with their nodes.", "")
+    sub("slots", 2, ANY_TIME, "3.0.0", "Lists ranges of slots with their nodes.", "").with(Flags::INSPECTS)
         .tips(CHANGES)
         .deprecated("7.0.0", "`CLUSTER SHARDS`"),
 ];
@@ -301,8 +301,8 @@ fn readwrite(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     read_from_replica(cx, false)
 }
 
-/// READONLY and READWRITE. Outside cluster mode only Valkey has them, for clients that follow
-/// redirections.
+/// Runs READONLY or READWRITE. Outside cluster mode, only Valkey supports them, for clients that
+/// follow redirections.
 fn read_from_replica(cx: &mut Context<'_>, on: bool) -> Result {
     let redirects = cx.session.info.has_flag(FLAG_CAPA_REDIRECT);
     let has_use = redirects || cx.runtime().settings.compat == Compat::Valkey9;
@@ -322,7 +322,8 @@ fn cursor_as_key(args: &[&[u8]]) -> FoundKeys {
 /// Dispatches a CLUSTER subcommand.
 fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
-    let (view, client) = (handle.view(), client_of(&cx.session.info));
+    let view = handle.view();
+    let client = client_of(&cx.session.info);
     match row.spec.name {
         "help" => return help::run(cx, args, row),
         "keyslot" => cx.reply().integer(slot_of(args[2]).into()),
@@ -399,7 +400,9 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Re
     }
     let mut reply = cx.reply();
     reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name));
+    for name in &names {
+        reply.bulk(name);
+    }
     Ok(())
 }
 
@@ -420,7 +423,8 @@ fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
 /// Calls `visit` on the selected database in the shard of a slot, under the locks of the
 /// transaction if there is one.
 fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(KeyView<'_>)) {
-    let (shards, db) = (&cx.engine.shards, cx.session.db);
+    let shards = &cx.engine.shards;
+    let db = cx.session.db;
     let Some(stretch) = stretch(slot) else { return };
     // The keys of a slot that has moved away are as good as deleted.
     let is_lost = |view: Arc<View>| {
@@ -482,7 +486,8 @@ fn order(
     }
     let waiter = blocking::waiter(cx);
     blocking::begin(cx, row, Some(Arc::clone(&waiter)));
-    let (engine, protocol) = (cx.engine, cx.session.protocol);
+    let engine = cx.engine;
+    let protocol = cx.session.protocol;
     handle.command(
         orders,
         Box::new(move |answers| {
@@ -506,7 +511,8 @@ fn count_all(cx: &Context<'_>, slot: u16) -> u64 {
 /// Sums `of` over the databases in a slot's shard. Uses the transaction's locks if they are held.
 fn sum_over(cx: &Context<'_>, slot: u16, of: impl Fn(KeyView<'_>) -> u64) -> u64 {
     let sum = |shard: &Shard| shard.views().map(&of).sum();
-    let (shards, Some(stretch)) = (&cx.engine.shards, stretch(slot)) else { return 0 };
+    let shards = &cx.engine.shards;
+    let Some(stretch) = stretch(slot) else { return 0 };
     match &cx.held {
         Some(held) if held.holds(stretch.hash) => sum(held.shard(stretch.hash)),
         Some(_) => 0,

@@ -29,13 +29,15 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
         Group::Server,
         crate::commands::table::runs_in_engine,
     )
+    .with(Flags::INSPECTS)
     .also(Categories::CONNECTION)
     .docs("2.8.13", "Describes all commands.", "O(N) with N the number of commands", "")
     .tips(UNORDERED),
     run: all,
     subcommands: &[
-        sub("count", 2, count, "Counts the commands.", ""),
+        sub("count", 2, count, "Counts the commands.", "").with(Flags::INSPECTS),
         sub("docs", -2, command_docs, "Documents commands.", "[command-name [command-name ...]]")
+            .with(Flags::INSPECTS)
             .tips(UNORDERED),
         sub("getkeys", -3, getkeys, "Finds the keys in a command.", "command [arg [arg ...]]"),
         sub(
@@ -47,6 +49,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
         ),
         help::row("5.0.0", Group::Server).also(Categories::CONNECTION),
         sub("info", -2, info, "Describes commands.", "[command-name [command-name ...]]")
+            .with(Flags::INSPECTS)
             .tips(UNORDERED),
         sub(
             "list",
@@ -55,6 +58,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
             "Names commands.",
             "[FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]",
         )
+        .with(Flags::INSPECTS)
         .tips(UNORDERED),
     ],
 }];
@@ -82,7 +86,8 @@ fn all(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if args.len() > 1 {
         return Err(ochre_command::outcome::unknown_subcommand(row.spec.name, args[1]));
     }
-    let (registry, compat) = (cx.engine.registry, cx.runtime().settings.compat);
+    let registry = cx.engine.registry;
+    let compat = cx.runtime().settings.compat;
     let mut reply = cx.reply();
     reply.array(tops(registry).count());
     for row in tops(registry) {
@@ -101,7 +106,8 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if args.len() == 2 {
         return all(cx, &args[..1], row);
     }
-    let (registry, compat) = (cx.engine.registry, cx.runtime().settings.compat);
+    let registry = cx.engine.registry;
+    let compat = cx.runtime().settings.compat;
     let mut reply = cx.reply();
     reply.array(args.len() - 2);
     // A request can repeat a name that has a long description.
@@ -208,9 +214,9 @@ fn describe(registry: &Registry, compat: Compat, row: &Row, reply: &mut Reply<'_
         .filter(|(bit, _)| spec.flags.contains(*bit))
         .map(|(_, name)| *name)
         .collect();
-    let (first, last, step) = legacy_range(spec.keys);
+    let LegacyRange { first, last, step } = legacy_range(spec.keys);
     let movable = spec.keys.iter().any(|keys| !matches!(keys.find, Find::Range { .. }))
-        || spec.keys.len() > 1 && !flags.contains(&"movablekeys") && !is_one_range(spec.keys);
+        || (spec.keys.len() > 1 && !is_one_range(spec.keys));
     if movable && !flags.contains(&"movablekeys") {
         flags.push("movablekeys");
     }
@@ -251,25 +257,32 @@ fn is_one_range(keys: &[KeySpec]) -> bool {
     })
 }
 
-/// Derives the legacy first key, last key and step from the key specs that are plain ranges.
-fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
-    let mut range: Option<(i64, i64, i64)> = None;
+/// A command's key positions in the legacy format, which is older than key specs. All fields are 0
+/// for a command without keys.
+#[derive(Default)]
+struct LegacyRange {
+    first: i64,
+    /// Position of the last key. A negative position counts from the end of the arguments.
+    last: i64,
+    step: i64,
+}
+
+/// Derives the legacy range from the key specs that are plain ranges.
+fn legacy_range(keys: &[KeySpec]) -> LegacyRange {
+    let mut range = None;
     for spec in keys {
-        let (Begin::Index(index), Find::Range { last, step, limit: 0 | 1 }) =
-            (spec.begin, spec.find)
-        else {
-            continue;
-        };
+        let Begin::Index(index) = spec.begin else { continue };
+        let Find::Range { last, step, limit: 0 | 1 } = spec.find else { continue };
         let first = i64::from(index);
         let last = if last >= 0 { first + i64::from(last) } else { i64::from(last) };
-        range = Some(match range {
-            None => (first, last, i64::from(step)),
+        match &mut range {
+            None => range = Some(LegacyRange { first, last, step: step.into() }),
             // Adjoining single keys (RENAME, LMOVE) are one range.
-            Some((start, end, step)) if end >= 0 && first == end + 1 => (start, last, step),
-            Some(range) => range,
-        });
+            Some(range) if range.last >= 0 && first == range.last + 1 => range.last = last,
+            Some(_) => {}
+        }
     }
-    range.unwrap_or((0, 0, 0))
+    range.unwrap_or_default()
 }
 
 /// Writes the key specs. SORT's keyword specs are reported as unknown, as in Redis and Valkey: a

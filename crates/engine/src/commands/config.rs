@@ -29,7 +29,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "2.0.0",
     "Commands on the configuration.",
     &[
-        SessionRow::new("get", -3, FLAGS, Group::Server, get).docs(
+        SessionRow::new("get", -3, FLAGS, Group::Server, get).with(Flags::INSPECTS).docs(
             "2.0.0",
             "Gives the values of directives by pattern.",
             "O(N) with N the number of directives",
@@ -103,9 +103,9 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
         config.replace(DIR, Value::Text(path.into_os_string().into_encoded_bytes()));
     }
     let settings = Settings::of(&config);
-    if let Err((id, message)) = engine.host.apply(&settings, &change.changed) {
+    if let Err(error) = engine.host.apply(&settings, &change.changed) {
         config.roll_back(change);
-        return Err(text(&SetError::not_applied(id, message)));
+        return Err(text(&error));
     }
     for notice in &change.notices {
         engine.host.log(&notice.to_string());

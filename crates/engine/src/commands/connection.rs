@@ -24,84 +24,55 @@ const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const BEFORE_AUTH: Flags =
     ANYWHERE.union(Flags::NOSCRIPT).union(Flags::NO_AUTH).union(Flags::ALLOW_BUSY);
 
-const fn row(
-    name: &'static str,
-    arity: i32,
-    flags: Flags,
-    run: SessionFn,
-    (since, summary, complexity, syntax): (&'static str, &'static str, &'static str, &'static str),
-) -> SessionRow {
+const fn row(name: &'static str, arity: i32, flags: Flags, run: SessionFn) -> SessionRow {
     SessionRow::new(name, arity, flags, Group::Connection, run)
-        .docs(since, summary, complexity, syntax)
 }
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    row(
-        "ping",
-        -1,
-        Flags::FAST,
-        ping,
-        ("1.0.0", "Answers, so that a client knows the server lives.", "O(1)", "[message]"),
-    )
-    .with(Flags::IN_STREAM.union(Flags::ALLOW_SUBSCRIBED).union(Flags::HEALTH_CHECK))
-    .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
-    row("echo", 2, ANYWHERE, echo, ("1.0.0", "Gives its argument back.", "O(1)", "message"))
+    row("ping", -1, Flags::FAST, ping)
+        .docs("1.0.0", "Answers, so that a client knows the server lives.", "O(1)", "[message]")
+        .with(Flags::INSPECTS)
+        .with(Flags::IN_STREAM.union(Flags::ALLOW_SUBSCRIBED).union(Flags::HEALTH_CHECK))
+        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
+    row("echo", 2, ANYWHERE, echo)
+        .docs("1.0.0", "Gives its argument back.", "O(1)", "message")
+        .with(Flags::INSPECTS)
         .with(Flags::IN_STREAM),
-    row(
-        "auth",
-        -2,
-        BEFORE_AUTH.union(Flags::SKIP_SLOWLOG),
-        auth,
-        (
+    row("auth", -2, BEFORE_AUTH.union(Flags::SKIP_SLOWLOG), auth)
+        .docs(
             "1.0.0",
             "Authenticates the connection.",
             "O(N) with N the number of passwords of the user",
             "[username] password",
-        ),
-    )
-    .redact(|args| args[1..].fill(REDACTED)),
-    row(
-        "hello",
-        -1,
-        BEFORE_AUTH.union(Flags::SKIP_SLOWLOG),
-        hello,
-        (
+        )
+        .redact(|args| args[1..].fill(REDACTED)),
+    row("hello", -1, BEFORE_AUTH.union(Flags::SKIP_SLOWLOG), hello)
+        .docs(
             "6.0.0",
             "Agrees on the protocol, and may authenticate and name the connection.",
             "O(1)",
             "[protover [AUTH username password] [SETNAME clientname]]",
-        ),
-    )
-    .redact(|args| {
-        redact_options(args, 1, &[("auth", Follows::Secrets(2)), ("setname", Follows::Values(1))]);
-    }),
-    row(
-        "select",
-        2,
-        ANYWHERE.union(Flags::ALLOW_BUSY),
-        select,
-        ("1.0.0", "Changes the database.", "O(1)", "index"),
-    )
-    .with(Flags::SELECTS.union(Flags::IN_STREAM))
-    .databases(Databases::Arguments)
-    .cluster_error("ERR SELECT is not allowed in cluster mode"),
-    row(
-        "quit",
-        -1,
-        BEFORE_AUTH,
-        quit,
-        ("1.0.0", "Closes the connection once its replies are written.", "O(1)", ""),
-    )
-    .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED).union(Flags::ALLOW_PAUSED)),
-    row(
-        "reset",
-        1,
-        BEFORE_AUTH,
-        reset,
-        ("6.2.0", "Brings the connection back to its first state.", "O(1)", ""),
-    )
-    .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED)),
+        )
+        .redact(|args| {
+            redact_options(
+                args,
+                1,
+                &[("auth", Follows::Secrets(2)), ("setname", Follows::Values(1))],
+            );
+        }),
+    row("select", 2, ANYWHERE.union(Flags::ALLOW_BUSY), select)
+        .docs("1.0.0", "Changes the database.", "O(1)", "index")
+        .with(Flags::INSPECTS)
+        .with(Flags::SELECTS.union(Flags::IN_STREAM))
+        .databases(Databases::Arguments)
+        .cluster_error("ERR SELECT is not allowed in cluster mode"),
+    row("quit", -1, BEFORE_AUTH, quit)
+        .docs("1.0.0", "Closes the connection once its replies are written.", "O(1)", "")
+        .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED).union(Flags::ALLOW_PAUSED)),
+    row("reset", 1, BEFORE_AUTH, reset)
+        .docs("6.2.0", "Brings the connection back to its first state.", "O(1)", "")
+        .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED)),
 ];
 
 fn ping(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
@@ -161,7 +132,8 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         };
         at = 2;
     }
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     while at < args.len() {
         let left = args.len() - at - 1;
         if is(args[at], "auth") && left >= 2 {

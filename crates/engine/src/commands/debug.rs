@@ -242,7 +242,9 @@ fn accepted(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const FAILED: ReplyError =
         ReplyError::fixed("ERR Error trying to load the RDB dump, check server logs.");
-    let (mut save, mut flush, mut merge) = (true, true, false);
+    let mut save = true;
+    let mut flush = true;
+    let mut merge = false;
     for word in &args[2..] {
         if is(word, "nosave") {
             save = false;
@@ -281,9 +283,9 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Refuses all commands on data and holds back the primary's stream until the result is dropped, and
-/// waits for the commands that run. A write between the save and the load would be lost. Fails while
-/// other data is loading, because the flush would delete a part of it.
+/// Keeps writes out of a reload, which would lose them. Waits for running commands, then refuses
+/// data commands and stalls the primary's stream until the result is dropped. Fails during another
+/// load, whose data the reload would partly delete.
 fn stop_clients(cx: &mut Context<'_>) -> Result<(UnderWay<'static>, MutexGuard<'static, ()>)> {
     if cx.worker.must_obey() {
         return Err(ReplyError::fixed("ERR only a client can reload the data"));
@@ -440,7 +442,8 @@ fn all_digest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn value_digest(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let (index, now) = (cx.session.db, cx.worker.now.unix_ms);
+    let index = cx.session.db;
+    let now = cx.worker.now.unix_ms;
     let sums: Vec<String> = under_all_locks(cx, |locked| {
         args[2..]
             .iter()
@@ -460,7 +463,10 @@ fn htstats(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         .and_then(|n| u16::try_from(n).ok())
         .filter(|n| *n < cx.runtime().databases)
         .ok_or(ReplyError::fixed("ERR Out of range database"))?;
-    let (mut keys, mut capacity, mut segments, mut bytes) = (0, 0, 0, 0);
+    let mut keys = 0;
+    let mut capacity = 0;
+    let mut segments = 0;
+    let mut bytes = 0;
     cx.each_shard(|shard| {
         let table = shard.db(index).table();
         keys += table.len();
@@ -477,7 +483,8 @@ fn htstats(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn object(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let (index, clock) = (cx.session.db, cx.worker.access_clock());
+    let index = cx.session.db;
+    let clock = cx.worker.access_clock();
     let compat = cx.runtime().settings.compat;
     let text = under_all_locks(cx, |locked| {
         let key = Key::new(args[2]);
@@ -506,7 +513,8 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len() > 5 {
         return Err(SYNTAX);
     }
-    let (index, access) = (cx.session.db, cx.worker.access_clock().fresh());
+    let index = cx.session.db;
+    let access = cx.worker.access_clock().fresh();
     let string_max = cx.runtime().string_max;
     for n in 0..count {
         let mut name = prefix.to_vec();
@@ -567,10 +575,14 @@ fn protocol(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         reply.null();
     } else if is(what, "array") {
         reply.array(3);
-        (0..3).for_each(|n| reply.integer(n));
+        for n in 0..3 {
+            reply.integer(n);
+        }
     } else if is(what, "set") {
         reply.set(3);
-        (0..3).for_each(|n| reply.integer(n));
+        for n in 0..3 {
+            reply.integer(n);
+        }
     } else if is(what, "map") {
         reply.map(3);
         for n in 0..3 {

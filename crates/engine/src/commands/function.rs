@@ -64,7 +64,9 @@ const fn sub(
     arity: i32,
     flags: Flags,
     run: SessionFn,
-    (summary, complexity, syntax): (&'static str, &'static str, &'static str),
+    summary: &'static str,
+    complexity: &'static str,
+    syntax: &'static str,
 ) -> SessionRow {
     SessionRow::new(name, arity, flags.union(Flags::NOSCRIPT), Group::Scripting, run)
         .also(Categories::SCRIPTING)
@@ -82,7 +84,9 @@ const FUNCTION: &[SessionRow] = &[
         3,
         CHANGES.union(Flags::RECORDED),
         delete,
-        ("Deletes a library with its functions.", "O(1)", "library-name"),
+        "Deletes a library with its functions.",
+        "O(1)",
+        "library-name",
     )
     .tips(ALL),
     sub(
@@ -90,45 +94,42 @@ const FUNCTION: &[SessionRow] = &[
         2,
         Flags::empty(),
         dump_all,
-        ("Gives all libraries as one payload.", "O(N) where N is the number of functions", ""),
+        "Gives all libraries as one payload.",
+        "O(N) where N is the number of functions",
+        "",
     ),
     sub(
         "flush",
         -2,
         CHANGES.union(Flags::RECORDED),
         flush,
-        (
-            "Deletes all libraries.",
-            "O(N) where N is the number of functions deleted",
-            "[ASYNC | SYNC]",
-        ),
+        "Deletes all libraries.",
+        "O(N) where N is the number of functions deleted",
+        "[ASYNC | SYNC]",
     )
     .tips(ALL),
     help::row("7.0.0", Group::Scripting),
-    sub("kill", 2, Flags::ALLOW_BUSY, kill, ("Ends the function that runs too long.", "O(1)", ""))
+    sub("kill", 2, Flags::ALLOW_BUSY, kill, "Ends the function that runs too long.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     sub(
         "list",
         -2,
         Flags::empty(),
         list,
-        (
-            "Lists the libraries.",
-            "O(N) where N is the number of functions",
-            "[LIBRARYNAME library-name-pattern] [WITHCODE]",
-        ),
+        "Lists the libraries.",
+        "O(N) where N is the number of functions",
+        "[LIBRARYNAME library-name-pattern] [WITHCODE]",
     )
+    .with(Flags::INSPECTS)
     .tips(&["nondeterministic_output_order"]),
     sub(
         "load",
         -3,
         CHANGES.union(Flags::DENYOOM),
         load,
-        (
-            "Makes a library.",
-            "O(1) (considering compilation time is redundant)",
-            "[REPLACE] function-code",
-        ),
+        "Makes a library.",
+        "O(1) (considering compilation time is redundant)",
+        "[REPLACE] function-code",
     )
     .tips(ALL),
     sub(
@@ -136,11 +137,9 @@ const FUNCTION: &[SessionRow] = &[
         -3,
         CHANGES.union(Flags::DENYOOM),
         restore,
-        (
-            "Makes the libraries of a payload.",
-            "O(N) where N is the number of functions on the payload",
-            "serialized-value [FLUSH | APPEND | REPLACE]",
-        ),
+        "Makes the libraries of a payload.",
+        "O(N) where N is the number of functions on the payload",
+        "serialized-value [FLUSH | APPEND | REPLACE]",
     )
     .tips(ALL),
     sub(
@@ -148,8 +147,11 @@ const FUNCTION: &[SessionRow] = &[
         2,
         Flags::ALLOW_BUSY,
         stats,
-        ("Describes the function that runs, and counts the libraries.", "O(1)", ""),
+        "Describes the function that runs, and counts the libraries.",
+        "O(1)",
+        "",
     )
+    .with(Flags::INSPECTS)
     .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
 ];
 
@@ -234,7 +236,10 @@ fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn delete(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let name = String::from_utf8_lossy(args[2]);
     let change = |libraries: &mut Libraries| {
-        libraries.remove(&name).then_some(()).ok_or(ReplyError::fixed("ERR Library not found"))
+        if !libraries.remove(&name) {
+            return Err(ReplyError::fixed("ERR Library not found"));
+        }
+        Ok(())
     };
     commit(cx, args, change)?;
     cx.reply().ok();
@@ -263,7 +268,8 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let (mut pattern, mut with_code) = (None, false);
+    let mut pattern = None;
+    let mut with_code = false;
     let mut words = args[2..].iter();
     while let Some(word) = words.next() {
         if is(word, "withcode") && !with_code {

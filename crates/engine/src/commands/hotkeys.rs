@@ -89,7 +89,8 @@ impl Wanted {
             return Err(ReplyError::fixed("ERR METRICS parameter is required"));
         }
         let metrics = within(&mut cursor, "METRICS count", 1, 2)?;
-        let (mut given, mut known) = (0, true);
+        let mut given = 0;
+        let mut known = true;
         while known && cursor.left() > 0 {
             if cursor.take("cpu") && !wanted.cpu {
                 wanted.cpu = true;
@@ -143,7 +144,8 @@ fn within(cursor: &mut Cursor<'_>, what: &str, min: i64, max: i64) -> Result<i64
 
 fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let wanted = Wanted::parse(args)?;
-    let (engine, now_ms) = (cx.engine, cx.worker.now.unix_ms);
+    let engine = cx.engine;
+    let now_ms = cx.worker.now.unix_ms;
     let hot = &engine.hotkeys;
     end_when_due(engine, now_ms);
     let mut tracking = hot.tracking();
@@ -243,8 +245,10 @@ impl Field {
 fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static str, Field)> {
     let Tracking { wanted, began, ended } = *tracking;
     let ended = ended.unwrap_or_else(|| Moment::take(engine, now_ms));
-    let (mut time_ns, mut bytes) = (0u64, 0u64);
-    let (mut cpu, mut net) = (BTreeMap::new(), BTreeMap::new());
+    let mut time_ns = 0u64;
+    let mut bytes = 0u64;
+    let mut cpu = BTreeMap::new();
+    let mut net = BTreeMap::new();
     for index in 0..engine.hotkeys.parts.len() {
         let Some(part) = engine.hotkeys.part(index) else { continue };
         time_ns += part.time_ns;

@@ -23,18 +23,21 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     Group::Server,
     info,
 )
+.with(Flags::INSPECTS)
 .also(Categories::DANGEROUS)
 .docs("1.0.0", "Describes the server and its numbers.", "O(1)", "[section [section ...]]")
 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])];
 
-/// The time that INFO gives busy shards, in milliseconds. Most scripts end much sooner.
+/// Maximum time that INFO waits for busy shards, in milliseconds. Most scripts end much sooner.
 const PATIENCE_MS: u32 = 20;
-/// Like [`PATIENCE_MS`], while no command is known to be slow. The holder may only lack a processor.
+/// Replaces [`PATIENCE_MS`] while no command is known to be slow. The thread that holds the shard
+/// lock may only be preempted.
 const ADMITTED_PATIENCE_MS: u32 = 250;
 
 fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let names = |name: &str| args[1..].iter().any(|word| is(word, name));
-    let (all, default) = (names("all") || names("everything"), args.len() == 1 || names("default"));
+    let all = names("all") || names("everything");
+    let default = args.len() == 1 || names("default");
     let is_wanted = |section: &&Section| {
         names(&section.title.to_ascii_lowercase())
             || match section.shown {
@@ -44,18 +47,19 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             }
     };
     let sections = Vec::from_iter(report::sections(cx.engine).iter().filter(is_wanted));
-    let (engine, names_sizes) = (cx.engine, names("keysizes") && !cx.engine.is_sentinel());
-    let is_admitted = match () {
-        () if cx.held.is_some() => true,
+    let engine = cx.engine;
+    let names_sizes = names("keysizes") && !cx.engine.is_sentinel();
+    let is_admitted = if cx.held.is_some() {
+        true
+    } else if names_sizes {
         // A scan of all keys is a slow command itself, and waits for its turn.
-        () if names_sizes => match admit::command(cx, Scope::Walk) {
+        match admit::command(cx, Scope::Walk) {
             Some(_) => true,
             None => return Ok(()),
-        },
-        () => {
-            sections.iter().any(|section| section.needs_keys())
-                && admit::try_lock(engine, cx.worker, Scope::Walk).is_ok()
         }
+    } else {
+        sections.iter().any(|section| section.needs_keys())
+            && admit::try_lock(engine, cx.worker, Scope::Walk).is_ok()
     };
     if !is_admitted {
         cx.worker.runner.release();

@@ -18,7 +18,7 @@ use ochre_keyspace::db::{Db, Text};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
-use ochre_observe::report::{Report, Value};
+use ochre_observe::report::{Report, Table, Value};
 
 use crate::context::Context;
 
@@ -45,25 +45,31 @@ impl KeySizes {
     pub(super) fn count(cx: &mut Context<'_>) -> Self {
         let mut sizes = Self::default();
         let shards = &cx.engine.shards;
-        match &mut cx.held {
-            Some(locked) if locked.holds_all() => {
-                locked.each().for_each(|shard| {
-                    for db in shard.numbers() {
-                        sizes.walk(shard, db, 0, usize::MAX);
-                    }
-                });
+        if let Some(locked) = &cx.held
+            && locked.holds_all()
+        {
+            for shard in locked.each() {
+                for db in shard.numbers() {
+                    sizes.walk(shard, db, 0, usize::MAX);
+                }
             }
-            _ => {
-                for id in 0..shards.count() as ShardId {
-                    let (mut db, mut cursor) = (0, 0);
-                    while shards.visit(id, |shard| {
-                        let is_one = shard.numbers().contains(&db);
-                        if is_one {
-                            cursor = sizes.walk(shard, db, cursor, STEPS);
-                            db += u16::from(cursor == 0);
-                        }
-                        is_one
-                    }) {}
+            return sizes;
+        }
+        for id in 0..shards.count() as ShardId {
+            let mut db = 0;
+            let mut cursor = 0;
+            // The lock is released after each step, so that other commands can run.
+            loop {
+                let next = shards.visit(id, |shard| {
+                    if !shard.numbers().contains(&db) {
+                        return None;
+                    }
+                    Some(sizes.walk(shard, db, cursor, STEPS))
+                });
+                let Some(next) = next else { break };
+                cursor = next;
+                if cursor == 0 {
+                    db += 1;
                 }
             }
         }
@@ -102,7 +108,11 @@ impl KeySizes {
                 let part = |(bucket, count): (usize, &u64)| (label(bucket).into(), (*count).into());
                 let parts = Vec::from_iter(filled.map(part));
                 if !parts.is_empty() {
-                    report.add(format!("db{index}_distrib_{name}"), Value::Parts(parts));
+                    report.add_row(
+                        Table::DB,
+                        format!("{index}_distrib_{name}"),
+                        Value::Parts(parts),
+                    );
                 }
             }
         }

@@ -32,7 +32,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "2.8.13",
     "Commands on latency.",
     &[
-        sub("doctor", 2, doctor, "2.8.13", "Explains what is slow, in words.", ""),
+        sub("doctor", 2, doctor, "2.8.13", "Explains what is slow, in words.", "")
+            .with(Flags::INSPECTS),
         sub("graph", 3, latency_graph, "2.8.13", "Draws an event's latency.", "event"),
         help::row("2.8.13", Group::Server),
         sub(
@@ -42,9 +43,12 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "7.0.0",
             "Gives the distribution of commands' latencies.",
             "[command [command ...]]",
-        ),
-        sub("history", 3, history, "2.8.13", "Gives an event's samples.", "event"),
-        sub("latest", 2, latest, "2.8.13", "Gives the latest sample of every event.", ""),
+        )
+        .with(Flags::INSPECTS),
+        sub("history", 3, history, "2.8.13", "Gives an event's samples.", "event")
+            .with(Flags::INSPECTS),
+        sub("latest", 2, latest, "2.8.13", "Gives the latest sample of every event.", "")
+            .with(Flags::INSPECTS),
         sub("reset", -2, reset, "2.8.13", "Forgets samples.", "[event [event ...]]")
             .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
     ],
@@ -88,7 +92,9 @@ fn latest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         reply.array(2 + shown);
         reply.bulk(name);
         reply.integer(at);
-        figures[..shown].iter().for_each(|figure| reply.integer(*figure as i64));
+        for figure in &figures[..shown] {
+            reply.integer(*figure as i64);
+        }
     }
     Ok(())
 }
@@ -188,7 +194,9 @@ fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 /// Returns cumulative call counts at power-of-two latencies in microseconds, omitting empty
 /// buckets.
 fn cumulative(latency: &ochre_observe::stats::Histogram) -> Vec<(u64, u64)> {
-    let (mut buckets, mut last, mut us) = (Vec::new(), 0, 1u64);
+    let mut buckets = Vec::new();
+    let mut last = 0;
+    let mut us = 1u64;
     while last < latency.len() && us <= 1 << 20 {
         let count = latency.count_between(0, us * 1024);
         if count != last {

@@ -40,9 +40,12 @@ pub const COMMANDS: &[SessionRow] = &[
         "2.2.12",
         "Commands on the log of slow commands.",
         &[
-            sub("get", -2, slow_get, "2.2.12", "Gives the latest slow commands.", "[count]"),
+            sub("get", -2, slow_get, "2.2.12", "Gives the latest slow commands.", "[count]")
+                .with(Flags::INSPECTS),
             help::row("6.2.0", Group::Server),
-            sub("len", 2, slow_len, "2.2.12", "Counts the entries.", "").tips(SUM),
+            sub("len", 2, slow_len, "2.2.12", "Counts the entries.", "")
+                .with(Flags::INSPECTS)
+                .tips(SUM),
             sub("reset", 2, slow_reset, "2.2.12", "Empties the log.", "").tips(ALL),
         ],
     ),
@@ -52,9 +55,12 @@ pub const COMMANDS: &[SessionRow] = &[
         "8.1.0",
         "Commands on the logs of slow commands, large requests and large replies.",
         &[
-            sub("get", 4, get, "8.1.0", "Gives the latest entries of a log.", "count type"),
+            sub("get", 4, get, "8.1.0", "Gives the latest entries of a log.", "count type")
+                .with(Flags::INSPECTS),
             help::row("8.1.0", Group::Server),
-            sub("len", 3, len, "8.1.0", "Counts the entries of a log.", "type").tips(SUM),
+            sub("len", 3, len, "8.1.0", "Counts the entries of a log.", "type")
+                .with(Flags::INSPECTS)
+                .tips(SUM),
             sub("reset", 3, reset, "8.1.0", "Empties a log.", "type").tips(ALL),
         ],
     ),

@@ -24,6 +24,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "Commands on memory.",
     &[
         SessionRow::new("doctor", 2, Flags::empty(), Group::Server, doctor)
+            .with(Flags::INSPECTS)
             .docs("4.0.0", "Explains the use of memory, in words.", "O(1)", "")
             .tips(TIPS),
         help::row("4.0.0", Group::Server),
@@ -37,6 +38,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             Group::Server,
             by_prefix,
         )
+        .with(Flags::INSPECTS)
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "",
@@ -49,6 +51,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             .docs("4.0.0", "Gives unused memory back to the system.", "O(1)", "")
             .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
         SessionRow::new("stats", 2, Flags::WALKS_SHARDS, Group::Server, stats)
+            .with(Flags::INSPECTS)
             .docs("4.0.0", "Gives the use of memory in numbers.", "O(1)", "")
             .tips(TIPS),
         SessionRow::new("usage", -3, Flags::READONLY, Group::Server, usage)
@@ -71,7 +74,9 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     }
-    let (key, index, now) = (Key::new(args[2]), cx.session.db, cx.worker.now.unix_ms);
+    let key = Key::new(args[2]);
+    let index = cx.session.db;
+    let now = cx.worker.now.unix_ms;
     let measure = |shard: &mut ochre_keyspace::shard::Shard| {
         let db = shard.db(index);
         let slot = db.find(key)?;
@@ -93,7 +98,7 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn by_prefix(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    /// Time for which a finished walk is shown before the next begins, in milliseconds.
+    /// Time for which MEMORY PREFIXES reuses a finished scan, in milliseconds.
     const FRESH_MS: i64 = 60_000;
     let (usage, keys) = prefixes::usage(cx.engine, cx.session.db, FRESH_MS);
     let mut reply = cx.reply();
@@ -161,14 +166,15 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 pub(crate) struct Buffers {
     pub(crate) normal: usize,
     pub(crate) replicas: usize,
-    /// The retained log, and the part of it that counts as the backlog.
+    /// Bytes retained in the replication log, including the backlog.
     pub(crate) log: usize,
     pub(crate) backlog: usize,
 }
 
 impl Buffers {
     pub(crate) fn of(engine: &Engine) -> Self {
-        let (mut normal, mut replicas) = (0, 0);
+        let mut normal = 0;
+        let mut replicas = 0;
         for info in engine.clients.all() {
             let is_replica = info.has_flag(crate::state::clients::FLAG_REPLICA);
             let sum = if is_replica { &mut replicas } else { &mut normal };

@@ -38,6 +38,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     &[
         help::row("5.0.0", Group::Server),
         sub("list", 2, LISTS, list, "4.0.0", "Lists the modules whose commands are built in.", "")
+            .with(Flags::INSPECTS)
             .tips(&["nondeterministic_output_order"]),
         sub("load", -3, LOADS, load, "4.0.0", "Fails: none can be loaded.", "path [arg [arg ...]]"),
         sub(

@@ -11,7 +11,7 @@ use crate::state::registry::Row;
 use crate::state::snapshots::Work;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
-/// Flags of a command that takes the cut of a snapshot.
+/// Flags of a command that starts a snapshot.
 const CUTS: Flags = ADMIN.union(Flags::ALL_KEYS);
 
 /// Specs of the commands in this file.
@@ -41,6 +41,7 @@ pub const COMMANDS: &[SessionRow] = &[
         Group::Server,
         lastsave,
     )
+    .with(Flags::INSPECTS)
     .also(ochre_command::spec::Categories::ADMIN.union(ochre_command::spec::Categories::DANGEROUS))
     .docs("1.0.0", "Gives the time of the last good snapshot.", "O(1)", "")
     .tips(&["nondeterministic_output"]),

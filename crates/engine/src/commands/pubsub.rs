@@ -23,190 +23,127 @@ const ASK: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE);
 const SHARD_CHANNEL: &[KeySpec] = &[KeySpec::one(1, KeyFlags::NOT_KEY)];
 const SHARD_CHANNELS: &[KeySpec] = &[KeySpec::range(1, -1, 1, KeyFlags::NOT_KEY)];
 
-const fn row(
-    name: &'static str,
-    arity: i32,
-    flags: Flags,
-    run: SessionFn,
-    (since, summary, complexity, syntax): (&'static str, &'static str, &'static str, &'static str),
-) -> SessionRow {
-    SessionRow::new(name, arity, flags, Group::Pubsub, run).docs(since, summary, complexity, syntax)
+const fn row(name: &'static str, arity: i32, flags: Flags, run: SessionFn) -> SessionRow {
+    SessionRow::new(name, arity, flags, Group::Pubsub, run)
 }
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    row(
-        "subscribe",
-        -2,
-        LISTEN,
-        subscribe,
-        (
+    row("subscribe", -2, LISTEN, subscribe)
+        .docs(
             "2.0.0",
             "Listens to channels.",
             "O(N) with N the number of channels",
             "channel [channel ...]",
-        ),
-    )
-    .with(Flags::ALLOW_SUBSCRIBED)
-    .channels(Channels::All),
-    row(
-        "unsubscribe",
-        -1,
-        LISTEN,
-        unsubscribe,
-        (
+        )
+        .with(Flags::INSPECTS)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .channels(Channels::All),
+    row("unsubscribe", -1, LISTEN, unsubscribe)
+        .docs(
             "2.0.0",
             "Stops listening to channels, or to all.",
             "O(N) with N the number of channels",
             "[channel [channel ...]]",
-        ),
-    )
-    .with(Flags::ALLOW_SUBSCRIBED),
-    row(
-        "psubscribe",
-        -2,
-        LISTEN,
-        psubscribe,
-        (
+        )
+        .with(Flags::ALLOW_SUBSCRIBED),
+    row("psubscribe", -2, LISTEN, psubscribe)
+        .docs(
             "2.0.0",
             "Listens to all channels that match patterns.",
             "O(N) with N the number of patterns",
             "pattern [pattern ...]",
-        ),
-    )
-    .with(Flags::ALLOW_SUBSCRIBED)
-    .channels(Channels::Patterns),
-    row(
-        "punsubscribe",
-        -1,
-        LISTEN,
-        punsubscribe,
-        (
+        )
+        .with(Flags::INSPECTS)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .channels(Channels::Patterns),
+    row("punsubscribe", -1, LISTEN, punsubscribe)
+        .docs(
             "2.0.0",
             "Stops listening to patterns, or to all.",
             "O(N) with N the number of patterns",
             "[pattern [pattern ...]]",
-        ),
-    )
-    .with(Flags::ALLOW_SUBSCRIBED),
-    row(
-        "ssubscribe",
-        -2,
-        LISTEN,
-        ssubscribe,
-        (
+        )
+        .with(Flags::ALLOW_SUBSCRIBED),
+    row("ssubscribe", -2, LISTEN, ssubscribe)
+        .docs(
             "7.0.0",
             "Listens to shard channels.",
             "O(N) with N the number of channels",
             "shardchannel [shardchannel ...]",
-        ),
-    )
-    .with(Flags::ALLOW_SUBSCRIBED)
-    .channels(Channels::All)
-    .keys(SHARD_CHANNELS),
-    row(
-        "sunsubscribe",
-        -1,
-        LISTEN,
-        sunsubscribe,
-        (
+        )
+        .with(Flags::INSPECTS)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .channels(Channels::All)
+        .keys(SHARD_CHANNELS),
+    row("sunsubscribe", -1, LISTEN, sunsubscribe)
+        .docs(
             "7.0.0",
             "Stops listening to shard channels, or to all.",
             "O(N) with N the number of channels",
             "[shardchannel [shardchannel ...]]",
-        ),
-    )
-    .with(Flags::ALLOW_SUBSCRIBED)
-    .keys(SHARD_CHANNELS),
-    row(
-        "publish",
-        3,
-        PUBLISH,
-        publish,
-        (
+        )
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .keys(SHARD_CHANNELS),
+    row("publish", 3, PUBLISH, publish)
+        .docs(
             "2.0.0",
             "Sends a message to all who listen to a channel.",
             "O(N+M) with N the subscribers of the channel and M the patterns of all clients",
             "channel message",
-        ),
-    )
-    .with(Flags::IN_STREAM)
-    .channels(Channels::First),
-    row(
-        "spublish",
-        3,
-        PUBLISH,
-        spublish,
-        (
+        )
+        .with(Flags::IN_STREAM)
+        .channels(Channels::First),
+    row("spublish", 3, PUBLISH, spublish)
+        .docs(
             "7.0.0",
             "Sends a message to all who listen to a shard channel.",
             "O(N) with N the subscribers of the channel",
             "shardchannel message",
-        ),
-    )
-    .with(Flags::IN_STREAM)
-    .channels(Channels::First)
-    .keys(SHARD_CHANNEL),
+        )
+        .with(Flags::IN_STREAM)
+        .channels(Channels::First)
+        .keys(SHARD_CHANNEL),
     SessionRow::container("pubsub", Group::Pubsub, "2.8.0", "Tells of channels.", SUBCOMMANDS),
 ];
 
 const SUBCOMMANDS: &[SessionRow] = &[
-    row(
-        "channels",
-        -2,
-        ASK,
-        channels,
-        (
+    row("channels", -2, ASK, channels)
+        .docs(
             "2.8.0",
             "Lists the channels that somebody listens to.",
             "O(N) with N the number of such channels",
             "[pattern]",
-        ),
-    ),
+        )
+        .with(Flags::INSPECTS),
     help::row("6.2.0", Group::Pubsub),
-    row(
-        "numpat",
-        2,
-        ASK,
-        numpat,
-        ("2.8.0", "Counts the patterns that somebody listens to.", "O(1)", ""),
-    ),
-    row(
-        "numsub",
-        -2,
-        ASK,
-        numsub,
-        (
+    row("numpat", 2, ASK, numpat)
+        .docs("2.8.0", "Counts the patterns that somebody listens to.", "O(1)", "")
+        .with(Flags::INSPECTS),
+    row("numsub", -2, ASK, numsub)
+        .docs(
             "2.8.0",
             "Counts the listeners of channels.",
             "O(N) with N the number of channels asked for",
             "[channel [channel ...]]",
-        ),
-    ),
-    row(
-        "shardchannels",
-        -2,
-        ASK,
-        shardchannels,
-        (
+        )
+        .with(Flags::INSPECTS),
+    row("shardchannels", -2, ASK, shardchannels)
+        .docs(
             "7.0.0",
             "Lists the shard channels that somebody listens to.",
             "O(N) with N the number of such channels",
             "[pattern]",
-        ),
-    ),
-    row(
-        "shardnumsub",
-        -2,
-        ASK,
-        shardnumsub,
-        (
+        )
+        .with(Flags::INSPECTS),
+    row("shardnumsub", -2, ASK, shardnumsub)
+        .docs(
             "7.0.0",
             "Counts the listeners of shard channels.",
             "O(N) with N the number of channels asked for",
             "[shardchannel [shardchannel ...]]",
-        ),
-    ),
+        )
+        .with(Flags::INSPECTS),
 ];
 
 fn subscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
@@ -319,7 +256,9 @@ fn names(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind) -> Result {
     let names = cx.engine.channels.names(kind, pattern);
     let mut reply = cx.reply();
     reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name));
+    for name in &names {
+        reply.bulk(name);
+    }
     Ok(())
 }
 

@@ -23,7 +23,7 @@ use crate::engine::LogKind;
 use crate::report;
 use crate::state::registry::Row;
 
-/// No version of Redis has these commands.
+/// The Redis version that introduced RECORDER and RECOVER: empty, because Redis lacks them.
 const SINCE: &str = "";
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE);
 const LOOKS: Flags = ADMIN.union(Flags::LOADING).union(Flags::ALLOW_BUSY);
@@ -34,7 +34,8 @@ const fn sub(
     arity: i32,
     flags: Flags,
     run: SessionFn,
-    (summary, syntax): (&'static str, &'static str),
+    summary: &'static str,
+    syntax: &'static str,
 ) -> SessionRow {
     SessionRow::new(name, arity, flags, Group::Server, run)
         .docs(SINCE, summary, "O(N) with N the size of the reply", syntax)
@@ -54,27 +55,31 @@ pub const COMMANDS: &[SessionRow] = &[
                 3,
                 LOOKS,
                 events,
-                ("Gives the latest events: who changed what, saves, failovers.", "count"),
-            ),
-            sub("findings", 2, LOOKS, findings, ("Says what needs attention.", "")),
+                "Gives the latest events: who changed what, saves, failovers.",
+                "count",
+            )
+            .with(Flags::INSPECTS),
+            sub("findings", 2, LOOKS, findings, "Says what needs attention.", "")
+                .with(Flags::INSPECTS),
             help::row(SINCE, Group::Server),
             sub(
                 "samples",
                 4,
                 LOOKS,
                 samples,
-                (
-                    "Gives the samples after a time, in steps of 1, 10 or 60 seconds.",
-                    "step unix-time-seconds",
-                ),
-            ),
+                "Gives the samples after a time, in steps of 1, 10 or 60 seconds.",
+                "step unix-time-seconds",
+            )
+            .with(Flags::INSPECTS),
             sub(
                 "slow",
                 3,
                 LOOKS,
                 slow,
-                ("Gives the slow log with users, waits and reply sizes.", "count"),
-            ),
+                "Gives the slow log with users, waits and reply sizes.",
+                "count",
+            )
+            .with(Flags::INSPECTS),
         ],
     ),
     SessionRow::container(
@@ -83,34 +88,33 @@ pub const COMMANDS: &[SessionRow] = &[
         SINCE,
         "Commands that undo a mass deletion.",
         &[
-            sub(
-                "forget",
-                3,
-                ACTS,
-                forget,
-                ("Removes the files that are held for a deletion.", "id"),
-            ),
+            sub("forget", 3, ACTS, forget, "Removes the files that are held for a deletion.", "id"),
             help::row(SINCE, Group::Server),
             sub(
                 "list",
                 2,
                 LOOKS,
                 list,
-                ("Gives the latest mass deletions, and the progress of their jobs.", ""),
-            ),
+                "Gives the latest mass deletions, and the progress of their jobs.",
+                "",
+            )
+            .with(Flags::INSPECTS),
             sub(
                 "preview",
                 3,
                 ACTS,
                 preview,
-                ("Begins to count the keys that a restore would bring back.", "id"),
-            ),
+                "Begins to count the keys that a restore would bring back.",
+                "id",
+            )
+            .with(Flags::INSPECTS),
             sub(
                 "start",
                 3,
                 ACTS,
                 start,
-                ("Begins to restore the keys of a deletion. Later writes are kept.", "id"),
+                "Begins to restore the keys of a deletion. Later writes are kept.",
+                "id",
             ),
         ],
     ),
@@ -121,7 +125,9 @@ fn number<T: TryFrom<i64>>(arg: &[u8]) -> Result<T> {
 }
 
 fn put_texts(reply: &mut Reply<'_>, pairs: &[(&str, &str)]) {
-    pairs.iter().flat_map(|(name, text)| [name, text]).for_each(|word| reply.bulk(word));
+    for word in pairs.iter().flat_map(|(name, text)| [name, text]) {
+        reply.bulk(word);
+    }
 }
 
 fn put_numbers(reply: &mut Reply<'_>, pairs: &[(&str, u64)]) {
@@ -131,7 +137,7 @@ fn put_numbers(reply: &mut Reply<'_>, pairs: &[(&str, u64)]) {
     }
 }
 
-/// Writes three pairs.
+/// Writes a client's user, address and name, as three entries of a map.
 fn put_who(reply: &mut Reply<'_>, who: &Who) {
     put_texts(reply, &[("user", &who.user), ("addr", &who.addr), ("name", &who.name)]);
 }
@@ -141,15 +147,18 @@ fn put_phrase(reply: &mut Reply<'_>, name: &str, phrase: &Phrase) {
     reply.array(2 + phrase.args.len());
     reply.bulk(phrase.to_string());
     reply.bulk(phrase.template);
-    phrase.args.iter().for_each(|arg| reply.bulk(arg));
+    for arg in &phrase.args {
+        reply.bulk(arg);
+    }
 }
 
 fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const FIRST: [&str; 7] =
         ["time", "ms", "slowest-us", "memory", "clients", "blocked", "lag-bytes"];
-    let (now, loops) = (cx.worker.now, cx.engine.mailboxes.len().min(LOOPS));
-    let (step_s, since_s) =
-        (number(args[2])?, number::<i64>(args[3])?.saturating_sub(now.date_s(0)));
+    let now = cx.worker.now;
+    let loops = cx.engine.mailboxes.len().min(LOOPS);
+    let step_s = number(args[2])?;
+    let since_s = number::<i64>(args[3])?.saturating_sub(now.date_s(0));
     let samples: Vec<Sample> =
         cx.engine.past.recorder.lock().samples(step_s, since_s).cloned().collect();
     let columns = [&FIRST[..], &COUNTERS, &["latency-buckets", "loop-busy-ms"]].concat();
@@ -158,22 +167,32 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     put_numbers(&mut reply, &[("now", now.unix_ms.unsigned_abs() / 1000)]);
     reply.bulk("columns");
     reply.array(columns.len());
-    columns.iter().for_each(|name| reply.bulk(name));
+    for name in &columns {
+        reply.bulk(name);
+    }
     reply.bulk("samples");
     reply.array(samples.len());
     for it in &samples {
         reply.array(columns.len());
         reply.integer(now.date_s(it.end_s));
-        [it.length_ms, it.slowest_us].iter().for_each(|number| reply.integer((*number).into()));
+        reply.integer(it.length_ms.into());
+        reply.integer(it.slowest_us.into());
         reply.integer(it.memory as i64);
-        [it.clients, it.blocked].iter().for_each(|number| reply.integer((*number).into()));
+        reply.integer(it.clients.into());
+        reply.integer(it.blocked.into());
         reply.integer(it.lag_bytes as i64);
-        it.counts.iter().for_each(|count| reply.integer(*count as i64));
+        for count in &it.counts {
+            reply.integer(*count as i64);
+        }
         let used = it.buckets.iter().rposition(|count| *count > 0.0).map_or(0, |last| last + 1);
         reply.array(used);
-        it.buckets[..used].iter().for_each(|count| reply.integer(*count as i64));
+        for count in &it.buckets[..used] {
+            reply.integer(*count as i64);
+        }
         reply.array(loops);
-        it.busy_ms[..loops].iter().for_each(|ms| reply.integer((*ms).into()));
+        for ms in &it.busy_ms[..loops] {
+            reply.integer((*ms).into());
+        }
     }
     Ok(())
 }
@@ -222,7 +241,9 @@ fn slow(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         put_who(&mut reply, &call.who);
         reply.bulk("args");
         reply.array(args.len());
-        args.iter().for_each(|arg| reply.bulk(arg));
+        for arg in &args {
+            reply.bulk(arg);
+        }
     }
     Ok(())
 }
@@ -326,11 +347,11 @@ fn begin(cx: &mut Context<'_>, id: u64, is_preview: bool) -> Result {
     let before = deletion.job.replace(Job { is_preview, ..Job::default() });
     let deletion = deletion.clone();
     drop(deletions);
-    if let Err(why) = cx.engine.host.undo(cx.engine, deletion, user, &cx.session.info) {
+    if let Err(error) = cx.engine.host.undo(cx.engine, deletion, user, &cx.session.info) {
         if let Some(deletion) = cx.engine.past.deletions.lock().find(id) {
             deletion.job = before;
         }
-        return Err(ReplyError::new(format!("ERR {why}")));
+        return Err(error);
     }
     cx.reply().ok();
     Ok(())

@@ -112,87 +112,56 @@ pub const COMMANDS: &[SessionRow] = &[
 
 const ASK: Flags = Flags::NOSCRIPT;
 
-const fn sub(
-    name: &'static str,
-    arity: i32,
-    flags: Flags,
-    run: SessionFn,
-    (since, summary, complexity, syntax): (&'static str, &'static str, &'static str, &'static str),
-) -> SessionRow {
-    SessionRow::new(name, arity, flags, Group::Scripting, run)
-        .also(Categories::SCRIPTING)
-        .docs(since, summary, complexity, syntax)
+const fn sub(name: &'static str, arity: i32, flags: Flags, run: SessionFn) -> SessionRow {
+    SessionRow::new(name, arity, flags, Group::Scripting, run).also(Categories::SCRIPTING)
 }
 
 const SCRIPT: &[SessionRow] = &[
     sub(
         "debug",
         // valkey-cli names the engine. An arity error would let its script run for real.
-        -3,
-        ASK,
-        debug,
-        (
-            "3.2.0",
-            "Sets the debugging of scripts, of which there is none.",
-            "O(1)",
-            "<YES | SYNC | NO> [engine]",
-        ),
+        -3, ASK, debug,
+    )
+    .docs(
+        "3.2.0",
+        "Sets the debugging of scripts, of which there is none.",
+        "O(1)",
+        "<YES | SYNC | NO> [engine]",
     ),
-    sub(
-        "exists",
-        -3,
-        ASK,
-        exists,
-        (
+    sub("exists", -3, ASK, exists)
+        .docs(
             "2.6.0",
             "Says which scripts are known.",
             "O(N) with N being the number of scripts to check (so checking a single script is an \
              O(1) operation).",
             "sha1 [sha1 ...]",
-        ),
-    )
-    .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
-    sub(
-        "flush",
-        -2,
-        ASK.union(Flags::RECORDED),
-        flush,
-        (
+        )
+        .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
+    sub("flush", -2, ASK.union(Flags::RECORDED), flush)
+        .docs(
             "2.6.0",
             "Forgets all scripts.",
             "O(N) with N being the number of scripts in cache",
             "[ASYNC | SYNC]",
-        ),
-    )
-    .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        )
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     help::row("5.0.0", Group::Scripting),
-    sub(
-        "kill",
-        2,
-        ASK.union(Flags::ALLOW_BUSY),
-        kill,
-        ("2.6.0", "Ends the script that runs too long.", "O(1)", ""),
-    )
-    .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
-    sub(
-        "load",
-        3,
-        ASK.union(Flags::STALE),
-        load,
-        (
+    sub("kill", 2, ASK.union(Flags::ALLOW_BUSY), kill)
+        .docs("2.6.0", "Ends the script that runs too long.", "O(1)", "")
+        .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
+    sub("load", 3, ASK.union(Flags::STALE), load)
+        .docs(
             "2.6.0",
             "Makes a script known.",
             "O(N) with N being the length in bytes of the script body.",
             "script",
-        ),
-    )
-    .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    sub(
-        "show",
-        3,
-        ASK.union(Flags::STALE),
-        show,
-        ("8.0.0", "Gives the text of a script.", "O(1).", "sha1"),
+        )
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+    sub("show", 3, ASK.union(Flags::STALE), show).docs(
+        "8.0.0",
+        "Gives the text of a script.",
+        "O(1).",
+        "sha1",
     ),
 ];
 
@@ -229,7 +198,7 @@ fn eval(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let (keys, rest) = split_keys(args, NOT_INTEGER)?;
     local::with(cx, |local, cx| {
         let chunk = local.add(args[1], false)?;
-        run(local, cx, row, &chunk, (keys, rest, args))
+        run(local, cx, row, &chunk, keys, rest, args)
     })
 }
 
@@ -240,7 +209,7 @@ fn evalsha(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let sha = sha.ok_or(NO_SCRIPT)?;
     local::with(cx, |local, cx| {
         let chunk = local.find(&sha)?.ok_or(NO_SCRIPT)?;
-        run(local, cx, row, &chunk, (keys, rest, args))
+        run(local, cx, row, &chunk, keys, rest, args)
     })
 }
 
@@ -256,7 +225,9 @@ fn run(
     cx: &mut Context<'_>,
     row: &Row,
     chunk: &Chunk,
-    (keys, args, command): (Words<'_>, Words<'_>, Words<'_>),
+    keys: Words<'_>,
+    args: Words<'_>,
+    command: Words<'_>,
 ) -> Result {
     let script = &chunk.script;
     script.used.store(cx.worker.now.unix_us, Ordering::Relaxed);
@@ -311,7 +282,8 @@ fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     kill_busy(cx, Kind::Script)
 }
 
-/// SCRIPT KILL and FUNCTION KILL. They wait until the running commands have ended or a script is busy.
+/// Implements SCRIPT KILL and FUNCTION KILL. First waits until the running commands have ended or a
+/// script is busy.
 pub(super) fn kill_busy(cx: &mut Context<'_>, kind: Kind) -> Result {
     let must_wait = cx.held.is_none() && !cx.engine.scripts.is_busy();
     if must_wait && admit::command(cx, Scope::Exclusive).is_none() {

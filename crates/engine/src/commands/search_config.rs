@@ -81,7 +81,9 @@ fn show(cx: &mut Context<'_>, name: &[u8], with_help: bool) {
             if is_resp3 {
                 reply.map(2);
             }
-            ["Description", help, "Value"].into_iter().for_each(|text| reply.status(text));
+            for text in ["Description", help, "Value"] {
+                reply.status(text);
+            }
         }
         reply.bulk(value);
     }

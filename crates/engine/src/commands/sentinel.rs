@@ -10,7 +10,7 @@ use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::state::registry::Row;
 
-/// The commands of a server that a sentinel has too, with all their subcommands.
+/// The server commands that are also available in sentinel mode, with all their subcommands.
 pub(super) const SHARED: &str = "acl auth client command hello info ping psubscribe punsubscribe quit shutdown subscribe unsubscribe";
 
 const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE);
@@ -127,7 +127,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     ),
 ];
 
-/// The commands that only a sentinel has in this form.
+/// The commands with a sentinel-specific implementation.
 pub(super) const COMMANDS: &[SessionRow] = &[
     SessionRow::container(
         "sentinel",

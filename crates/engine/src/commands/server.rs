@@ -22,12 +22,13 @@ const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).u
 pub const COMMANDS: &[SessionRow] =
     &[
         SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
+            .with(Flags::INSPECTS)
             .with(Flags::SHOWS_TIME)
             .docs("2.6.0", "Gives the server's time.", "O(1)", "")
             .tips(&["nondeterministic_output"]),
         SessionRow::new("lolwut", -1, Flags::READONLY.union(Flags::FAST), Group::Server, lolwut)
             .docs("5.0.0", "Draws something, and names the version.", "O(1)", "[VERSION version]"),
-        SessionRow::new("monitor", 1, ADMIN, Group::Server, monitor).docs(
+        SessionRow::new("monitor", 1, ADMIN, Group::Server, monitor).with(Flags::INSPECTS).docs(
             "1.0.0",
             "Shows every command as it is run.",
             "O(1)",
@@ -96,9 +97,14 @@ fn monitor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
-    let (mut save, mut nosave, mut abort) = (false, false, false);
-    let (mut force, mut now, mut others) = (false, false, false);
-    let (mut safe, mut failover) = (false, false);
+    let mut save = false;
+    let mut nosave = false;
+    let mut abort = false;
+    let mut force = false;
+    let mut now = false;
+    let mut others = false;
+    let mut safe = false;
+    let mut failover = false;
     for word in &args[1..] {
         if is(word, "save") {
             save = true;
@@ -109,11 +115,14 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         } else if is(word, "force") {
             force = true;
         } else if is(word, "now") {
-            (now, others) = (true, true);
+            now = true;
+            others = true;
         } else if is(word, "safe") {
-            (safe, others) = (true, true);
+            safe = true;
+            others = true;
         } else if is(word, "failover") {
-            (failover, others) = (true, true);
+            failover = true;
+            others = true;
         } else {
             return Err(SYNTAX);
         }

@@ -10,9 +10,9 @@ use ochre_command::spec::{
 use super::TABLES;
 use super::sentinel;
 use crate::context::SessionFn;
-use crate::state::registry::{Registry, Row};
+use crate::state::registry::{Registry, RenameError, Row};
 
-/// A session or server command: a row whose handler runs outside the locks.
+/// The spec and handler of a session or server command. The handler runs outside the shard locks.
 #[derive(Clone, Copy)]
 pub struct SessionRow {
     /// The command spec; its `handler` is never called.
@@ -35,7 +35,7 @@ macro_rules! forward {
 }
 
 impl SessionRow {
-    /// Creates a row from the mandatory fields.
+    /// Creates a command table entry from the mandatory fields.
     pub const fn new(
         name: &'static str,
         arity: i32,
@@ -90,12 +90,12 @@ fn names_no_subcommand(
     Err(ochre_command::outcome::unknown_subcommand(row.spec.name, given))
 }
 
-/// A handler for rows that run in the engine: calling it is a bug.
+/// The placeholder data handler in the specs of session commands. Calling it is a bug.
 pub fn runs_in_engine(_: &mut ochre_command::Ctx<'_>) -> ochre_command::Result {
     Err(ochre_command::ReplyError::fixed("ERR this command has no data handler"))
 }
 
-/// The rows that run in the engine, for a sentinel or for a server.
+/// The commands that the engine itself implements, for a sentinel or for a server.
 fn session_rows(of_sentinel: bool) -> Vec<&'static SessionRow> {
     let rows = TABLES.iter().copied().flatten();
     if !of_sentinel {
@@ -130,7 +130,7 @@ pub fn standard() -> &'static Registry {
 pub fn renamed(
     renames: &[(Vec<u8>, Vec<u8>)],
     of_sentinel: bool,
-) -> Result<Registry, (usize, &'static str)> {
+) -> Result<Registry, (usize, RenameError)> {
     let mut registry = build(of_sentinel);
     for (at, (old, new)) in renames.iter().enumerate() {
         registry.rename(old, new).map_err(|why| (at, why))?;
@@ -138,7 +138,7 @@ pub fn renamed(
     Ok(registry)
 }
 
-/// The handler of a row that runs as [`crate::state::registry::Run::Server`].
+/// The handler of a command that runs as [`crate::state::registry::Run::Server`].
 pub(crate) fn handler(registry: &Registry, row: &Row) -> SessionFn {
     static HANDLERS: LazyLock<[Vec<SessionFn>; 2]> = LazyLock::new(|| {
         [false, true].map(|of_sentinel| {
@@ -149,6 +149,7 @@ pub(crate) fn handler(registry: &Registry, row: &Row) -> SessionFn {
         })
     });
     let handlers = &HANDLERS[usize::from(registry.is_of_sentinel)];
+    // The server commands have the last IDs of the table, in the order of their handlers.
     handlers[usize::from(row.id) + handlers.len() - registry.rows().len()]
 }
 
@@ -157,15 +158,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renamed_commands() {
+    fn clients_find_a_renamed_command_by_its_new_name_only() {
         let mut table = build(false);
         let id = |table: &Registry, words: &[&[u8]]| table.resolve_called(words).map(|row| row.id);
         let get = id(&table, &[b"get"]);
         let config_get = id(&table, &[b"config", b"get"]);
-        assert_eq!(table.rename(b"nosuch", b"x"), Err("No such command in rename-command"));
-        assert_eq!(table.rename(b"GET", b"set"), Err("Target command name already exists"));
+        assert_eq!(table.rename(b"nosuch", b"x"), Err(RenameError::NoSuchCommand));
+        assert_eq!(table.rename(b"GET", b"set"), Err(RenameError::NameInUse));
         assert_eq!(table.rename(b"FLUSHALL", b""), Ok(()));
-        assert_eq!(table.rename(b"flushall", b"y"), Err("No such command in rename-command"));
+        assert_eq!(table.rename(b"flushall", b"y"), Err(RenameError::NoSuchCommand));
         assert_eq!(table.rename(b"Get", b"FETCH"), Ok(()));
         assert_eq!(table.rename(b"config", b"guarded"), Ok(()));
         assert_eq!((id(&table, &[b"GET"]), id(&table, &[b"Fetch", b"k"])), (None, get));
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_is_found_by_its_name_in_any_case() {
+    fn every_command_is_found_by_its_name_ignoring_case() {
         let table = build(false);
         for row in table.rows() {
             let upper = row.full_name.to_uppercase();

@@ -100,7 +100,8 @@ fn combine(present: Option<&Tracking>, mut asked: Tracking) -> Result<Tracking> 
 fn check_overlap(had: &[Vec<u8>], new: &[Vec<u8>]) -> Result {
     let overlap = |a: &[u8], b: &[u8]| a.starts_with(b) || b.starts_with(a);
     let refuse = |a: &[u8], b: &[u8], which: &str| {
-        let (a, b) = (String::from_utf8_lossy(a), String::from_utf8_lossy(b));
+        let a = String::from_utf8_lossy(a);
+        let b = String::from_utf8_lossy(b);
         Err(ReplyError::new(format!(
             "ERR Prefix '{a}' overlaps with {which} prefix '{b}'. Prefixes for a single client must \
              not overlap."
@@ -178,12 +179,16 @@ pub(super) fn trackinginfo(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) ->
     reply.map(3);
     reply.bulk("flags");
     reply.set(flags.len());
-    flags.iter().for_each(|flag| reply.bulk(flag));
+    for flag in &flags {
+        reply.bulk(flag);
+    }
     reply.bulk("redirect");
     reply.integer(tracking.as_ref().map_or(-1, |tracking| tracking.redirect as i64));
     reply.bulk("prefixes");
     let prefixes = tracking.map(|tracking| tracking.prefixes).unwrap_or_default();
     reply.array(prefixes.len());
-    prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+    for prefix in &prefixes {
+        reply.bulk(prefix);
+    }
     Ok(())
 }

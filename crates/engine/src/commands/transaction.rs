@@ -115,7 +115,9 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     }
     let keys: Vec<Key<'_>> = args[1..].iter().map(|name| Key::new(name)).collect();
     let Some(mut locked) = admit::command(cx, Scope::Read(&keys)) else { return Ok(()) };
-    let (engine, worker, session) = (cx.engine, &mut **cx.worker, &mut **cx.session);
+    let engine = cx.engine;
+    let worker = &mut **cx.worker;
+    let session = &mut **cx.session;
     worker.work.writes = false;
     for key in keys {
         // Delete an expired key first, or its later deletion would trigger the watch.
@@ -152,7 +154,9 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     }
     let watches = std::mem::take(&mut cx.session.watches);
     if run_queue(cx, &multi, &watches).is_none() {
-        (cx.session.multi, cx.session.watches) = (Some(multi), watches);
+        // EXEC was put back and runs again, so the transaction must be as it was.
+        cx.session.multi = Some(multi);
+        cx.session.watches = watches;
         show_multi(cx);
     }
     Ok(())
@@ -165,7 +169,7 @@ struct Command<'q> {
     keys: SmallVec<[Key<'q>; 8]>,
 }
 
-/// Admits a transaction, runs it and commits it. Returns `None` if it was put back.
+/// Locks, runs and commits a transaction. Returns `None` if it must be retried later.
 fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<()> {
     let engine = cx.engine;
     let commands = Vec::from_iter(multi.queue.iter().map(|queued| {
@@ -184,12 +188,14 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     let mut locked = admit::sequence(cx, scope)?;
     let is_long = !locked.is_exclusive()
         && commands.iter().any(|it| detach::is_long(cx, &locked, it.row, &it.args, &it.keys));
-    if is_long {
-        detach::has_turn(cx, &keys, true).then_some(())?;
+    if is_long && !detach::has_turn(cx, &keys, true) {
+        return None;
     }
 
     // The watches end before the queue runs, as in Redis and Valkey.
-    keys[..watches.len()].iter().for_each(|key| _ = locked.widen(key.hash));
+    for key in &keys[..watches.len()] {
+        locked.widen(key.hash);
+    }
     let is_dirty = is_dirty(cx, &locked, watches);
     for (Watch { db, name, .. }, key) in watches.iter().zip(&keys) {
         locked.shard_mut(key.hash).unwatch(*db, name, &cx.session.watch_flag);
@@ -253,7 +259,7 @@ fn run_one(
     mut locked: Locked<'static>,
     Command { row, args, keys }: &Command<'_>,
 ) -> Locked<'static> {
-    let clock = cx.engine.host.ticks_ns();
+    let start_ns = cx.engine.host.ticks_ns();
     let before = cx.out.pending();
     let is_late = monitor::is_shown_late(row);
     if !is_late && monitor::is_on(cx.engine) {
@@ -282,7 +288,7 @@ fn run_one(
     if is_late && monitor::is_on(cx.engine) {
         monitor::feed(cx, row, args);
     }
-    let time = cx.engine.host.ticks_ns().saturating_sub(clock);
+    let time = cx.engine.host.ticks_ns().saturating_sub(start_ns);
     let replied = cx.out.pending().saturating_sub(before);
     if cx.counts_slots() {
         cx.note_slots(row, args);

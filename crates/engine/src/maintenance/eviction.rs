@@ -26,7 +26,7 @@ pub enum Room {
 }
 
 /// Evicts keys until memory is below `maxmemory` or the time budget runs out. Fails if the keys to
-/// evict are in use. The worker has entered.
+/// evict are in use. Call `Worker::enter` first.
 #[cold]
 pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, Refusal> {
     let limit = worker.runtime.maxmemory;
@@ -65,8 +65,11 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
             data.remove(Key::new(&name), Class::Evicted, "evicted")
         });
         if db == 0 {
+            debug_assert!(locked.holds(Key::new(&name).hash), "`expect_removal` needs the shard");
             let shard = engine.shards.of(Key::new(&name).hash);
-            engine.services.all().iter().for_each(|service| service.expect_removal(shard, &name));
+            for service in engine.services.all() {
+                service.expect_removal(shard, &name);
+            }
         }
         commit(engine, worker, &mut locked, db);
         drop(working);

@@ -1,7 +1,7 @@
 //! Active expiry of keys. The keyspace finds them; they are deleted and committed as a command's are.
 
 use ochre_command::Key;
-use ochre_keyspace::expire::{Expired, Expirer};
+use ochre_keyspace::expire::{Expired, Expirer, LoopShare};
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 
@@ -9,15 +9,16 @@ use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::worker::{Caller, Worker};
 
-/// Deletes expired keys in the shards `owner`, `owner + loops`, ... for one round, or until
-/// `out_of_time`. The worker has entered.
+/// Deletes expired keys in the shards of one event loop, for one round or until `out_of_time`. Call
+/// `Worker::enter` first.
 pub fn run(
     engine: &'static Engine,
     worker: &mut Worker,
-    share: (usize, usize),
+    share: LoopShare,
     out_of_time: impl FnMut() -> bool,
 ) -> Expired {
-    let (mut cycle, now_ms) = (std::mem::take(&mut worker.expire), worker.now.unix_ms);
+    let mut cycle = std::mem::take(&mut worker.expire);
+    let now_ms = worker.now.unix_ms;
     let done = cycle.run(share, now_ms, &mut Deleter { engine, worker, out_of_time });
     worker.expire = cycle;
     done
@@ -41,7 +42,9 @@ impl<F: FnMut() -> bool> Expirer for Deleter<'_, F> {
     fn delete(&mut self, locked: &mut Locked<'static>, db: DbIndex, names: &[Vec<u8>]) {
         locked.stamp_at_least(self.worker.now.unix_ms);
         self.worker.with_data(self.engine, locked, Caller::server(db), |data| {
-            names.iter().for_each(|name| data.expire(Key::new(name)));
+            for name in names {
+                data.expire(Key::new(name));
+            }
         });
         commit(self.engine, self.worker, locked, db);
     }

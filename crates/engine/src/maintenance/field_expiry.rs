@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ochre_command::Key;
 use ochre_families::hash::drop_expired_fields;
+use ochre_keyspace::expire::LoopShare;
 use ochre_keyspace::lock::ShardId;
 
 use crate::engine::Engine;
@@ -17,18 +18,20 @@ use crate::worker::{Caller, Worker};
 const HASHES: usize = 64;
 /// Maximum fields removed from one hash at a time.
 const FIELDS: usize = 64;
-/// Fields removed under one lock, after which each further hash loses only one.
+/// Field removals per lock acquisition. Beyond this number, only one field is removed from each
+/// further hash.
 const FIELDS_PER_LOCK: usize = 256;
 
-/// Removes expired fields in the shards `owner`, `owner + loops`, ..., resuming where the last run
+/// Removes expired fields in the shards of one event loop, resuming where the last run
 /// stopped. Ends with the round, or at `out_of_time`. Returns true if work remains.
 pub fn run(
     engine: &'static Engine,
     worker: &mut Worker,
-    (owner, loops): (usize, usize),
+    share: LoopShare,
     mut out_of_time: impl FnMut() -> bool,
 ) -> bool {
-    for id in (owner..engine.shards.count()).step_by(loops).skip(worker.field_round.visited) {
+    let own_shards = (share.owner..engine.shards.count()).step_by(share.loops);
+    for id in own_shards.skip(worker.field_round.visited) {
         let id = id as ShardId;
         worker.field_round.visited += 1;
         // A busy shard is skipped; the next round visits it again.
@@ -39,9 +42,10 @@ pub fn run(
             while due.len() < HASHES
                 && let Some(name) = db.take_due_hash(now)
             {
-                match engine.cluster.imports_key(&name) {
-                    true => db.postpone_hash(&name, now),
-                    false => due.push((index, name)),
+                if engine.cluster.imports_key(&name) {
+                    db.postpone_hash(&name, now);
+                } else {
+                    due.push((index, name));
                 }
             }
         }

@@ -17,8 +17,8 @@ use crate::request::commit::commit;
 use crate::state::own_keys::OwnKeys;
 use crate::worker::{Caller, Worker};
 
-/// Deletes some expired keys. Each event loop calls this periodically, after its worker
-/// has entered.
+/// Deletes some expired keys that clients wrote on this replica. Each event loop calls this
+/// periodically, after `Worker::enter`.
 pub fn expire(engine: &'static Engine, worker: &mut Worker) {
     if worker.own_keys.role_version != worker.role_version {
         worker.own_keys = OwnKeys::default();

@@ -20,13 +20,13 @@ use crate::actions::survey::{Reach, survey};
 use crate::engine::Engine;
 use crate::state::prefix_walk::{PrefixWalk, Usage};
 
-/// Keys that are visited in one go, between two rests.
+/// Number of keys that the prefix scan visits between two sleeps.
 const STRETCH_KEYS: u64 = 2000;
-/// Keys that are visited without a rest.
+/// Number of keys that the prefix scan visits at full speed, before it is throttled.
 const QUICK_KEYS: u64 = 40_000;
-/// The length of a rest, as a multiple of the work before it.
+/// Sleep time of the prefix scan, as a multiple of the preceding work time.
 const REST_FACTOR: f64 = 19.0;
-/// Buckets that are scanned under one hold of a lock.
+/// Buckets scanned per lock acquisition.
 const BUCKETS: usize = 4;
 /// Time between two published estimates, in milliseconds.
 const PUBLISH_MS: i64 = 500;
@@ -34,7 +34,7 @@ const GROUPS_MAX: usize = 500;
 const LARGEST_MAX: usize = 100;
 /// The longest name in the list of the largest keys, in bytes.
 const NAME_MAX: usize = 1024;
-/// Databases whose walks are kept.
+/// Maximum number of databases whose prefix scans are kept.
 const WALKS_MAX: usize = 4;
 
 struct Walker {
@@ -46,12 +46,13 @@ struct Walker {
     visited: u64,
 }
 
-/// The usage of a database, and its number of keys. Begins a walk unless one is running or has ended
-/// within `fresh_ms`.
+/// A database's memory by key prefix, and its number of keys. Starts a scan unless one is running
+/// or has ended within `fresh_ms`.
 pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usize) {
     let counts = survey(engine, Reach::Within(0));
     let keys = counts.dbs.iter().find(|it| it.index == db).map_or(0, |it| it.keys);
     let known = engine.walks.lock().iter().find(|walk| walk.db == db).cloned();
+    // A walk is outdated once the number of keys has changed by more than half.
     if let Some(walk) = known.filter(|walk| walk.keys.abs_diff(keys) <= walk.keys / 2) {
         let usage = walk.usage.lock().clone();
         if usage.ended_ms.is_none_or(|ended| engine.host.now().steady_ms - ended < fresh_ms) {
@@ -85,11 +86,14 @@ impl Walker {
     fn finish(mut self, engine: &Engine, walk: &PrefixWalk) {
         let mut published_ms = 0;
         while !self.left.is_empty() && !walk.is_cancelled.load(Relaxed) && !engine.is_stopping() {
-            let (began_ns, before) = (engine.host.ticks_ns(), self.visited);
+            let began_ns = engine.host.ticks_ns();
+            let before = self.visited;
             self.stretch(engine);
-            let (now_ms, is_quick) = (engine.host.now().steady_ms, self.visited < QUICK_KEYS);
+            let now_ms = engine.host.now().steady_ms;
+            let is_quick = self.visited < QUICK_KEYS;
             if self.left.is_empty() || (!is_quick && now_ms - published_ms >= PUBLISH_MS) {
-                (*walk.usage.lock(), published_ms) = (self.usage(engine, walk.keys), now_ms);
+                *walk.usage.lock() = self.usage(engine, walk.keys);
+                published_ms = now_ms;
             }
             if !is_quick || self.visited == before {
                 let worked_s = engine.host.ticks_ns().saturating_sub(began_ns) as f64 / 1e9;
@@ -100,7 +104,8 @@ impl Walker {
 
     /// Visits about [`STRETCH_KEYS`] keys. Stops earlier if only busy shards are left.
     fn stretch(&mut self, engine: &Engine) {
-        let (until, mut refused) = (self.visited + STRETCH_KEYS, 0);
+        let until = self.visited + STRETCH_KEYS;
+        let mut refused = 0;
         while self.visited < until
             && refused < self.left.len()
             && let Some((id, cursor)) = self.left.pop_front()
@@ -112,7 +117,9 @@ impl Walker {
                 }
                 Some(next) => {
                     refused = 0;
-                    self.left.extend((next != 0).then_some((id, next)));
+                    if next != 0 {
+                        self.left.push_back((id, next));
+                    }
                 }
             }
         }

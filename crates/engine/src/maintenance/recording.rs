@@ -22,7 +22,8 @@ use crate::state::primary_link::LinkState;
 /// Adds a sample and the events since the last call.
 pub fn record(engine: &Engine, now: Now) {
     survey::renew(engine);
-    let ((totals, slowest_ns), situation) = (totals(engine, now), situation(engine));
+    let (totals, slowest_ns) = totals(engine, now);
+    let situation = situation(engine);
     let before = engine.past.last.lock().take();
     if let Some((totals_before, situation_before)) = before {
         let slowest_us = u32::try_from(slowest_ns / 1000).unwrap_or(u32::MAX);
@@ -37,14 +38,16 @@ pub fn record(engine: &Engine, now: Now) {
 
 /// Reads the counters, and takes the time of the slowest command in nanoseconds.
 fn totals(engine: &Engine, now: Now) -> (Totals, u64) {
-    let (mut totals, mut slowest_ns) =
-        (Totals { steady_ms: now.steady_ms, ..Totals::default() }, 0);
+    let mut totals = Totals { steady_ms: now.steady_ms, ..Totals::default() };
+    let mut slowest_ns = 0;
     for index in 0..engine.mailboxes.len() as u16 {
         let mut stats = engine.stats(index);
         let mut writes = 0;
         for (command, row) in stats.commands.iter().zip(engine.registry.rows()) {
             let Some(buckets) = &command.buckets else { continue };
-            totals.buckets.iter_mut().zip(buckets.iter()).for_each(|(sum, count)| *sum += count);
+            for (sum, count) in totals.buckets.iter_mut().zip(buckets.iter()) {
+                *sum += count;
+            }
             writes += if row.spec.flags.contains(Flags::WRITE) { command.calls } else { 0 };
         }
         for (counter, count) in [
@@ -91,7 +94,8 @@ fn sample(engine: &Engine, before: &Totals, now: &Totals) -> Sample {
 }
 
 fn situation(engine: &Engine) -> Situation {
-    let (saves, replicas) = (engine.saves.state(), engine.replicas.all());
+    let saves = engine.saves.state();
+    let replicas = engine.replicas.all();
     let online = replicas.iter().filter(|replica| replica.online.load(Relaxed));
     let mut situation = Situation {
         primary: engine.primary_link.primary().map(|it| format!("{}:{}", it.host, it.port)),
@@ -100,12 +104,10 @@ fn situation(engine: &Engine) -> Situation {
         saves: saves.count,
         rewrites: saves.rewrites,
         backup_s: if saves.backup.last_bytes > 0 { saves.backup.last_s } else { 0 },
-        failures: [
-            engine.saves.has_failed(),
-            saves.failed_rewrites > 0,
-            engine.saves.aof_error().is_some(),
-            !saves.backup.error.is_empty(),
-        ],
+        save_failed: engine.saves.has_failed(),
+        rewrite_failed: saves.failed_rewrites > 0,
+        aof_failed: engine.saves.aof_error().is_some(),
+        backup_failed: !saves.backup.error.is_empty(),
         ..Situation::default()
     };
     if let Some(view) = engine.cluster.handle().map(|handle| handle.view()) {
@@ -131,7 +133,10 @@ fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
         }
         _ => {}
     }
-    if let (Some(primary), false, true) = (&now.primary, before.is_linked, now.is_linked) {
+    if let Some(primary) = &now.primary
+        && now.is_linked
+        && !before.is_linked
+    {
         add(Kind::Replication, phrase!("The link to {0} came up", primary));
     }
     for replica in before.replicas.difference(&now.replicas) {
@@ -140,17 +145,18 @@ fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
     for replica in now.replicas.difference(&before.replicas) {
         add(Kind::Replication, phrase!("Replica {0} came online", replica));
     }
-    let has_failed = |at: usize| now.failures[at] && !before.failures[at];
     let saves = [
         (now.saves > before.saves, phrase!("A snapshot was saved")),
         (now.rewrites > before.rewrites, phrase!("The AOF was rewritten")),
         (now.backup_s > before.backup_s, phrase!("A backup was stored")),
-        (has_failed(0), phrase!("The last snapshot failed")),
-        (has_failed(1), phrase!("The last AOF rewrite failed")),
-        (has_failed(2), phrase!("The AOF cannot be written")),
-        (has_failed(3), phrase!("The last backup failed")),
+        (now.save_failed && !before.save_failed, phrase!("The last snapshot failed")),
+        (now.rewrite_failed && !before.rewrite_failed, phrase!("The last AOF rewrite failed")),
+        (now.aof_failed && !before.aof_failed, phrase!("The AOF cannot be written")),
+        (now.backup_failed && !before.backup_failed, phrase!("The last backup failed")),
     ];
-    saves.into_iter().filter(|(happened, _)| *happened).for_each(|(_, text)| add(Kind::Save, text));
+    for (_, text) in saves.into_iter().filter(|(happened, _)| *happened) {
+        add(Kind::Save, text);
+    }
     if now.slots != before.slots {
         add(
             Kind::Cluster,

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use ochre_acl::Reason;
 use ochre_base::lock_waits;
 use ochre_config::Compat;
-use ochre_observe::report::{Report, Value};
+use ochre_observe::report::{Part, Report, Table, Value};
 use ochre_observe::{fields, parts};
 use ochre_pubsub::Kind;
 
@@ -30,22 +30,22 @@ pub(super) fn clients(server: &Observed, out: &mut Report) {
     };
     let left = if kind == "none" { 0 } else { (until_ms - now).max(0) };
     fields!(out,
-        "connected_clients": all.len().saturating_sub(engine.replicas.count()),
-        "cluster_connections": engine.cluster.links().0,
-        "maxclients": server.runtime.settings.maxclients,
-        "client_recent_max_input_buffer": largest(|i| i.query_bytes.load(Ordering::Relaxed)),
-        "client_recent_max_output_buffer": largest(|i| i.output_bytes.load(Ordering::Relaxed)),
-        "blocked_clients": engine.blocked.load(Ordering::Relaxed),
-        "tracking_clients": engine.tracking.clients.load(Ordering::Relaxed),
-        "pubsub_clients": engine.pubsub_clients.load(Ordering::Relaxed),
-        "watching_clients": watching,
-        "clients_in_timeout_table": timed,
-        "total_watched_keys": all.iter().map(|i| i.watching.load(Ordering::Relaxed)).sum::<u32>(),
-        "total_blocking_keys": server.keys.awaited.0,
-        "total_blocking_keys_on_nokey": server.keys.awaited.1,
-        "paused_reason": reason,
-        "paused_actions": kind,
-        "paused_timeout_milliseconds": left,
+        CONNECTED_CLIENTS: all.len().saturating_sub(engine.replicas.count()),
+        CLUSTER_CONNECTIONS: engine.cluster.links().0,
+        MAXCLIENTS: server.runtime.settings.maxclients,
+        CLIENT_RECENT_MAX_INPUT_BUFFER: largest(|i| i.query_bytes.load(Ordering::Relaxed)),
+        CLIENT_RECENT_MAX_OUTPUT_BUFFER: largest(|i| i.output_bytes.load(Ordering::Relaxed)),
+        BLOCKED_CLIENTS: engine.blocked.load(Ordering::Relaxed),
+        TRACKING_CLIENTS: engine.tracking.clients.load(Ordering::Relaxed),
+        PUBSUB_CLIENTS: engine.pubsub_clients.load(Ordering::Relaxed),
+        WATCHING_CLIENTS: watching,
+        CLIENTS_IN_TIMEOUT_TABLE: timed,
+        TOTAL_WATCHED_KEYS: all.iter().map(|i| i.watching.load(Ordering::Relaxed)).sum::<u32>(),
+        TOTAL_BLOCKING_KEYS: server.keys.awaited_keys,
+        TOTAL_BLOCKING_KEYS_ON_NOKEY: server.keys.awaited_deletions,
+        PAUSED_REASON: reason,
+        PAUSED_ACTIONS: kind,
+        PAUSED_TIMEOUT_MILLISECONDS: left,
     );
 }
 
@@ -58,8 +58,8 @@ pub(super) fn threads(server: &Observed, out: &mut Report) {
             let stats = engine.stats(index);
             (stats.reads, stats.writes)
         };
-        let counts = parts!("clients": own, "reads": reads, "writes": writes);
-        out.add(format!("io_thread_{index}"), counts);
+        let counts = parts!(CLIENTS: own, READS: reads, WRITES: writes);
+        out.add_row(Table::IO_THREAD, index, counts);
     }
 }
 
@@ -71,79 +71,79 @@ pub(super) fn stats(server: &Observed, out: &mut Report) {
     let now_ms = server.now.steady_ms;
     let (exceeding_ms, exceeded_ms) = engine.over_maxmemory.lock().lengths_ms(now_ms);
     fields!(out,
-        "total_connections_received": stats.connections,
-        "total_commands_processed": stats.total_commands,
-        "instantaneous_ops_per_sec": rates.commands,
-        "total_net_input_bytes": stats.net_in,
-        "total_net_output_bytes": stats.net_out,
-        "total_net_repl_input_bytes": engine.replicas.bytes_in.load(Ordering::Relaxed),
-        "total_net_repl_output_bytes": engine.replicas.bytes_out.load(Ordering::Relaxed),
-        "instantaneous_input_kbps": Value::Real(rates.net_in as f64 / 1024.0, 2),
-        "instantaneous_output_kbps": Value::Real(rates.net_out as f64 / 1024.0, 2),
-        "instantaneous_input_repl_kbps": Value::Real(rates.repl_in as f64 / 1024.0, 2),
-        "instantaneous_output_repl_kbps": Value::Real(rates.repl_out as f64 / 1024.0, 2),
-        "rejected_connections": stats.rejected_connections,
-        "tls_handshake_failures": stats.tls_handshake_failures,
-        "sync_full": engine.replicas.full.load(Ordering::Relaxed),
-        "sync_partial_ok": engine.replicas.partial.load(Ordering::Relaxed),
-        "sync_partial_err": engine.replicas.refused.load(Ordering::Relaxed),
-        "expired_keys": stats.expired_keys,
-        "expired_subkeys": stats.expired_fields,
-        "expired_fields": stats.expired_fields,
-        "expired_stale_perc": Value::Real(0.0, 2),
-        "expired_time_cap_reached_count": stats.expire_time_cap_reached,
-        "expire_cycle_cpu_milliseconds": stats.expire_cycle_us / 1000,
-        "evicted_keys": stats.evicted_keys,
-        "evicted_clients": stats.evicted_clients,
-        "evicted_scripts": server.engine.scripts.facts().evicted,
-        "total_eviction_exceeded_time": exceeded_ms,
-        "current_eviction_exceeded_time": exceeding_ms,
-        "keyspace_hits": stats.keyspace_hits,
-        "keyspace_misses": stats.keyspace_misses,
-        "pubsub_channels": engine.channels.count(Kind::Channel),
-        "pubsub_patterns": engine.channels.count(Kind::Pattern),
-        "pubsubshard_channels": engine.channels.count(Kind::Shard),
-        "latest_fork_usec": 0,
-        "total_forks": 0,
-        "migrate_cached_sockets": server.engine.host.migrate_connections(),
-        "slave_expires_tracked_keys": stats.own_keys,
-        "active_defrag_hits": stats.defrag.hits,
-        "active_defrag_misses": stats.defrag.misses,
-        "active_defrag_key_hits": stats.defrag.key_hits,
-        "active_defrag_key_misses": stats.defrag.key_misses,
-        "total_active_defrag_time": stats.defrag.finished_ms + stats.defrag.current_ms,
-        "current_active_defrag_time": stats.defrag.current_ms,
-        "tracking_total_keys": server.keys.tracked.0,
-        "tracking_total_items": server.keys.tracked.1,
-        "tracking_total_prefixes": engine.tracking.prefixes.count(),
-        "unexpected_error_replies": engine.replicas.stream_errors.load(Ordering::Relaxed),
-        "total_error_replies": stats.error_replies,
-        "dump_payload_sanitizations": 0,
-        "shard_lock_waits_usec": lock_waits::FOR_OTHERS.text(),
-        "snapshot_lock_waits_usec": lock_waits::FOR_WALKER.text(),
-        "slow_command_handovers": engine.handovers.load(Ordering::Relaxed),
-        "held_up_commands": stats.held_up_commands,
-        "held_up_usec_sum": stats.held_up_us,
-        "held_up_usec_max": stats.held_up_us_max,
-        "total_reads_processed": stats.reads,
-        "total_writes_processed": stats.writes,
-        "io_threaded_reads_processed": 0,
-        "io_threaded_writes_processed": 0,
-        "client_query_buffer_limit_disconnections": stats.query_limit_disconnections,
-        "client_output_buffer_limit_disconnections": stats.output_limit_disconnections,
-        "reply_buffer_shrinks": 0,
-        "reply_buffer_expands": 0,
-        "eventloop_cycles": stats.cycles,
-        "eventloop_duration_sum": stats.cycle_us,
-        "eventloop_duration_cmd_sum": stats.command_us,
-        "instantaneous_eventloop_cycles_per_sec": rates.cycles,
-        "instantaneous_eventloop_duration_usec": stats.cycle_us / stats.cycles.max(1),
-        "acl_access_denied_auth": denied(Reason::Auth),
-        "acl_access_denied_cmd": denied(Reason::Command),
-        "acl_access_denied_key": denied(Reason::Key),
-        "acl_access_denied_channel": denied(Reason::Channel),
-        "acl_access_denied_tls_cert": denied(Reason::TlsCert),
-        "acl_access_denied_db": denied(Reason::Database),
+        TOTAL_CONNECTIONS_RECEIVED: stats.connections,
+        TOTAL_COMMANDS_PROCESSED: stats.total_commands,
+        INSTANTANEOUS_OPS_PER_SEC: rates.commands,
+        TOTAL_NET_INPUT_BYTES: stats.net_in,
+        TOTAL_NET_OUTPUT_BYTES: stats.net_out,
+        TOTAL_NET_REPL_INPUT_BYTES: engine.replicas.bytes_in.load(Ordering::Relaxed),
+        TOTAL_NET_REPL_OUTPUT_BYTES: engine.replicas.bytes_out.load(Ordering::Relaxed),
+        INSTANTANEOUS_INPUT_KBPS: Value::Real(rates.net_in as f64 / 1024.0, 2),
+        INSTANTANEOUS_OUTPUT_KBPS: Value::Real(rates.net_out as f64 / 1024.0, 2),
+        INSTANTANEOUS_INPUT_REPL_KBPS: Value::Real(rates.repl_in as f64 / 1024.0, 2),
+        INSTANTANEOUS_OUTPUT_REPL_KBPS: Value::Real(rates.repl_out as f64 / 1024.0, 2),
+        REJECTED_CONNECTIONS: stats.rejected_connections,
+        TLS_HANDSHAKE_FAILURES: stats.tls_handshake_failures,
+        SYNC_FULL: engine.replicas.full.load(Ordering::Relaxed),
+        SYNC_PARTIAL_OK: engine.replicas.partial.load(Ordering::Relaxed),
+        SYNC_PARTIAL_ERR: engine.replicas.refused.load(Ordering::Relaxed),
+        EXPIRED_KEYS: stats.expired_keys,
+        EXPIRED_SUBKEYS: stats.expired_fields,
+        EXPIRED_FIELDS: stats.expired_fields,
+        EXPIRED_STALE_PERC: Value::Real(0.0, 2),
+        EXPIRED_TIME_CAP_REACHED_COUNT: stats.expire_time_cap_reached,
+        EXPIRE_CYCLE_CPU_MILLISECONDS: stats.expire_cycle_us / 1000,
+        EVICTED_KEYS: stats.evicted_keys,
+        EVICTED_CLIENTS: stats.evicted_clients,
+        EVICTED_SCRIPTS: server.engine.scripts.facts().evicted,
+        TOTAL_EVICTION_EXCEEDED_TIME: exceeded_ms,
+        CURRENT_EVICTION_EXCEEDED_TIME: exceeding_ms,
+        KEYSPACE_HITS: stats.keyspace_hits,
+        KEYSPACE_MISSES: stats.keyspace_misses,
+        PUBSUB_CHANNELS: engine.channels.count(Kind::Channel),
+        PUBSUB_PATTERNS: engine.channels.count(Kind::Pattern),
+        PUBSUBSHARD_CHANNELS: engine.channels.count(Kind::Shard),
+        LATEST_FORK_USEC: 0,
+        TOTAL_FORKS: 0,
+        MIGRATE_CACHED_SOCKETS: server.engine.host.migrate_connections(),
+        SLAVE_EXPIRES_TRACKED_KEYS: stats.own_keys,
+        ACTIVE_DEFRAG_HITS: stats.defrag.hits,
+        ACTIVE_DEFRAG_MISSES: stats.defrag.misses,
+        ACTIVE_DEFRAG_KEY_HITS: stats.defrag.key_hits,
+        ACTIVE_DEFRAG_KEY_MISSES: stats.defrag.key_misses,
+        TOTAL_ACTIVE_DEFRAG_TIME: stats.defrag.finished_ms + stats.defrag.current_ms,
+        CURRENT_ACTIVE_DEFRAG_TIME: stats.defrag.current_ms,
+        TRACKING_TOTAL_KEYS: server.keys.tracked_keys,
+        TRACKING_TOTAL_ITEMS: server.keys.tracked_items,
+        TRACKING_TOTAL_PREFIXES: engine.tracking.prefixes.count(),
+        UNEXPECTED_ERROR_REPLIES: engine.replicas.stream_errors.load(Ordering::Relaxed),
+        TOTAL_ERROR_REPLIES: stats.error_replies,
+        DUMP_PAYLOAD_SANITIZATIONS: 0,
+        SHARD_LOCK_WAITS_USEC: lock_waits::FOR_OTHERS.text(),
+        SNAPSHOT_LOCK_WAITS_USEC: lock_waits::FOR_WALKER.text(),
+        SLOW_COMMAND_HANDOVERS: engine.handovers.load(Ordering::Relaxed),
+        HELD_UP_COMMANDS: stats.held_up_commands,
+        HELD_UP_USEC_SUM: stats.held_up_us,
+        HELD_UP_USEC_MAX: stats.held_up_us_max,
+        TOTAL_READS_PROCESSED: stats.reads,
+        TOTAL_WRITES_PROCESSED: stats.writes,
+        IO_THREADED_READS_PROCESSED: 0,
+        IO_THREADED_WRITES_PROCESSED: 0,
+        CLIENT_QUERY_BUFFER_LIMIT_DISCONNECTIONS: stats.query_limit_disconnections,
+        CLIENT_OUTPUT_BUFFER_LIMIT_DISCONNECTIONS: stats.output_limit_disconnections,
+        REPLY_BUFFER_SHRINKS: 0,
+        REPLY_BUFFER_EXPANDS: 0,
+        EVENTLOOP_CYCLES: stats.cycles,
+        EVENTLOOP_DURATION_SUM: stats.cycle_us,
+        EVENTLOOP_DURATION_CMD_SUM: stats.command_us,
+        INSTANTANEOUS_EVENTLOOP_CYCLES_PER_SEC: rates.cycles,
+        INSTANTANEOUS_EVENTLOOP_DURATION_USEC: stats.cycle_us / stats.cycles.max(1),
+        ACL_ACCESS_DENIED_AUTH: denied(Reason::Auth),
+        ACL_ACCESS_DENIED_CMD: denied(Reason::Command),
+        ACL_ACCESS_DENIED_KEY: denied(Reason::Key),
+        ACL_ACCESS_DENIED_CHANNEL: denied(Reason::Channel),
+        ACL_ACCESS_DENIED_TLS_CERT: denied(Reason::TlsCert),
+        ACL_ACCESS_DENIED_DB: denied(Reason::Database),
     );
 }
 
@@ -154,25 +154,27 @@ pub(super) fn commandstats(server: &Observed, out: &mut Report) {
         }
         let per_call = stats.time_ns as f64 / 1000.0 / stats.calls.max(1) as f64;
         let counts = parts!(
-            "calls": stats.calls,
-            "usec": stats.time_ns / 1000,
-            "usec_per_call": Value::Real(per_call, 2),
-            "rejected_calls": stats.rejected,
-            "failed_calls": stats.failed,
+            CALLS: stats.calls,
+            USEC: stats.time_ns / 1000,
+            USEC_PER_CALL: Value::Real(per_call, 2),
+            REJECTED_CALLS: stats.rejected,
+            FAILED_CALLS: stats.failed,
         );
-        out.add(format!("cmdstat_{}", row.full_name), counts);
+        out.add_row(Table::CMDSTAT, &row.full_name, counts);
     }
 }
 
 pub(super) fn errorstats(server: &Observed, out: &mut Report) {
     for (code, count) in &server.stats.errors {
-        out.add(format!("errorstat_{code}"), parts!("count": count));
+        out.add_row(Table::ERRORSTAT, code, parts!(COUNT: count));
     }
 }
 
-/// Reading a histogram is slow, so the line of a command without new calls is reused.
+/// Adds INFO's latency percentiles. A command without new calls reuses its previous line, because
+/// reading a histogram is slow.
 pub(super) fn latencystats(server: &Observed, out: &mut Report) {
-    let (engine, wanted) = (server.engine, &server.runtime.settings.latency_percentiles);
+    let engine = server.engine;
+    let wanted = &server.runtime.settings.latency_percentiles;
     let mut known = std::mem::take(&mut *engine.percentiles.lock());
     for (row, stats) in engine.registry.rows().iter().zip(&server.stats.commands) {
         if stats.calls == 0 {
@@ -185,31 +187,31 @@ pub(super) fn latencystats(server: &Observed, out: &mut Report) {
             let parts = wanted.iter().map(|p| (format!("p{p}").into(), Value::Real(us(*p), 3)));
             known.insert(row.id, (state, Value::Parts(parts.collect())));
         }
-        out.add(format!("latency_percentiles_usec_{}", row.full_name), known[&row.id].1.clone());
+        out.add_row(Table::LATENCY_PERCENTILES_USEC, &row.full_name, known[&row.id].1.clone());
     }
     *engine.percentiles.lock() = known;
 }
 
 pub(super) fn cluster(server: &Observed, out: &mut Report) {
-    fields!(out, "cluster_enabled": server.engine.cluster.is_on());
+    fields!(out, CLUSTER_ENABLED: server.engine.cluster.is_on());
     if server.engine.cluster.is_on() {
-        fields!(out, "cluster_hidden_keys": server.keys.hidden);
+        fields!(out, CLUSTER_HIDDEN_KEYS: server.keys.hidden);
     }
 }
 
 pub(super) fn keyspace(server: &Observed, out: &mut Report) {
     let volatile = match server.runtime.settings.compat {
-        Compat::Valkey9 => "keys_with_volatile_items",
-        _ => "subexpiry",
+        Compat::Valkey9 => Part::KEYS_WITH_VOLATILE_ITEMS,
+        _ => Part::SUBEXPIRY,
     };
     for db in server.keys.dbs.iter().filter(|db| db.keys > 0) {
-        let counts = parts!(
-            "keys": db.keys,
+        let mut counts = parts!(
+            KEYS: db.keys,
             // The count of TTLs includes keys of hidden slots.
-            "expires": db.expires.min(db.keys),
-            "avg_ttl": db.ttl_sum_ms / db.ttl_samples.max(1),
-            volatile: db.volatile_hashes.min(db.keys),
+            EXPIRES: db.expires.min(db.keys),
+            AVG_TTL: db.ttl_sum_ms / db.ttl_samples.max(1),
         );
-        out.add(format!("db{}", db.index), counts);
+        counts.push_part(volatile, db.volatile_hashes.min(db.keys).into());
+        out.add_row(Table::DB, db.index, counts);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_config::Compat;
-use ochre_observe::report::{Report, Value};
+use ochre_observe::report::{Part, Report, Table, Value};
 use ochre_observe::{fields, parts};
 use ochre_replication::lineage::{Point, Segment};
 
@@ -23,69 +23,69 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
     let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
     let under_way = under_way && !is_rewrite;
     fields!(out,
-        "loading": engine.loading.is_on(),
-        "async_loading": engine.loading.is_aside(),
-        "current_cow_peak": 0,
-        "current_cow_size": 0,
-        "current_cow_size_age": 0,
-        "current_fork_perc": Value::Real(100.0 * saved as f64 / keys.max(1) as f64, 2),
-        "current_save_keys_processed": saved,
-        "current_save_keys_total": keys,
-        "rdb_changes_since_last_save": engine.unsaved_changes(),
-        "rdb_bgsave_in_progress": under_way,
-        "rdb_last_save_time": server.now.date_s(saves.last_s),
-        "rdb_last_bgsave_status": if engine.saves.has_failed() { "err" } else { "ok" },
-        "rdb_last_bgsave_time_sec": saves.took_s.unwrap_or(-1),
-        "rdb_current_bgsave_time_sec": if under_way { now_s - saves.began_s } else { -1 },
-        "rdb_saves": saves.count,
-        "rdb_last_cow_size": 0,
-        "rdb_last_load_keys_expired": saves.expired_keys,
-        "rdb_last_load_keys_loaded": saves.loaded_keys,
-        "aof_enabled": aof.is_on,
-        "aof_rewrite_in_progress": is_rewrite,
-        "aof_rewrite_scheduled": saves.rewrite_scheduled,
-        "aof_last_rewrite_time_sec": saves.rewrite_took_s.unwrap_or(-1),
-        "aof_current_rewrite_time_sec": if is_rewrite { now_s - saves.began_s } else { -1 },
-        "aof_last_bgrewrite_status": if saves.failed_rewrites > 0 { "err" } else { "ok" },
-        "aof_rewrites": saves.rewrites,
-        "aof_rewrites_consecutive_failures": saves.failed_rewrites,
-        "aof_last_write_status": if engine.saves.aof_error().is_some() { "err" } else { "ok" },
-        "aof_last_cow_size": 0,
-        "module_fork_in_progress": 0,
-        "module_fork_last_cow_size": 0,
+        LOADING: engine.loading.is_on(),
+        ASYNC_LOADING: engine.loading.is_aside(),
+        CURRENT_COW_PEAK: 0,
+        CURRENT_COW_SIZE: 0,
+        CURRENT_COW_SIZE_AGE: 0,
+        CURRENT_FORK_PERC: Value::Real(100.0 * saved as f64 / keys.max(1) as f64, 2),
+        CURRENT_SAVE_KEYS_PROCESSED: saved,
+        CURRENT_SAVE_KEYS_TOTAL: keys,
+        RDB_CHANGES_SINCE_LAST_SAVE: engine.unsaved_changes(),
+        RDB_BGSAVE_IN_PROGRESS: under_way,
+        RDB_LAST_SAVE_TIME: server.now.date_s(saves.last_s),
+        RDB_LAST_BGSAVE_STATUS: if engine.saves.has_failed() { "err" } else { "ok" },
+        RDB_LAST_BGSAVE_TIME_SEC: saves.took_s.unwrap_or(-1),
+        RDB_CURRENT_BGSAVE_TIME_SEC: if under_way { now_s - saves.began_s } else { -1 },
+        RDB_SAVES: saves.count,
+        RDB_LAST_COW_SIZE: 0,
+        RDB_LAST_LOAD_KEYS_EXPIRED: saves.expired_keys,
+        RDB_LAST_LOAD_KEYS_LOADED: saves.loaded_keys,
+        AOF_ENABLED: aof.is_on,
+        AOF_REWRITE_IN_PROGRESS: is_rewrite,
+        AOF_REWRITE_SCHEDULED: saves.rewrite_scheduled,
+        AOF_LAST_REWRITE_TIME_SEC: saves.rewrite_took_s.unwrap_or(-1),
+        AOF_CURRENT_REWRITE_TIME_SEC: if is_rewrite { now_s - saves.began_s } else { -1 },
+        AOF_LAST_BGREWRITE_STATUS: if saves.failed_rewrites > 0 { "err" } else { "ok" },
+        AOF_REWRITES: saves.rewrites,
+        AOF_REWRITES_CONSECUTIVE_FAILURES: saves.failed_rewrites,
+        AOF_LAST_WRITE_STATUS: if engine.saves.aof_error().is_some() { "err" } else { "ok" },
+        AOF_LAST_COW_SIZE: 0,
+        MODULE_FORK_IN_PROGRESS: 0,
+        MODULE_FORK_LAST_COW_SIZE: 0,
     );
     if let Some(why) = engine.saves.aof_error() {
-        fields!(out, "aof_last_write_error": why,);
+        fields!(out, AOF_LAST_WRITE_ERROR: why,);
     }
     let backup = &saves.backup;
     fields!(out,
-        "backup_enabled": backup.enabled,
-        "backup_in_progress": backup.in_progress,
-        "backup_last_time": backup.last_s,
-        "backup_last_status": if backup.error.is_empty() { "ok" } else { "err" },
-        "backup_last_error": backup.error,
-        "backup_last_size": backup.last_bytes,
-        "backup_last_url": backup.last_url,
-        "backup_next_time": backup.next_s,
+        BACKUP_ENABLED: backup.enabled,
+        BACKUP_IN_PROGRESS: backup.in_progress,
+        BACKUP_LAST_TIME: backup.last_s,
+        BACKUP_LAST_STATUS: if backup.error.is_empty() { "ok" } else { "err" },
+        BACKUP_LAST_ERROR: backup.error,
+        BACKUP_LAST_SIZE: backup.last_bytes,
+        BACKUP_LAST_URL: backup.last_url,
+        BACKUP_NEXT_TIME: backup.next_s,
     );
     if aof.is_on {
         fields!(out,
-            "aof_current_size": aof.bytes,
-            "aof_base_size": aof.base_bytes,
-            "aof_pending_rewrite": saves.rewrite_scheduled,
-            "aof_buffer_length": aof.unwritten_bytes,
-            "aof_pending_bio_fsync": saves.is_syncing,
-            "aof_delayed_fsync": saves.delayed_fsyncs,
+            AOF_CURRENT_SIZE: aof.bytes,
+            AOF_BASE_SIZE: aof.base_bytes,
+            AOF_PENDING_REWRITE: saves.rewrite_scheduled,
+            AOF_BUFFER_LENGTH: aof.unwritten_bytes,
+            AOF_PENDING_BIO_FSYNC: saves.is_syncing,
+            AOF_DELAYED_FSYNC: saves.delayed_fsyncs,
         );
     }
     if let Some(progress) = engine.loading.progress() {
         fields!(out,
-            "loading_start_time": server.now.date_s(progress.began_s),
-            "loading_total_bytes": progress.total_bytes,
-            "loading_rdb_used_mem": progress.used_memory,
-            "loading_loaded_bytes": progress.loaded_bytes,
-            "loading_loaded_perc": Value::Real(progress.percent(), 2),
-            "loading_eta_seconds": progress.eta_s(now_s),
+            LOADING_START_TIME: server.now.date_s(progress.began_s),
+            LOADING_TOTAL_BYTES: progress.total_bytes,
+            LOADING_RDB_USED_MEM: progress.used_memory,
+            LOADING_LOADED_BYTES: progress.loaded_bytes,
+            LOADING_LOADED_PERC: Value::Real(progress.percent(), 2),
+            LOADING_ETA_SECONDS: progress.eta_s(now_s),
         );
     }
 }
@@ -93,32 +93,33 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
 pub(super) fn replication(server: &Observed, out: &mut Report) {
     let engine = server.engine;
     let replicas = engine.replicas.all();
-    let (start, end) = (engine.log.start(), engine.log.end());
+    let start = engine.log.start();
+    let end = engine.log.end();
     let now_ms = server.now.steady_ms;
     match engine.primary_link.primary() {
         Some(primary) => primary_link(server, &primary, out),
-        None => fields!(out, "role": "master"),
+        None => fields!(out, ROLE: "master"),
     }
-    fields!(out, "connected_slaves": replicas.len(),);
+    fields!(out, CONNECTED_SLAVES: replicas.len(),);
     let settings = &server.runtime.settings;
     if settings.min_replicas > 0 {
         let since = now_ms - settings.min_replicas_lag_ms;
         let good = replicas.iter().filter(|replica| replica.is_good(since)).count();
-        fields!(out, "min_slaves_good_slaves": good,);
+        fields!(out, MIN_SLAVES_GOOD_SLAVES: good,);
     }
     for (at, replica) in replicas.iter().enumerate() {
         let lag_ms = now_ms - replica.acknowledged_ms.load(Ordering::Relaxed);
         let mut line = parts!(
-            "ip": replica.ip,
-            "port": replica.port.load(Ordering::Relaxed),
-            "state": replica.state(),
-            "offset": replica.acknowledged.load(Ordering::Relaxed),
-            "lag": lag_ms / 1000,
+            IP: replica.ip,
+            PORT: replica.port.load(Ordering::Relaxed),
+            STATE: replica.state(),
+            OFFSET: replica.acknowledged.load(Ordering::Relaxed),
+            LAG: lag_ms / 1000,
         );
-        if let (Compat::Valkey9, Value::Parts(parts)) = (settings.compat, &mut line) {
-            parts.push(("type".into(), "replica".into()));
+        if settings.compat == Compat::Valkey9 {
+            line.push_part(Part::TYPE, "replica".into());
         }
-        out.add(format!("slave{at}"), line);
+        out.add_row(Table::SLAVE, at, line);
     }
     let lineage = history::lineage(engine);
     let (before, until) = match lineage.ancestors.first() {
@@ -126,25 +127,25 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         _ => ("0".repeat(40), -1),
     };
     if restart::is_yielding(engine, server.now.steady_ms) {
-        fields!(out, "waiting_for_failover": 1,);
+        fields!(out, WAITING_FOR_FAILOVER: 1,);
     }
     if let Some(copy) = &*engine.history.set_aside.lock() {
-        fields!(out, "set_aside_file": copy.file, "set_aside_time": copy.unix_s,);
+        fields!(out, SET_ASIDE_FILE: copy.file, SET_ASIDE_TIME: copy.unix_s,);
     }
     if settings.compat == Compat::Valkey9 {
         let waiting = replicas.iter().filter(|r| !r.online.load(Ordering::Relaxed)).count();
-        fields!(out, "replicas_waiting_psync": waiting,);
+        fields!(out, REPLICAS_WAITING_PSYNC: waiting,);
     }
     fields!(out,
-        "master_failover_state": engine.failover.name(),
-        "master_replid": lineage.current.id,
-        "master_replid2": before,
-        "master_repl_offset": end,
-        "second_repl_offset": until,
-        "repl_backlog_active": engine.log.is_kept(),
-        "repl_backlog_size": engine.log.limit(),
-        "repl_backlog_first_byte_offset": if engine.log.is_kept() { start + 1 } else { 0 },
-        "repl_backlog_histlen": end - start,
+        MASTER_FAILOVER_STATE: engine.failover.name(),
+        MASTER_REPLID: lineage.current.id,
+        MASTER_REPLID2: before,
+        MASTER_REPL_OFFSET: end,
+        SECOND_REPL_OFFSET: until,
+        REPL_BACKLOG_ACTIVE: engine.log.is_kept(),
+        REPL_BACKLOG_SIZE: engine.log.limit(),
+        REPL_BACKLOG_FIRST_BYTE_OFFSET: if engine.log.is_kept() { start + 1 } else { 0 },
+        REPL_BACKLOG_HISTLEN: end - start,
     );
 }
 
@@ -152,53 +153,54 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
 pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Report) {
     let engine = server.engine;
     let now_ms = server.now.steady_ms;
-    let (view, replica) = (engine.primary_link.view(), &server.runtime.settings.replica);
+    let view = engine.primary_link.view();
+    let replica = &server.runtime.settings.replica;
     let up = view.state == LinkState::Connected;
     // Sentinels promote the replica with the highest offset, which must not be an emptied one.
     let applied = if view.freshness == Freshness::Unrelated { 0 } else { engine.log.end() };
     let received = if up { view.received } else { applied };
     fields!(out,
-        "role": "slave",
-        "master_host": primary.host,
-        "master_port": primary.port,
-        "master_link_status": if up { "up" } else { "down" },
-        "master_last_io_seconds_ago": if up { (now_ms - view.last_io_ms).max(0) / 1000 } else { -1 },
-        "master_sync_in_progress": view.state == LinkState::Sync,
-        "slave_read_repl_offset": received,
-        "slave_repl_offset": applied,
+        ROLE: "slave",
+        MASTER_HOST: primary.host,
+        MASTER_PORT: primary.port,
+        MASTER_LINK_STATUS: if up { "up" } else { "down" },
+        MASTER_LAST_IO_SECONDS_AGO: if up { (now_ms - view.last_io_ms).max(0) / 1000 } else { -1 },
+        MASTER_SYNC_IN_PROGRESS: view.state == LinkState::Sync,
+        SLAVE_READ_REPL_OFFSET: received,
+        SLAVE_REPL_OFFSET: applied,
     );
     if let Some(incoming) = view.incoming {
         let total = incoming.total_bytes.unwrap_or(0);
         let percent = 100.0 * incoming.read_bytes as f64 / total.max(1) as f64;
         fields!(out,
-            "master_sync_total_bytes": total,
-            "master_sync_read_bytes": incoming.read_bytes,
-            "master_sync_left_bytes": total as i64 - incoming.read_bytes as i64,
-            "master_sync_perc": Value::Real(if total > 0 { percent } else { 0.0 }, 2),
-            "master_sync_last_io_seconds_ago": (now_ms - view.last_io_ms).max(0) / 1000,
+            MASTER_SYNC_TOTAL_BYTES: total,
+            MASTER_SYNC_READ_BYTES: incoming.read_bytes,
+            MASTER_SYNC_LEFT_BYTES: total as i64 - incoming.read_bytes as i64,
+            MASTER_SYNC_PERC: Value::Real(if total > 0 { percent } else { 0.0 }, 2),
+            MASTER_SYNC_LAST_IO_SECONDS_AGO: (now_ms - view.last_io_ms).max(0) / 1000,
         );
     }
     if !up {
         let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
-        fields!(out, "master_link_down_since_seconds": since,);
+        fields!(out, MASTER_LINK_DOWN_SINCE_SECONDS: since,);
     }
     if view.holds_out {
-        fields!(out, "master_lost_history": "yes",);
+        fields!(out, MASTER_LOST_HISTORY: "yes",);
     }
     if gate::disk_error(engine, &server.runtime.settings).is_some() {
         // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
-        fields!(out, "replica_disk_error": why,);
+        fields!(out, REPLICA_DISK_ERROR: why,);
     }
     let divergence = engine.primary_link.divergence();
     if let Some(Divergence { offset, reason }) = &divergence {
-        fields!(out, "replica_diverged_at_offset": offset, "replica_diverged_reason": reason,);
+        fields!(out, REPLICA_DIVERGED_AT_OFFSET: offset, REPLICA_DIVERGED_REASON: reason,);
     }
     // Sentinels of all families promote the replica with the lowest priority above 0.
     let is_last_resort = divergence.is_some() && replica.priority != 0;
     fields!(out,
-        "slave_priority": if is_last_resort { i32::MAX as _ } else { replica.priority },
-        "slave_read_only": replica.read_only,
-        "replica_announced": replica.announced,
+        SLAVE_PRIORITY: if is_last_resort { i32::MAX as _ } else { replica.priority },
+        SLAVE_READ_ONLY: replica.read_only,
+        REPLICA_ANNOUNCED: replica.announced,
     );
 }

@@ -8,7 +8,7 @@ use ochre_cluster::view::Health;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA};
 use ochre_observe::findings::{Evidence, Finding, find};
 use ochre_observe::metrics::{Format, Scrape};
-use ochre_observe::report::Report;
+use ochre_observe::report::{Report, Table};
 use ochre_observe::words::shown;
 use ochre_observe::{fields, parts};
 use ochre_pubsub::Kind;
@@ -21,42 +21,43 @@ use crate::state::clients::{ClientInfo, FLAG_PUBSUB, FLAG_REPLICA};
 use crate::state::primary_link::LinkState;
 use crate::state::slot_migration::Side;
 
-/// The time after which an event loop that has not turned counts as stuck, in milliseconds.
+/// Time without a finished iteration after which an event loop counts as stuck, in milliseconds.
 const STUCK_MS: i64 = 10_000;
 
 pub(super) fn section(server: &Observed, out: &mut Report) {
-    let (engine, facts) = (server.engine, &server.facts);
+    let engine = server.engine;
+    let facts = &server.facts;
     fields!(out,
-        "start_time": server.now.date_s(facts.started_s),
-        "process_memory_max": facts.memory_max.unwrap_or(0),
-        "sentinels_watching": engine.channels.subscribers(Kind::Channel, b"__sentinel__:hello"),
+        START_TIME: server.now.date_s(facts.started_s),
+        PROCESS_MEMORY_MAX: facts.memory_max.unwrap_or(0),
+        SENTINELS_WATCHING: engine.channels.subscribers(Kind::Channel, b"__sentinel__:hello"),
     );
     if let Some(expiry_s) = facts.certificate_expiry_s {
-        fields!(out, "certificate_expiry_time": expiry_s);
+        fields!(out, CERTIFICATE_EXPIRY_TIME: expiry_s);
     }
     let deletions = engine.past.deletions.lock();
     if let Some(oldest) = deletions.all().iter().find(|deletion| deletion.hold.is_some()) {
-        fields!(out, "recoverable_since_time": oldest.began_s());
+        fields!(out, RECOVERABLE_SINCE_TIME: oldest.began_s());
     }
     drop(deletions);
     engine.command_log(LogKind::Slow, |log| {
-        fields!(out, "slowlog_length": log.len());
+        fields!(out, SLOWLOG_LENGTH: log.len());
         let recent = log.latest(1000).filter(|it| server.now.unix_ms / 1000 - it.unix_s < 3600);
         if let Some(entry) = recent.max_by_key(|entry| entry.value) {
             let name = entry.args.first().map(|name| shown(name, 32).to_uppercase());
             fields!(out,
-                "slowest_command": name.unwrap_or_default(),
-                "slowest_usec": entry.value,
-                "slowest_user": entry.call.who.user,
-                "slowest_addr": entry.call.who.addr,
+                SLOWEST_COMMAND: name.unwrap_or_default(),
+                SLOWEST_USEC: entry.value,
+                SLOWEST_USER: entry.call.who.user,
+                SLOWEST_ADDR: entry.call.who.addr,
             );
         }
     });
     fullest_output(server, out);
     for index in 0..engine.mailboxes.len() as u16 {
         let stats = engine.stats(index);
-        let times = parts!("busy_usec": stats.busy_us(), "command_usec": stats.command_us);
-        out.add(format!("loop{index}"), times);
+        let times = parts!(BUSY_USEC: stats.busy_us(), COMMAND_USEC: stats.command_us);
+        out.add_row(Table::LOOP, index, times);
     }
     cluster(engine, out);
 }
@@ -64,10 +65,12 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
 /// Names the client whose pending output is closest to its hard limit.
 fn fullest_output(server: &Observed, out: &mut Report) {
     let limit = |info: &ClientInfo| {
-        let class = match () {
-            () if info.has_flag(FLAG_REPLICA) => CLASS_REPLICA,
-            () if info.has_flag(FLAG_PUBSUB) => CLASS_PUBSUB,
-            () => CLASS_NORMAL,
+        let class = if info.has_flag(FLAG_REPLICA) {
+            CLASS_REPLICA
+        } else if info.has_flag(FLAG_PUBSUB) {
+            CLASS_PUBSUB
+        } else {
+            CLASS_NORMAL
         };
         server.runtime.settings.output_limits[class].hard_bytes
     };
@@ -76,9 +79,9 @@ fn fullest_output(server: &Observed, out: &mut Report) {
     let clients = server.engine.clients.all();
     if let Some(info) = clients.iter().max_by_key(|info| percent(info)) {
         fields!(out,
-            "fullest_output_addr": info.addr,
-            "fullest_output_bytes": info.output_bytes.load(Relaxed),
-            "fullest_output_limit": limit(info),
+            FULLEST_OUTPUT_ADDR: info.addr,
+            FULLEST_OUTPUT_BYTES: info.output_bytes.load(Relaxed),
+            FULLEST_OUTPUT_LIMIT: limit(info),
         );
     }
 }
@@ -91,20 +94,21 @@ fn cluster(engine: &Engine, out: &mut Report) {
         view.nodes.iter().filter(|node| node.health == Health::Up && !node.ranges.is_empty());
     let moves = [Side::Export, Side::Import].map(|side| engine.cluster.running(side).len());
     fields!(out,
-        "cluster_state": if view.is_ok { "ok" } else { "fail" },
-        "cluster_slots_assigned": ok + pfail + fail,
-        "cluster_slots_ok": ok,
-        "cluster_slots_pfail": pfail,
-        "cluster_slots_fail": fail,
-        "cluster_known_nodes": view.nodes.len(),
-        "cluster_size": view.size,
-        "cluster_current_epoch": view.current_epoch,
-        "cluster_other_voters": voters.filter(|node| node.id != view.me().id).count(),
-        "cluster_migrations": moves[0] + moves[1] + view.migrating.len() + view.importing.len(),
+        CLUSTER_STATE: if view.is_ok { "ok" } else { "fail" },
+        CLUSTER_SLOTS_ASSIGNED: ok + pfail + fail,
+        CLUSTER_SLOTS_OK: ok,
+        CLUSTER_SLOTS_PFAIL: pfail,
+        CLUSTER_SLOTS_FAIL: fail,
+        CLUSTER_KNOWN_NODES: view.nodes.len(),
+        CLUSTER_SIZE: view.size,
+        CLUSTER_CURRENT_EPOCH: view.current_epoch,
+        CLUSTER_OTHER_VOTERS: voters.filter(|node| node.id != view.me().id).count(),
+        CLUSTER_MIGRATIONS: moves[0] + moves[1] + view.migrating.len() + view.importing.len(),
     );
 }
 
-/// The default sections and `Health`, and with `commands` also `Commandstats`.
+/// Builds a report with INFO's default sections and `Health`. With `commands`, it also has
+/// `Commandstats`.
 fn report(engine: &'static Engine, now: Now, commands: bool) -> Report {
     let sections = super::sections(engine)
         .iter()
@@ -112,7 +116,7 @@ fn report(engine: &'static Engine, now: Now, commands: bool) -> Report {
     build(engine, now, &Vec::from_iter(sections), || survey(engine, Reach::Within(0)))
 }
 
-/// The present findings.
+/// The problems that the health rules currently detect.
 pub fn findings(engine: &'static Engine) -> Vec<Finding> {
     let now = engine.host.now();
     findings_in(engine, now, &report(engine, now, false))
@@ -120,24 +124,27 @@ pub fn findings(engine: &'static Engine) -> Vec<Finding> {
 
 fn findings_in(engine: &Engine, now: Now, report: &Report) -> Vec<Finding> {
     let deletions = &engine.past.deletions.lock().all().to_vec();
-    let (unix_s, steady_s) = (now.unix_ms / 1000, now.steady_ms / 1000);
+    let unix_s = now.unix_ms / 1000;
+    let steady_s = now.steady_ms / 1000;
     find(&Evidence { report, recorder: &engine.past.recorder.lock(), deletions, unix_s, steady_s })
 }
 
 /// The text of `/metrics`.
 pub fn scrape(engine: &'static Engine, format: Format) -> String {
-    /// Databases that have a series even while they are empty, so that a flush shows as a drop.
+    /// Number of databases that have metrics even while empty, so that a flush shows as a drop.
     const DBS: u16 = 16;
-    /// Time between two walks for `metrics-prefixes`, in milliseconds.
+    /// Time between two key scans for `metrics-prefixes`, in milliseconds.
     const WALK_EVERY_MS: i64 = 600_000;
-    let (now, runtime) = (engine.host.now(), engine.runtime().0);
+    let now = engine.host.now();
+    let runtime = engine.runtime().0;
     let mut report = report(engine, now, true);
     if engine.is_sentinel() {
         return Scrape::new(&report, format).finish();
     }
-    for name in (0..runtime.databases.min(DBS)).map(|index| format!("db{index}")) {
-        if report.get(&name).is_none() {
-            report.add(name, parts!("keys": 0, "expires": 0));
+    for index in 0..runtime.databases.min(DBS) {
+        let index = index.to_string();
+        if !report.rows(Table::DB).any(|(id, _)| id == index) {
+            report.add_row(Table::DB, index, parts!(KEYS: 0, EXPIRES: 0));
         }
     }
     let mut scrape = Scrape::new(&report, format);
@@ -153,40 +160,87 @@ pub fn scrape(engine: &'static Engine, format: Format) -> String {
     scrape.finish()
 }
 
-/// Fails with the reason if an event loop is stuck.
-pub fn liveness(engine: &Engine) -> Result<(), String> {
-    let now = engine.host.now();
-    (0..engine.mailboxes.len() as u16).try_for_each(|index| {
-        let turned_ms = engine.stats(index).turned_ms;
-        match (now.steady_ms - turned_ms).min((now.mono_us / 1000) as i64) {
-            ..STUCK_MS => Ok(()),
-            ms => Err(format!("event loop {index} has not turned for {} seconds", ms / 1000)),
-        }
-    })
+/// The reason why a liveness or readiness probe fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unhealthy {
+    /// An event loop has not finished an iteration for too long.
+    LoopStuck {
+        /// The index of the event loop.
+        index: u16,
+        /// Seconds since its last iteration.
+        seconds: i64,
+    },
+    /// The primary has sent nothing for this many seconds.
+    PrimarySilent(i64),
+    /// The server is shutting down.
+    Stopping,
+    /// The sentinel is in TILT mode.
+    Tilted,
+    /// The server is loading its data.
+    Loading,
+    /// The link to the primary is down.
+    LinkDown,
+    /// The cluster is down.
+    ClusterDown,
 }
 
-/// Fails with the reason if the server should get no clients now.
-pub fn readiness(engine: &Engine) -> Result<(), String> {
+impl std::fmt::Display for Unhealthy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::LoopStuck { index, seconds } => {
+                write!(f, "event loop {index} has not turned for {seconds} seconds")
+            }
+            Self::PrimarySilent(seconds) => {
+                write!(f, "the primary has been silent for {seconds} seconds")
+            }
+            Self::Stopping => f.write_str("the server is shutting down"),
+            Self::Tilted => f.write_str("the sentinel is in TILT mode"),
+            Self::Loading => f.write_str("the server is loading its data"),
+            Self::LinkDown => f.write_str("the link to the primary is down"),
+            Self::ClusterDown => f.write_str("the cluster is down"),
+        }
+    }
+}
+
+impl std::error::Error for Unhealthy {}
+
+/// Fails if an event loop is stuck.
+pub fn liveness(engine: &Engine) -> Result<(), Unhealthy> {
+    let now = engine.host.now();
+    for index in 0..engine.mailboxes.len() as u16 {
+        let turned_ms = engine.stats(index).turned_ms;
+        // `turned_ms` is 0 before the first iteration, so the monotonic clock bounds the time.
+        let idle_ms = (now.steady_ms - turned_ms).min((now.mono_us / 1000) as i64);
+        if idle_ms >= STUCK_MS {
+            return Err(Unhealthy::LoopStuck { index, seconds: idle_ms / 1000 });
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the server should get no clients now.
+pub fn readiness(engine: &Engine) -> Result<(), Unhealthy> {
     liveness(engine)?;
-    let (link, is_replica) = (engine.primary_link.view(), engine.primary_link.is_on());
+    let link = engine.primary_link.view();
+    let is_replica = engine.primary_link.is_on();
     let silent_ms = engine.host.now().steady_ms - link.last_io_ms;
-    Err(match () {
-        () if engine.is_stopping() || engine.shutdown.is_on() => {
-            "the server is shutting down".into()
-        }
-        () if engine.sentinel.get().is_some_and(|it| it.is_tilted()) => {
-            "the sentinel is in TILT mode".into()
-        }
-        () if engine.loading.is_on() => "the server is loading its data".into(),
-        () if is_replica && link.state != LinkState::Connected => {
-            "the link to the primary is down".into()
-        }
-        () if is_replica && silent_ms > engine.runtime().0.settings.web.ready_lag_max_ms => {
-            format!("the primary has been silent for {} seconds", silent_ms / 1000)
-        }
-        () if engine.cluster.handle().is_some_and(|it| !it.view().is_ok) => {
-            "the cluster is down".into()
-        }
-        () => return Ok(()),
-    })
+    if engine.is_stopping() || engine.shutdown.is_on() {
+        return Err(Unhealthy::Stopping);
+    }
+    if engine.sentinel.get().is_some_and(|sentinel| sentinel.is_tilted()) {
+        return Err(Unhealthy::Tilted);
+    }
+    if engine.loading.is_on() {
+        return Err(Unhealthy::Loading);
+    }
+    if is_replica && link.state != LinkState::Connected {
+        return Err(Unhealthy::LinkDown);
+    }
+    if is_replica && silent_ms > engine.runtime().0.settings.web.ready_lag_max_ms {
+        return Err(Unhealthy::PrimarySilent(silent_ms / 1000));
+    }
+    if engine.cluster.handle().is_some_and(|handle| !handle.view().is_ok) {
+        return Err(Unhealthy::ClusterDown);
+    }
+    Ok(())
 }

@@ -20,15 +20,15 @@ use crate::host::Facts;
 use crate::state::config::RuntimeConfig;
 use crate::state::key_counts::KeyCounts;
 
-pub use self::health::{findings, liveness, readiness, scrape};
+pub use self::health::{Unhealthy, findings, liveness, readiness, scrape};
 
-/// The sources of the sections, read once for a report.
+/// The server state from which INFO's sections are built, read once per report.
 struct Observed {
     engine: &'static Engine,
     runtime: Arc<RuntimeConfig>,
     runtime_version: u64,
     now: Now,
-    /// Bytes in use before the report has allocated.
+    /// Memory in use before the report's own allocations, in bytes.
     used: usize,
     keys: KeyCounts,
     facts: Facts,
@@ -56,11 +56,11 @@ pub struct Section {
 /// The arguments with which INFO shows a section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shown {
-    /// Without arguments, with `default`, with `all`, or by its name.
+    /// INFO shows the section without arguments, with `default` or `all`, or by name.
     Default,
-    /// With `all`, or by its name.
+    /// INFO shows the section with `all`, or by name.
     All,
-    /// Only by its name, because the peers have no such section.
+    /// INFO shows the section only by name, because Redis and Valkey do not have it.
     ByName,
 }
 

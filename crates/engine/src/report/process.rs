@@ -2,7 +2,7 @@
 
 use ochre_config::{Compat, VALKEY};
 use ochre_keyspace::lazyfree;
-use ochre_observe::report::{Report, Value};
+use ochre_observe::report::{Report, Table, Value};
 use ochre_observe::{fields, parts};
 
 use super::Observed;
@@ -21,53 +21,54 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
     if compat == Compat::Valkey9 {
         let zone = &server.runtime.settings.availability_zone;
         fields!(out,
-            "valkey_version": VALKEY,
-            "valkey_release_stage": "ga",
-            "availability_zone": zone,
+            VALKEY_VERSION: VALKEY,
+            VALKEY_RELEASE_STAGE: "ga",
+            AVAILABILITY_ZONE: zone,
         );
     }
     fields!(out,
-        "redis_version": compat.redis_version(),
-        "redis_git_sha1": "00000000",
-        "redis_git_dirty": 0,
-        "redis_build_id": "0",
-        "redis_mode": server.engine.mode(),
-        "ochre_version": crate::version::OCHRE,
-        "server_name": if compat == Compat::Valkey9 { "valkey" } else { "ochre" },
-        "server_mode": server.engine.mode(),
-        "os": facts.os,
-        "arch_bits": usize::BITS,
-        "monotonic_clock": "processor counter",
-        "multiplexing_api": "epoll",
-        "atomicvar_api": "rust",
-        "gcc_version": "0.0.0",
-        "process_id": facts.pid,
-        "process_supervised": facts.supervised,
-        "run_id": facts.run_id,
-        "tcp_port": facts.port,
-        "server_time_usec": now_us,
-        "uptime_in_seconds": uptime,
-        "uptime_in_days": uptime / 86_400,
-        "hz": server.runtime.settings.hz,
-        "configured_hz": server.runtime.settings.hz,
-        "clients_hz": 1,
-        "lru_clock": (server.now.unix_ms / 1000) & 0xFF_FFFF,
-        "executable": facts.executable,
-        "config_file": file,
-        "io_threads_active": server.engine.mailboxes.len() > 1,
+        REDIS_VERSION: compat.redis_version(),
+        REDIS_GIT_SHA1: "00000000",
+        REDIS_GIT_DIRTY: 0,
+        REDIS_BUILD_ID: "0",
+        REDIS_MODE: server.engine.mode(),
+        OCHRE_VERSION: crate::version::OCHRE,
+        SERVER_NAME: if compat == Compat::Valkey9 { "valkey" } else { "ochre" },
+        SERVER_MODE: server.engine.mode(),
+        OS: facts.os,
+        ARCH_BITS: usize::BITS,
+        MONOTONIC_CLOCK: "processor counter",
+        MULTIPLEXING_API: "epoll",
+        ATOMICVAR_API: "rust",
+        GCC_VERSION: "0.0.0",
+        PROCESS_ID: facts.pid,
+        PROCESS_SUPERVISED: facts.supervised,
+        RUN_ID: facts.run_id,
+        TCP_PORT: facts.port,
+        SERVER_TIME_USEC: now_us,
+        UPTIME_IN_SECONDS: uptime,
+        UPTIME_IN_DAYS: uptime / 86_400,
+        HZ: server.runtime.settings.hz,
+        CONFIGURED_HZ: server.runtime.settings.hz,
+        CLIENTS_HZ: 1,
+        LRU_CLOCK: (server.now.unix_ms / 1000) & 0xFF_FFFF,
+        EXECUTABLE: facts.executable,
+        CONFIG_FILE: file,
+        IO_THREADS_ACTIVE: server.engine.mailboxes.len() > 1,
     );
     if let Some(left_ms) = server.engine.shutdown.left_ms(server.now.steady_ms) {
-        fields!(out, "shutdown_in_milliseconds": left_ms,);
+        fields!(out, SHUTDOWN_IN_MILLISECONDS: left_ms,);
     }
     for (at, listener) in facts.listeners.iter().enumerate() {
-        out.add(format!("listener{at}"), listener.as_str().into());
+        out.add_row(Table::LISTENER, at, listener.as_str().into());
     }
 }
 
 /// Formats a byte count for the `_human` fields of INFO.
 fn human(bytes: usize) -> String {
     let units = ["B", "K", "M", "G", "T", "P"];
-    let (mut value, mut unit) = (bytes as f64, 0);
+    let mut value = bytes as f64;
+    let mut unit = 0;
     while value >= 1024.0 && unit + 1 < units.len() {
         value /= 1024.0;
         unit += 1;
@@ -92,59 +93,59 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
     let scripts = server.engine.scripts.facts();
     let script_bytes = scripts.script_bytes + scripts.library_bytes;
     fields!(out,
-        "used_memory": used,
-        "used_memory_human": human(used),
-        "used_memory_rss": process.resident,
-        "used_memory_rss_human": human(process.resident),
-        "used_memory_peak": peak,
-        "used_memory_peak_human": human(peak),
-        "used_memory_peak_perc": format!("{:.2}%", 100.0 * ratio(used, peak)),
-        "used_memory_overhead": overhead,
-        "used_memory_startup": facts.startup_memory,
-        "used_memory_dataset": dataset,
-        "used_memory_dataset_perc": format!("{:.2}%", 100.0 * ratio(dataset, net)),
-        "allocator_allocated": process.allocated,
-        "allocator_active": process.active,
-        "allocator_resident": process.allocator_resident,
-        "allocator_muzzy": 0,
-        "total_system_memory": facts.system_memory,
-        "total_system_memory_human": human(facts.system_memory),
-        "used_memory_lua": scripts.interpreter_bytes,
-        "used_memory_vm_eval": scripts.interpreter_bytes,
-        "used_memory_lua_human": human(scripts.interpreter_bytes),
-        "used_memory_scripts_eval": scripts.script_bytes,
-        "number_of_cached_scripts": scripts.scripts,
-        "number_of_functions": scripts.functions,
-        "number_of_libraries": scripts.libraries,
-        "used_memory_vm_functions": 0,
-        "used_memory_vm_total": scripts.interpreter_bytes,
-        "used_memory_vm_total_human": human(scripts.interpreter_bytes),
-        "used_memory_functions": scripts.library_bytes,
-        "used_memory_scripts": script_bytes,
-        "used_memory_scripts_human": human(script_bytes),
-        "maxmemory": maxmemory,
-        "maxmemory_human": human(maxmemory),
-        "maxmemory_policy": policy_name(server.engine),
-        "allocator_frag_ratio": Value::Real(ratio(process.active, process.allocated), 2),
-        "allocator_frag_bytes": process.active.saturating_sub(process.allocated),
-        "allocator_rss_ratio": Value::Real(ratio(process.allocator_resident, process.active), 2),
-        "allocator_rss_bytes": process.allocator_resident as i64 - process.active as i64,
-        "rss_overhead_ratio": Value::Real(ratio(process.resident, process.allocator_resident), 2),
-        "rss_overhead_bytes": process.resident as i64 - process.allocator_resident as i64,
-        "mem_fragmentation_ratio": Value::Real(ratio(process.resident, used), 2),
-        "mem_fragmentation_bytes": process.resident as i64 - used as i64,
-        "mem_not_counted_for_evict": ochre_base::memory::uncounted(),
-        "mem_replication_backlog": buffers.backlog,
-        "mem_total_replication_buffers": buffers.log,
-        "mem_clients_slaves": buffers.replicas + buffers.log - buffers.backlog,
-        "mem_clients_normal": buffers.normal,
-        "mem_cluster_links": server.engine.cluster.links().1,
-        "mem_aof_buffer": server.engine.host.aof_facts(server.engine).unwritten_bytes,
-        "mem_overhead_db_hashtable_rehashing": 0,
-        "mem_allocator": "jemalloc-5.3.0",
-        "active_defrag_running": server.stats.defrag.running_percent,
-        "lazyfree_pending_objects": lazyfree::pending(),
-        "lazyfreed_objects": lazyfree::freed(),
+        USED_MEMORY: used,
+        USED_MEMORY_HUMAN: human(used),
+        USED_MEMORY_RSS: process.resident,
+        USED_MEMORY_RSS_HUMAN: human(process.resident),
+        USED_MEMORY_PEAK: peak,
+        USED_MEMORY_PEAK_HUMAN: human(peak),
+        USED_MEMORY_PEAK_PERC: format!("{:.2}%", 100.0 * ratio(used, peak)),
+        USED_MEMORY_OVERHEAD: overhead,
+        USED_MEMORY_STARTUP: facts.startup_memory,
+        USED_MEMORY_DATASET: dataset,
+        USED_MEMORY_DATASET_PERC: format!("{:.2}%", 100.0 * ratio(dataset, net)),
+        ALLOCATOR_ALLOCATED: process.allocated,
+        ALLOCATOR_ACTIVE: process.active,
+        ALLOCATOR_RESIDENT: process.allocator_resident,
+        ALLOCATOR_MUZZY: 0,
+        TOTAL_SYSTEM_MEMORY: facts.system_memory,
+        TOTAL_SYSTEM_MEMORY_HUMAN: human(facts.system_memory),
+        USED_MEMORY_LUA: scripts.interpreter_bytes,
+        USED_MEMORY_VM_EVAL: scripts.interpreter_bytes,
+        USED_MEMORY_LUA_HUMAN: human(scripts.interpreter_bytes),
+        USED_MEMORY_SCRIPTS_EVAL: scripts.script_bytes,
+        NUMBER_OF_CACHED_SCRIPTS: scripts.scripts,
+        NUMBER_OF_FUNCTIONS: scripts.functions,
+        NUMBER_OF_LIBRARIES: scripts.libraries,
+        USED_MEMORY_VM_FUNCTIONS: 0,
+        USED_MEMORY_VM_TOTAL: scripts.interpreter_bytes,
+        USED_MEMORY_VM_TOTAL_HUMAN: human(scripts.interpreter_bytes),
+        USED_MEMORY_FUNCTIONS: scripts.library_bytes,
+        USED_MEMORY_SCRIPTS: script_bytes,
+        USED_MEMORY_SCRIPTS_HUMAN: human(script_bytes),
+        MAXMEMORY: maxmemory,
+        MAXMEMORY_HUMAN: human(maxmemory),
+        MAXMEMORY_POLICY: policy_name(server.engine),
+        ALLOCATOR_FRAG_RATIO: Value::Real(ratio(process.active, process.allocated), 2),
+        ALLOCATOR_FRAG_BYTES: process.active.saturating_sub(process.allocated),
+        ALLOCATOR_RSS_RATIO: Value::Real(ratio(process.allocator_resident, process.active), 2),
+        ALLOCATOR_RSS_BYTES: process.allocator_resident as i64 - process.active as i64,
+        RSS_OVERHEAD_RATIO: Value::Real(ratio(process.resident, process.allocator_resident), 2),
+        RSS_OVERHEAD_BYTES: process.resident as i64 - process.allocator_resident as i64,
+        MEM_FRAGMENTATION_RATIO: Value::Real(ratio(process.resident, used), 2),
+        MEM_FRAGMENTATION_BYTES: process.resident as i64 - used as i64,
+        MEM_NOT_COUNTED_FOR_EVICT: ochre_base::memory::uncounted(),
+        MEM_REPLICATION_BACKLOG: buffers.backlog,
+        MEM_TOTAL_REPLICATION_BUFFERS: buffers.log,
+        MEM_CLIENTS_SLAVES: buffers.replicas + buffers.log - buffers.backlog,
+        MEM_CLIENTS_NORMAL: buffers.normal,
+        MEM_CLUSTER_LINKS: server.engine.cluster.links().1,
+        MEM_AOF_BUFFER: server.engine.host.aof_facts(server.engine).unwritten_bytes,
+        MEM_OVERHEAD_DB_HASHTABLE_REHASHING: 0,
+        MEM_ALLOCATOR: "jemalloc-5.3.0",
+        ACTIVE_DEFRAG_RUNNING: server.stats.defrag.running_percent,
+        LAZYFREE_PENDING_OBJECTS: lazyfree::pending(),
+        LAZYFREED_OBJECTS: lazyfree::freed(),
     );
 }
 
@@ -157,22 +158,22 @@ fn policy_name(engine: &Engine) -> String {
 pub(super) fn cpu(server: &Observed, out: &mut Report) {
     let (system, user) = server.facts.cpu;
     fields!(out,
-        "used_cpu_sys": Value::Real(system, 6),
-        "used_cpu_user": Value::Real(user, 6),
-        "used_cpu_sys_children": Value::Real(0.0, 6),
-        "used_cpu_user_children": Value::Real(0.0, 6),
-        "used_cpu_sys_main_thread": Value::Real(system, 6),
-        "used_cpu_user_main_thread": Value::Real(user, 6),
-        "used_active_time_main_thread": Value::Real(server.stats.cycle_us as f64 / 1e6, 6),
+        USED_CPU_SYS: Value::Real(system, 6),
+        USED_CPU_USER: Value::Real(user, 6),
+        USED_CPU_SYS_CHILDREN: Value::Real(0.0, 6),
+        USED_CPU_USER_CHILDREN: Value::Real(0.0, 6),
+        USED_CPU_SYS_MAIN_THREAD: Value::Real(system, 6),
+        USED_CPU_USER_MAIN_THREAD: Value::Real(user, 6),
+        USED_ACTIVE_TIME_MAIN_THREAD: Value::Real(server.stats.cycle_us as f64 / 1e6, 6),
     );
 }
 
 pub(super) fn modules(_: &Observed, out: &mut Report) {
     for (name, version) in built_in() {
         let module = parts!(
-            "name": name, "ver": version, "api": 1, "filters": 0,
-            "usedby": "[]", "using": "[]", "options": "[]",
+            NAME: name, VER: version, API: 1, FILTERS: 0,
+            USEDBY: "[]", USING: "[]", OPTIONS: "[]",
         );
-        out.add("module", module);
+        fields!(out, MODULE: module);
     }
 }

@@ -61,18 +61,22 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Admits a client's command. Returns `None` if it was put back.
+/// Acquires the locks for a client's command. Returns `None` if the command must be retried later.
 #[inline(always)]
 pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
-    let turn = if let Scope::Exclusive = scope { exclusive_turn(cx) } else { Ok(()) };
-    match turn.map_err(Refusal::Wait).and_then(|()| try_lock(cx.engine, cx.worker, scope)) {
+    if let Scope::Exclusive = scope
+        && let Err(obstacle) = exclusive_turn(cx)
+    {
+        return put_back(cx, obstacle.into(), scope);
+    }
+    match try_lock(cx.engine, cx.worker, scope) {
         Ok(locked) => Some(locked),
         Err(refusal) => put_back(cx, refusal, scope),
     }
 }
 
-/// Fails with what must go before an exclusive command. Those that follow each other in a batch share
-/// one turn, for as long as a command may take without counting as slow.
+/// Checks whether an exclusive command may run now; the error is what it must wait for. Consecutive
+/// exclusive commands of a batch skip the check until together they count as slow.
 fn exclusive_turn(cx: &mut Context<'_>) -> Result<(), Obstacle> {
     let worker = &mut **cx.worker;
     if worker.runner.is_exclusive() && worker.now.mono_us < worker.turn_ends_us {
@@ -83,7 +87,8 @@ fn exclusive_turn(cx: &mut Context<'_>) -> Result<(), Obstacle> {
     worker.runner.yield_to(cx.session.ticket.as_ref(), None, false)
 }
 
-/// Admits a script or transaction, and gives it the precise time. Returns `None` if it was put back.
+/// Acquires the locks for a script or transaction, and reads the precise time. Returns `None` if it
+/// must be retried later.
 pub(crate) fn sequence(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
     if let Scope::Read(keys) | Scope::Write(keys) = scope
         && let Err(ticket) =
@@ -99,7 +104,8 @@ pub(crate) fn sequence(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<
     Some(locked)
 }
 
-/// Admits a command that may use the companions of its keys. Returns `None` if it was put back.
+/// Locks a command's keys and the keys that their values refer to, such as a compaction's target.
+/// Returns `None` if the command must be retried later.
 #[cold]
 pub(crate) fn with_companions(cx: &mut Context<'_>, keys: &[Key<'_>]) -> Option<Locked<'static>> {
     let locked = command(cx, Scope::Write(keys))?;
@@ -126,8 +132,8 @@ fn add_companions(
     }
 }
 
-/// Admits work of a thread that owns no event loop, and blocks until it has its locks. `may_run` is
-/// its gate. Returns `None` if that says no, or if the server stops.
+/// Blocks a thread without an event loop until it has the locks for its work. Returns `None` if
+/// `may_run` returns false or the server stops.
 ///
 /// The caller lets its runner leave afterwards.
 pub(crate) fn blocking(
@@ -179,6 +185,7 @@ pub(crate) fn try_lock(
     {
         locked = lock_destinations(engine, worker, locked, keys)?;
     }
+    // An earlier command on these shards had a later time, and time must not go back (G2).
     if !locked.stamp(worker.now.unix_ms) {
         read_clock(engine, worker, &locked);
     }
@@ -190,8 +197,8 @@ fn read_clock(engine: &Engine, worker: &mut Worker, locked: &Locked<'_>) {
     locked.stamp(worker.now.unix_ms);
 }
 
-/// Locks again with more keys until the destinations of all waiters are locked. With very many
-/// destinations, exclusive mode is cheaper.
+/// Relocks with more keys until the destination keys of all blocked clients are locked. With very
+/// many destinations, exclusive mode is cheaper.
 #[cold]
 fn lock_destinations(
     engine: &Engine,
@@ -205,12 +212,16 @@ fn lock_destinations(
         if found.iter().all(|name| known.contains(name)) {
             return Ok(locked);
         }
+        // Locks are taken in ascending order, so a larger set means starting over. New waiters may
+        // arrive meanwhile, hence the loop.
         drop(locked);
         known.retain(|name| !found.contains(name));
         known.extend(found);
         if known.len() > KEYS_MAX {
             let mut locked = worker.runner.lock_exclusive()?;
-            keys.iter().for_each(|key| _ = locked.widen(key.hash));
+            for key in keys {
+                locked.widen(key.hash);
+            }
             worker.read_clock(engine);
             return Ok(locked);
         }
@@ -218,11 +229,15 @@ fn lock_destinations(
     }
 }
 
-/// The companions of `keys`, and the keys that serving their waiters may write, as far as the locked
-/// shards show them. Stops after more than [`KEYS_MAX`].
+/// The further keys that a write to `keys` may change: keys that their values refer to, and
+/// destinations of blocked clients. Reads only the locked shards, and stops after more than
+/// [`KEYS_MAX`].
 pub(crate) fn destinations(locked: &Locked<'_>, keys: &[Key<'_>]) -> Vec<Vec<u8>> {
     let add = |found: &mut Vec<Vec<u8>>, key: Key<'_>| {
-        let Some(shard) = locked.holds(key.hash).then(|| locked.shard(key.hash)) else { return };
+        if !locked.holds(key.hash) {
+            return;
+        }
+        let shard = locked.shard(key.hash);
         let written = shard.waiters_of(key.name).flat_map(|waiter| &waiter.command.also);
         let labelled = shard.dbs().filter(|(_, db)| db.has_labels());
         let companions =
@@ -236,7 +251,10 @@ pub(crate) fn destinations(locked: &Locked<'_>, keys: &[Key<'_>]) -> Vec<Vec<u8>
         }
     };
     let mut found = Vec::new();
-    keys.iter().for_each(|key| add(&mut found, *key));
+    for key in keys {
+        add(&mut found, *key);
+    }
+    // A destination may have waiters of its own, so the list grows while it is read.
     let mut next = 0;
     while let Some(name) = found.get(next).cloned() {
         add(&mut found, Key::new(&name));
@@ -257,8 +275,8 @@ pub(crate) fn put_back<T>(cx: &mut Context<'_>, refusal: Refusal, scope: Scope<'
     None
 }
 
-/// Queues a command that was put back. A client waits for [`Message::Resume`]; any other thread
-/// blocks. Returns whether the command can be tried again now.
+/// Queues a command that could not get its locks. A client waits for [`Message::Resume`]; any other
+/// thread blocks. Returns whether the command can be retried now.
 #[cold]
 pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool {
     if cx.worker.must_obey() {
@@ -275,14 +293,14 @@ pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool
     false
 }
 
-/// Gives up the ticket and the admission, so that no other thread waits for this command. A handler
-/// calls this before it waits for another thread.
+/// Gives up the command's admission and its place in the wait queue, so that no other thread waits
+/// for it. A handler calls this before it waits for another thread.
 pub(crate) fn step_aside(cx: &mut Context<'_>) {
     end_wait(cx);
     cx.worker.runner.leave();
 }
 
-/// Gives up the ticket of a command that has waited, and counts the wait.
+/// Removes a command from the admission queue, and adds its wait to the statistics.
 #[cold]
 pub(crate) fn end_wait(cx: &mut Context<'_>) {
     if cx.session.ticket.take().is_some() && !cx.worker.must_obey() {
@@ -321,7 +339,7 @@ pub(crate) fn waker(engine: &'static Engine, session: &Session) -> Waker {
     Waker::from(Arc::new(resume))
 }
 
-/// The waker of a client's ticket.
+/// The waker of a client that waits in the admission queue.
 struct Resume {
     engine: &'static Engine,
     event_loop: u16,

@@ -34,6 +34,7 @@ use crate::request::delivery;
 use crate::request::obey::allow_all;
 use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
+use crate::state::primary_link::BatchLock;
 use crate::worker::{Source, Worker};
 
 /// Runs the primary's commands and logs their raw bytes.
@@ -50,7 +51,8 @@ impl Applier {
     /// Creates an applier for the pseudo-client `info`, with `db` selected.
     pub fn new(engine: &'static Engine, bin: LazyFree, info: Arc<ClientInfo>, db: DbIndex) -> Self {
         let mut worker = Worker::new(engine, 0, bin, info.id);
-        (worker.source, worker.follows) = (Source::Primary, true);
+        worker.source = Source::Primary;
+        worker.follows = true;
         info.set_flag(FLAG_PRIMARY, true);
         let mut session = Session::new(info, true);
         allow_all(&mut session);
@@ -58,10 +60,9 @@ impl Applier {
         Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
     }
 
-    /// Runs the complete commands at the start of `bytes`; the caller holds the batch lock
-    /// ([`crate::state::primary_link::PrimaryLink::begin_batch`]). Also returns whether a pause has
+    /// Runs the complete commands at the start of `bytes`. Also returns whether a pause has
     /// stopped a command, which must be passed again with the rest.
-    pub fn run(&mut self, bytes: &mut [u8], now: Now) -> (Processed, bool) {
+    pub fn run(&mut self, _batch: &BatchLock<'_>, bytes: &mut [u8], now: Now) -> (Processed, bool) {
         self.worker.begin_iteration(self.engine, now);
         let done = process(
             self.engine,
@@ -122,7 +123,8 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
 /// thread, or in the background (`lazy`).
 pub fn exchange(
     engine: &'static Engine,
-    (bin, lazy): (&LazyFree, bool),
+    bin: &LazyFree,
+    lazy: bool,
     now: Now,
     fresh: Vec<Vec<Db>>,
     position: Position,

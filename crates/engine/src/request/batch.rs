@@ -123,6 +123,7 @@ pub fn process(
         drop(operands);
         lines.restore(input);
         match rest {
+            // The rest of the batch is parsed again later, so the parser must forget its position.
             _ if must_stop(cx.session) => *parser = Parser::new(),
             Rest::Unparsed => continue,
             Rest::Incomplete(wanted) => result.wanted = wanted,
@@ -198,7 +199,8 @@ fn parse(
 /// Finds each command in the command table and hashes its keys.
 fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'_>) {
     let registry = cx.engine.registry;
-    let (all_args, keys) = (&mut operands.args[..], &mut operands.keys);
+    let all_args = &mut operands.args[..];
+    let keys = &mut operands.keys;
     // Pipelines often repeat one command, so the last lookup is cached.
     let mut last: Option<(&[u8], &'static Row)> = None;
     for command in commands {
@@ -216,6 +218,7 @@ fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'
         let first_key = keys.len();
         if let Some(row) = command.row {
             if row.is_renamed {
+                // The log and MONITOR get the original name.
                 args[0] = registry.first_word(row).as_bytes();
             } else if row.is_plain && row.parent.is_none() {
                 last = Some((args[0], row));
@@ -242,7 +245,8 @@ fn prefetch(cx: &Context<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<
     let count =
         commands.partition_point(|command| command.keys.end - first_key <= KEYS_AHEAD).max(1);
     let ahead = &keys[first_key..commands[count - 1].keys.end];
-    let (shards, db) = (&cx.engine.shards, cx.session.db);
+    let shards = &cx.engine.shards;
+    let db = cx.session.db;
     // Prefetching a single key gains nothing, and would add contention on a hot key's lock.
     if ahead.iter().any(|key| key.hash != ahead[0].hash) {
         fetch_keys(shards, db, ahead.iter().map(|key| key.hash));
@@ -270,16 +274,22 @@ fn run_all(
     commands: &[Command],
     operands: &Operands<'_>,
 ) -> usize {
-    let (all_args, all_keys) = (&operands.args[..], &operands.keys[..]);
-    let (engine, obeys) = (cx.engine, cx.worker.must_obey());
-    let (mut gate, mut consumed, mut prefetched) = (None, 0, 0);
+    let all_args = &operands.args[..];
+    let all_keys = &operands.keys[..];
+    let engine = cx.engine;
+    let obeys = cx.worker.must_obey();
+    let mut gate = None;
+    let mut consumed = 0;
+    let mut prefetched = 0;
     let mut start_ns = engine.host.ticks_ns();
     for (at, command) in commands.iter().enumerate() {
         if at == prefetched && all_keys.len() > 1 {
             prefetched += prefetch(cx, &commands[at..], all_args, all_keys);
         }
-        let (args, keys) = (&all_args[command.args.clone()], &all_keys[command.keys.clone()]);
-        let (reply_start, pending) = (cx.out.buffer().len(), cx.out.pending());
+        let args = &all_args[command.args.clone()];
+        let keys = &all_keys[command.keys.clone()];
+        let reply_start = cx.out.buffer().len();
+        let pending = cx.out.pending();
         if obeys {
             obey::begin(cx, command.row, &input[consumed..command.end]);
         }
@@ -298,11 +308,14 @@ fn run_all(
         if step == Step::Wait {
             return consumed;
         }
-        let length = command.end - std::mem::replace(&mut consumed, command.end);
+        let length = command.end - consumed;
+        consumed = command.end;
         // One clock reading ends this command and starts the next.
         let end_ns = engine.host.ticks_ns();
         let replied = cx.out.pending().saturating_sub(pending);
-        if let Some(row) = command.row.filter(|_| step == Step::Done) {
+        if step == Step::Done
+            && let Some(row) = command.row
+        {
             if cx.counts_slots() {
                 cx.note_slots(row, args);
             }
@@ -314,7 +327,8 @@ fn run_all(
         if cx.counts_slots() {
             cx.count_for_slot(end_ns - start_ns, length, replied);
         }
-        (cx.session.was_slow, cx.session.waited_us) = (end_ns - start_ns >= SLOW_NS, 0);
+        cx.session.was_slow = end_ns - start_ns >= SLOW_NS;
+        cx.session.waited_us = 0;
         start_ns = end_ns;
         if cx.out.pending() >= cx.worker.runtime.reply_max {
             output_limit::consider(cx);

@@ -72,7 +72,8 @@ pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &
     session.info.set_waiting(Some(Arc::clone(&waiter)));
     begin(cx, row, Some(waiter));
     if let Some(blocked) = cx.session.blocked_mut() {
-        (blocked.deadline, blocked.on_timeout) = (block.deadline, block.on_timeout);
+        blocked.deadline = block.deadline;
+        blocked.on_timeout = block.on_timeout;
     }
 }
 
@@ -94,7 +95,8 @@ pub(crate) fn waiter(cx: &Context<'_>) -> Arc<Waiter> {
     Arc::new(Waiter::new(cx.worker.index, session.id(), command))
 }
 
-/// Blocks the client without keys or a timeout. Without a waiter only the loop can end the wait.
+/// Blocks the client without keys or a timeout. If `waiter` is `None`, only the client's event loop
+/// can unblock it.
 pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>) {
     let session = &mut *cx.session;
     session.wait = Some(Wait::Blocked(Blocked {
@@ -124,7 +126,9 @@ pub(crate) fn await_acks(
     cx.session.info.set_waiting(Some(Arc::clone(&waiter)));
     begin(cx, row, Some(Arc::clone(&waiter)));
     if let Some(blocked) = cx.session.blocked_mut() {
-        (blocked.deadline, blocked.acks, blocked.next_step) = (deadline, Some(wait), next_step);
+        blocked.deadline = deadline;
+        blocked.acks = Some(wait);
+        blocked.next_step = next_step;
     }
     replication::wait(cx.engine, waiter, wait);
 }
@@ -181,7 +185,8 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
     }
 }
 
-/// Whether serving the waiter would write on a replica. Its event loop is about to end the wait.
+/// Whether this server has become a replica, so that the blocked command may no longer write. The
+/// client's event loop is about to unblock it.
 fn is_demoted(engine: &Engine, waiter: &Waiter) -> bool {
     waiter.command.needs_primary && engine.primary_link.is_on()
 }
@@ -229,8 +234,8 @@ fn serve_readers(
     }
 }
 
-/// Claims a waiter. Returns false if its wait has ended, or if its client has gone. The event loop of
-/// such a client closes the connection.
+/// Claims the right to serve a blocked client. Returns false if the wait has ended or the client
+/// has disconnected. In the second case, its event loop closes the connection.
 fn claim_for_reply(waiter: &Waiter) -> bool {
     waiter.claim() && !waiter.command.peer.as_ref().is_some_and(|peer| peer.has_hung_up())
 }
@@ -243,10 +248,14 @@ fn serve_one(
     waiter: &Waiter,
 ) -> Message {
     let command = &waiter.command;
+    debug_assert!(waiter.is_claimed(), "only the thread that has claimed a waiter serves it");
     let protocol = if command.protocol == 3 { Protocol::Resp3 } else { Protocol::Resp2 };
-    let (mut reply, began_ns) = (Vec::new(), engine.host.ticks_ns());
+    let mut reply = Vec::new();
+    let began_ns = engine.host.ticks_ns();
+    // The large strings so far belong to the writer's own reply.
     let kept = std::mem::take(&mut data.work.blobs);
     let result = engine.registry.resolve(args).ok_or(SYNTAX).and_then(|row| {
+        // The ACL rules have changed while the client waited.
         if command.allowed_by != engine.acl.version() {
             acl::still_allows(engine, waiter, row, args, data.env.compat)?;
         }
@@ -258,6 +267,7 @@ fn serve_one(
     if let Err(error) = result {
         Reply::new(&mut reply, protocol).error(error.0.as_bytes());
     }
+    // Splicing from the end keeps the earlier positions valid.
     for (at, blob) in std::mem::replace(&mut data.work.blobs, kept).into_iter().rev() {
         reply.splice(at..at, blob.iter().copied());
     }

@@ -21,7 +21,8 @@ use crate::engine::Engine;
 use crate::request::blocking;
 use crate::worker::{Caller, Worker};
 
-/// Releases all pending effects. `db` is the database that is selected afterwards.
+/// Makes all pending effects visible to other clients. `db` is the database that is selected
+/// afterwards.
 #[inline]
 pub(crate) fn commit(
     engine: &'static Engine,
@@ -33,6 +34,7 @@ pub(crate) fn commit(
         events::note_deletion(engine, worker);
     }
     let work = &mut worker.work;
+    // Most commands have nothing to release but their record in the log.
     if work.pushes.is_none() && work.ready.is_empty() && !locked.is_exclusive() {
         return log(engine, work, db);
     }
@@ -47,6 +49,7 @@ fn commit_with_pushes(
     db: DbIndex,
 ) {
     let mut served = Vec::new();
+    // The command's record must precede the records of the clients that it serves.
     if !worker.work.ready.is_empty() {
         log(engine, &mut worker.work, db);
         worker.with_data(engine, locked, Caller::server(db), |data| {
@@ -58,6 +61,7 @@ fn commit_with_pushes(
     let has_notices = pushes.as_ref().is_some_and(|pushes| !pushes.notices.is_empty());
     let publisher = has_notices.then(|| engine.channels.publisher());
     log(engine, &mut worker.work, db);
+    debug_assert!(worker.work.effects.is_empty(), "a write is logged before others learn of it");
     if let Some(pushes) = &pushes {
         if let Some(publisher) = &publisher {
             pubsub::send(engine, publisher, &pushes.notices);

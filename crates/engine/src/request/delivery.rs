@@ -38,9 +38,10 @@ pub enum Unblocked<'a> {
 impl Unblocked<'_> {
     /// The result of CLIENT UNBLOCK, with or without its ERROR option.
     pub fn by_command(error: bool) -> Self {
-        match error {
-            true => Self::Error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
-            false => Self::TimedOut,
+        if error {
+            Self::Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
+        } else {
+            Self::TimedOut
         }
     }
 }
@@ -91,8 +92,8 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     true
 }
 
-/// Lets a client go on whose pause may be over, or whose ticket was woken. Its next command may have
-/// to wait again.
+/// Resumes a client that waited for locks or for the end of a pause. Its next command may have to
+/// wait again.
 pub fn resume(engine: &'static Engine, session: &mut Session) {
     match session.wait {
         Some(Wait::Paused) => {

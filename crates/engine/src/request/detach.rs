@@ -60,13 +60,16 @@ fn has_much_to_do(
         || row.spec.extent.may_be_many(args, || keys.is_empty() || keys.iter().any(is_large))
 }
 
-/// Whether a slow command may start. If an older ticket needs its keys, it is put back. A command
-/// that is not known to be slow yields to urgent tickets only.
+/// Whether a slow command may start. It must be retried later if an older waiting command needs its
+/// keys. Without `is_known`, the command may not be slow, so only urgent waiting commands count.
 #[cold]
 pub(crate) fn has_turn(cx: &mut Context<'_>, keys: &[Key<'_>], is_known: bool) -> bool {
     match cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), is_known) {
         Ok(()) => true,
-        Err(ticket) => admit::put_back(cx, ticket.into(), Scope::Write(keys)).unwrap_or(false),
+        Err(ticket) => {
+            admit::put_back::<()>(cx, ticket.into(), Scope::Write(keys));
+            false
+        }
     }
 }
 
@@ -109,8 +112,9 @@ pub(crate) fn end(
     locked: &mut Locked<'static>,
     detached: DetachedKeys<'static>,
 ) {
-    let changes;
-    (*locked, changes) = detached.attach(std::mem::replace(locked, engine.shards.lock_none()));
+    let private = std::mem::replace(locked, engine.shards.lock_none());
+    let (attached, changes) = detached.attach(private);
+    *locked = attached;
     for (db, name) in &changes {
         worker.with_data(engine, locked, Caller::server(*db), |data| {
             data.tell_blocked_and_watching(Key::new(name));

@@ -19,8 +19,8 @@ use crate::session::Session;
 use crate::state::registry::Row;
 use crate::worker::{Caller, Worker};
 
-/// The error for a key that a confined script did not declare. It turns a bug in the proof into an
-/// error instead of a panic.
+/// The error for an undeclared key in a script that was proven to use only declared keys. A bug in
+/// that proof thus causes no panic.
 pub(crate) const UNDECLARED: ReplyError =
     ReplyError::fixed("ERR Script attempted to access a key that it did not declare");
 
@@ -56,19 +56,21 @@ pub(crate) fn goes_beyond(row: &Row, keys: &[Key<'_>]) -> bool {
 /// Makes sure that a command inside a script or transaction has the locks that it needs.
 #[inline]
 pub(crate) fn reach(locked: &mut Locked<'static>, row: &Row, keys: &[Key<'_>]) -> Result {
-    let is_locked = match goes_beyond(row, keys) {
-        true => locked.widen_all(),
-        false => keys.iter().all(|key| locked.widen(key.hash)),
+    let is_locked = if goes_beyond(row, keys) {
+        locked.widen_all()
+    } else {
+        keys.iter().all(|key| locked.widen(key.hash))
     };
     if is_locked { Ok(()) } else { Err(UNDECLARED) }
 }
 
-/// Runs a data command for a session, under its locks. The effects stay pending, and so do large
-/// strings for the reply. Returns the command's wish to block, if any.
+/// Runs a data command for a session, under its locks. The effects and the reply's large strings
+/// stay pending. Returns the command's request to block, if any.
 #[inline(always)]
 pub(crate) fn run_data(
     engine: &'static Engine,
-    (worker, session): (&mut Worker, &Session),
+    worker: &mut Worker,
+    session: &Session,
     locked: &mut Locked<'static>,
     call: Call<'_>,
     reply: Reply<'_>,
@@ -76,6 +78,7 @@ pub(crate) fn run_data(
     let user = acl::grant(engine, worker, session, call.row, call.args);
     let caller = Caller { db: session.db, no_touch: session.no_touch, user };
     let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
+    // The primary does not know the keys of a writable replica, so the replica expires them.
     if worker.follows && !worker.must_obey() && call.row.spec.flags.contains(Flags::WRITE) {
         worker.own_keys.remember(worker.role_version, locked, call.keys);
     }
@@ -94,11 +97,13 @@ pub(crate) fn call_handler(
 ) -> Result<Option<Box<Block>>> {
     let before = data.begin();
     data.work.writes = row.spec.flags.contains(Flags::WRITE);
-    let (start, db) = (reply.len(), data.db);
+    let start = reply.len();
+    let db = data.db;
     let lent = Data { keys, ..data.lend(db) };
     let mut ctx =
         Ctx { args, spec: &row.spec, data: lent, reply: reply.lend(), may_block, block: None };
     let handler = row.spec.handler;
+    // Only a read may be stopped halfway: a write cannot be rolled back.
     let result = if row.spec.flags.contains(Flags::WRITE) {
         handler(&mut ctx)
     } else {
@@ -113,6 +118,7 @@ pub(crate) fn call_handler(
         "{} has run out of its budget after a change",
         row.full_name
     );
+    // Changes are logged even if the handler has failed after making them (G4).
     data.finish(before, args);
     if result.is_err() {
         reply.truncate(start);
@@ -121,7 +127,8 @@ pub(crate) fn call_handler(
     result
 }
 
-/// A server command whose reply is longer has changed nothing, unless it runs other commands.
+/// Reply size above which a server command counts as a report, in bytes. Such a command has
+/// changed nothing, unless it runs other commands.
 const REPORT_BYTES: usize = 1024;
 
 /// Calls the handler of a session or server command. An error rolls the reply back.

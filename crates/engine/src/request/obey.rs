@@ -23,7 +23,7 @@ use crate::state::primary_link::Divergence;
 use crate::state::registry::Row;
 use crate::worker::Source;
 
-/// Maximum errors of obeyed commands that are all logged.
+/// Number of errors in replicated or replayed commands that are logged before rate limiting starts.
 const ERRORS_SHOWN: u64 = 20;
 /// Maximum length of a logged error text, in bytes.
 const ERROR_SHOWN: usize = 200;
@@ -46,8 +46,8 @@ fn warn_of_disk(cx: &Context<'_>) {
     }
 }
 
-/// Whether an error aborts the replay of a file. No server writes a command that the gate refuses.
-/// After a failed SELECT, the next writes have no database.
+/// Whether an error aborts the replay of a file. A refused command does, because no server writes
+/// one. So does a failed SELECT, because the next writes would have no database.
 fn stops(row: Option<&Row>, refused: bool) -> bool {
     refused || selects(row)
 }
@@ -56,10 +56,12 @@ fn selects(row: Option<&Row>) -> bool {
     row.is_some_and(|row| row.spec.flags.contains(Flags::SELECTS))
 }
 
-/// Records the error of an obeyed command. `refused`: the command did not run.
+/// Records the error of a replicated or replayed command. `refused` means that the command did not
+/// run.
 #[cold]
 pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
-    let (engine, text) = (cx.engine, shown(&error.0));
+    let engine = cx.engine;
+    let text = shown(&error.0);
     cx.worker.obeyed.error = Some(text.clone());
     let is_replica = engine.primary_link.is_on();
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
@@ -105,7 +107,7 @@ fn shown(text: &str) -> String {
     line[..cut.unwrap_or(line.len())].to_owned()
 }
 
-/// Prepares an obeyed command, whose raw bytes are `raw`.
+/// Prepares a replicated or replayed command, whose raw bytes are `raw`.
 pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
     if cx.worker.source == Source::Primary {
         if cx.engine.saves.has_trouble()
@@ -133,7 +135,7 @@ pub(crate) fn put_back(cx: &mut Context<'_>, length: usize) {
     }
 }
 
-/// Finishes an obeyed command and discards its reply, which starts at `reply_start`.
+/// Finishes a replicated or replayed command and discards its reply, which starts at `reply_start`.
 pub(crate) fn end(cx: &mut Context<'_>, reply_start: usize) {
     cx.out.retract(reply_start);
     cx.worker.obeyed.count += 1;

@@ -2,6 +2,8 @@
 //! same path as those of clients, and must be obeyed ([`crate::request::obey`]).
 
 use ochre_base::clock::Now;
+use ochre_command::ReplyError;
+use ochre_command::outcome::DB_OUT_OF_RANGE;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser, push_command};
@@ -32,6 +34,19 @@ pub struct Refusal {
     pub reason: String,
 }
 
+impl Refusal {
+    /// Whether the command names a database that this server does not have.
+    pub fn lacks_database(&self) -> bool {
+        self.reason == DB_OUT_OF_RANGE.0
+    }
+
+    /// The name of the command, if this server does not know it.
+    pub fn unknown_command(&self) -> Option<&str> {
+        let (name, _) = self.reason.strip_prefix("ERR unknown command '")?.split_once('\'')?;
+        Some(name)
+    }
+}
+
 impl Replay {
     /// Creates a replay whose commands see the time `now`.
     pub fn new(engine: &'static Engine, bin: LazyFree, now: Now) -> Self {
@@ -43,7 +58,8 @@ impl Replay {
     pub fn counted_by(engine: &'static Engine, index: usize, bin: LazyFree, now: Now) -> Self {
         let index = index % engine.mailboxes.len().max(1);
         let mut worker = Worker::new(engine, index as u16, bin, 0);
-        (worker.now, worker.source) = (now, Source::File);
+        worker.now = now;
+        worker.source = Source::File;
         let mut session = Session::new(ClientInfo::internal().into(), true);
         allow_all(&mut session);
         Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
@@ -71,11 +87,14 @@ impl Replay {
     }
 
     /// Runs one command. On failure, returns its error reply.
-    pub fn command(&mut self, args: &[&[u8]]) -> Result<(), String> {
+    pub fn command(&mut self, args: &[&[u8]]) -> Result<(), ReplyError> {
         let mut request = Vec::new();
         push_command(&mut request, args);
-        self.run(&mut request).map_err(|refusal| refusal.reason)?;
-        self.worker.obeyed.error.take().map_or(Ok(()), Err)
+        self.run(&mut request).map_err(|refusal| ReplyError::new(refusal.reason))?;
+        match self.worker.obeyed.error.take() {
+            Some(text) => Err(ReplyError::new(text)),
+            None => Ok(()),
+        }
     }
 
     /// The database that is selected.

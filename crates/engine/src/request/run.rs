@@ -21,7 +21,7 @@ use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
 use crate::worker::{Caller, PutBack, Worker};
 
-/// Immediate retries of a command before it takes a ticket.
+/// Number of immediate retries before a command joins the admission queue.
 const RETRIES: u32 = 4;
 /// Capacity for large strings that a worker keeps after a huge reply.
 const BLOBS_KEPT: usize = 1024;
@@ -68,7 +68,7 @@ pub(crate) fn execute<'a>(
     step
 }
 
-/// Tries a command once. Returns `None` if it was put back.
+/// Tries to run a command once. Returns `None` if it must be retried.
 #[inline(always)]
 fn attempt<'a>(
     cx: &mut Context<'_>,
@@ -77,6 +77,7 @@ fn attempt<'a>(
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
 ) -> Option<Step> {
+    // The cached rules hold only while the version is that under which they were armed.
     let armed = match *gate {
         Some(armed) if cx.worker.runner.is_current() => armed,
         _ => Gate::of_session(cx),
@@ -93,10 +94,15 @@ fn attempt<'a>(
     if let Err(reason) = verdict {
         return stop(cx, Some(row), args, reason);
     }
-    let _permit = match services::has_say(cx, row).then(|| services::admit(cx, row, args)) {
-        Some(None) => return Some(Step::Wait),
-        admitted => admitted,
-    };
+    // A query keeps its permit until it has run.
+    let mut _permit = None;
+    if services::has_say(cx, row) {
+        match services::admit(cx, row, args) {
+            services::Verdict::Run => {}
+            services::Verdict::RunQuery(permit) => _permit = Some(permit),
+            services::Verdict::Wait => return Some(Step::Wait),
+        }
+    }
     let start = cx.out.buffer().len();
     cx.worker.imports = cx.session.imports;
     let is_monitored = monitor::is_on(cx.engine);
@@ -126,7 +132,8 @@ fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -
     result
 }
 
-/// Handles a command that was put back. Returns false if its client waits now.
+/// Handles a command that could not get its locks. Returns true for an immediate retry, and false
+/// if the client must wait.
 #[cold]
 fn may_retry(cx: &mut Context<'_>, retries: &mut u32) -> bool {
     // The command has had no effect: no monitor sees it, and it needs no barrier.
@@ -143,11 +150,13 @@ fn may_retry(cx: &mut Context<'_>, retries: &mut u32) -> bool {
     }
 }
 
-/// Raises the gate's version after a command that has changed what others may do.
+/// Raises the gate's version after a command has changed what other clients may do, so that their
+/// commands are checked again.
 #[cold]
 fn pass_barrier(cx: &mut Context<'_>) {
     cx.worker.needs_barrier = false;
     cx.worker.runner.leave();
+    // The runner has left, so the barrier does not wait for this command itself.
     let version = cx.engine.shards.raise_version();
     if cx.session.wait.is_none() && !cx.worker.must_obey() {
         admit::await_barrier(cx.engine, cx.session, version);
@@ -192,7 +201,7 @@ fn finish(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     }
 }
 
-/// Runs a command that acts on the session or the server. Returns `None` if it was put back.
+/// Runs a command that acts on the session or the server. Returns `None` if it must be retried.
 ///
 /// The row's flags admit a command that uses data beyond named keys. Any other handler admits its
 /// command itself if it needs locks.
@@ -206,17 +215,17 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
         // CLIENT LIST and the ACL log show the command while it runs.
         cx.session.info.last_row.store(row.id + 1, std::sync::atomic::Ordering::Relaxed);
     }
-    let mut locked = match () {
-        () if flags.intersects(Flags::RUNS_SCRIPT | Flags::ADMITS_ITSELF) => {
-            cx.engine.shards.lock_none()
-        }
-        () if flags.contains(Flags::ALL_KEYS) => admit::command(cx, Scope::Exclusive)?,
-        () if flags.contains(Flags::WALKS_SHARDS) => admit::command(cx, Scope::Walk)?,
-        () if flags.contains(Flags::MAY_REPLICATE) => admit::command(cx, Scope::Read(&[]))?,
-        () => {
-            cx.worker.runner.release();
-            cx.engine.shards.lock_none()
-        }
+    let mut locked = if flags.intersects(Flags::RUNS_SCRIPT | Flags::ADMITS_ITSELF) {
+        cx.engine.shards.lock_none()
+    } else if flags.contains(Flags::ALL_KEYS) {
+        admit::command(cx, Scope::Exclusive)?
+    } else if flags.contains(Flags::WALKS_SHARDS) {
+        admit::command(cx, Scope::Walk)?
+    } else if flags.contains(Flags::MAY_REPLICATE) {
+        admit::command(cx, Scope::Read(&[]))?
+    } else {
+        cx.worker.runner.release();
+        cx.engine.shards.lock_none()
     };
     if flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS)
         && !flags.contains(Flags::ADMITS_ITSELF)
@@ -242,7 +251,7 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
     Some(())
 }
 
-/// Admits a data command, runs it and commits it. Returns `None` if it was put back.
+/// Locks, runs and commits a data command. Returns `None` if it must be retried.
 #[inline(always)]
 fn run_data<'a>(
     cx: &mut Context<'_>,
@@ -250,19 +259,26 @@ fn run_data<'a>(
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
 ) -> Option<()> {
-    let (engine, writes) = (cx.engine, row.spec.flags.contains(Flags::WRITE));
-    let mut locked = match handler::goes_beyond(row, keys) {
-        false if row.spec.flags.contains(Flags::COMPANIONS) => admit::with_companions(cx, keys)?,
-        false => admit::command(cx, Scope::of(keys, writes))?,
-        true => admit_beyond_keys(cx, row)?,
+    let engine = cx.engine;
+    let writes = row.spec.flags.contains(Flags::WRITE);
+    let mut locked = if handler::goes_beyond(row, keys) {
+        admit_beyond_keys(cx, row)?
+    } else if row.spec.flags.contains(Flags::COMPANIONS) {
+        admit::with_companions(cx, keys)?
+    } else {
+        admit::command(cx, Scope::of(keys, writes))?
     };
     let mut detached = None;
     if detach::is_long(cx, &locked, row, args, keys) {
-        detach::has_turn(cx, keys, true).then_some(())?;
+        if !detach::has_turn(cx, keys, true) {
+            return None;
+        }
         detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
     } else if cx.session.was_slow {
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
-        detach::has_turn(cx, keys, false).then_some(())?;
+        if !detach::has_turn(cx, keys, false) {
+            return None;
+        }
     }
     let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
     let block = run_for_client(cx, &mut locked, call);
@@ -270,6 +286,7 @@ fn run_data<'a>(
         detach::end(engine, cx.worker, &mut locked, detached);
     }
     commit(engine, cx.worker, &mut locked, cx.session.db);
+    // The locks are still held, so no write can come between the failed attempt and the wait.
     if let Some(block) = block {
         blocking::enqueue(cx, &mut locked, row, *block);
     }
@@ -283,11 +300,15 @@ fn run_data<'a>(
 /// Admits a data command that needs more than its named keys.
 #[cold]
 fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Option<Locked<'static>> {
-    let mut locked = match () {
-        () if row.spec.flags.contains(Flags::WALKS_SHARDS) => admit::command(cx, Scope::Walk),
-        () if row.spec.flags.contains(Flags::ALL_SHARDS) => admit::command(cx, Scope::AllShards),
-        () => admit::command(cx, Scope::Exclusive),
-    }?;
+    let scope = if row.spec.flags.contains(Flags::WALKS_SHARDS) {
+        Scope::Walk
+    } else if row.spec.flags.contains(Flags::ALL_SHARDS) {
+        Scope::AllShards
+    } else {
+        Scope::Exclusive
+    };
+    let mut locked = admit::command(cx, scope)?;
+    // This locks all shards for an exclusive command, and does nothing for the others.
     locked.widen_all();
     Some(locked)
 }
@@ -302,7 +323,7 @@ pub(crate) fn run_for_client(
     let reply_max = reply_max(cx.worker, cx.session);
     let _watched = watch::may_take_long(call.row).then(|| watch::for_client(cx));
     let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
-    let result = handler::run_data(cx.engine, (cx.worker, cx.session), locked, call, reply);
+    let result = handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply);
     if !cx.worker.work.blobs.is_empty() {
         for (at, blob) in cx.worker.work.blobs.drain(..) {
             cx.out.splice(at, blob);
@@ -315,10 +336,12 @@ pub(crate) fn run_for_client(
     })
 }
 
-/// Deletes the expired keys that SCAN has met. Busy ones are left to active expiry.
+/// Deletes the expired keys that SCAN has found. Keys in use are left to active expiry.
 #[cold]
 fn delete_seen_expired(cx: &mut Context<'_>) {
-    let (engine, worker, db) = (cx.engine, &mut **cx.worker, cx.session.db);
+    let engine = cx.engine;
+    let worker = &mut **cx.worker;
+    let db = cx.session.db;
     for name in std::mem::take(&mut worker.work.seen_expired) {
         let key = Key::new(&name);
         if let Ok(mut locked) = admit::try_lock(engine, worker, Scope::Read(&[key])) {

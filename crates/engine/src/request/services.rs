@@ -26,9 +26,10 @@ use crate::worker::{Caller, Worker};
 
 /// The sleep of a background thread that has found no work.
 const IDLE: Duration = Duration::from_millis(10);
-/// A wait for exclusive mode that is longer means that a slow command has held the clients up.
+/// Wait for exclusive mode, in milliseconds, from which a slow command is assumed to have delayed
+/// the clients.
 const PROMPT_MS: i64 = 100;
-/// Most background threads. More would wait for each other at an index's lock.
+/// Maximum number of background threads. More would contend for an index's lock.
 const THREADS_MAX: usize = 8;
 
 /// Whether [`admit`] must see this command.
@@ -37,14 +38,22 @@ pub(crate) fn has_say(cx: &Context<'_>, row: &Row) -> bool {
     row.spec.flags.contains(Flags::QUERY) || cx.engine.services.is_behind.load(Relaxed)
 }
 
-/// Lets a command go on, a query with its permit. Returns `None` if its client waits now.
+/// The decision of the services about a command.
+pub(crate) enum Verdict {
+    /// The command may run.
+    Run,
+    /// The query may run while it holds this permit.
+    RunQuery(Permit<'static>),
+    /// The client waits until its waker is called.
+    Wait,
+}
+
+/// Applies back-pressure: a query waits while too many are running, and a write waits while a
+/// service lags.
 #[cold]
-pub(crate) fn admit(
-    cx: &mut Context<'_>,
-    row: &Row,
-    args: &[&[u8]],
-) -> Option<Option<Permit<'static>>> {
-    let (services, flags) = (&cx.engine.services, row.spec.flags);
+pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict {
+    let services = &cx.engine.services;
+    let flags = row.spec.flags;
     let waker = || admit::waker(cx.engine, cx.session);
     let has_followed = |row: &Row, args: &[&[u8]]| {
         let is_followed = |key: &Key<'_>| services.all().iter().any(|it| it.follows(key.name));
@@ -59,29 +68,32 @@ pub(crate) fn admit(
         _ => has_followed(row, args),
     };
     if cx.worker.must_obey() {
-        return Some(None);
+        return Verdict::Run;
     } else if flags.contains(Flags::QUERY) {
         start_threads(cx.engine);
         if let Some(permit) = services.permit(|it| it.is_ready(&row.spec, args), waker) {
-            return Some(Some(permit));
+            return Verdict::RunQuery(permit);
         }
     } else if !adds_work() || !services.hold_writer(waker) {
-        return Some(None);
+        return Verdict::Run;
     }
     // A ticket would hold others back meanwhile.
     admit::end_wait(cx);
     cx.session.wait = Some(Wait::Turn);
-    None
+    Verdict::Wait
 }
 
 /// Starts the background threads if a service needs them. Call it a few times a second.
 pub fn start_threads(engine: &'static Engine) {
-    let (services, count) = (&engine.services, engine.mailboxes.len().min(THREADS_MAX));
-    if services.threads.load(Relaxed) != 0
-        || engine.loading.is_on()
-        || !(services.owes_definitions.load(Relaxed) || services.all().iter().any(|it| it.is_on()))
-        || services.threads.compare_exchange(0, count, SeqCst, SeqCst).is_err()
-    {
+    let services = &engine.services;
+    let count = engine.mailboxes.len().min(THREADS_MAX);
+    if services.threads.load(Relaxed) != 0 || engine.loading.is_on() {
+        return;
+    }
+    let has_work = services.owes_definitions.load(Relaxed)
+        || services.all().iter().any(|service| service.is_on());
+    // Several threads may get here. Only the one that sets the count starts the threads.
+    if !has_work || services.threads.compare_exchange(0, count, SeqCst, SeqCst).is_err() {
         return;
     }
     for _ in 0..count {
@@ -93,12 +105,14 @@ pub fn start_threads(engine: &'static Engine) {
 
 fn work(engine: &'static Engine) {
     let services = &engine.services;
-    let (mut woken_ns, mut worker) = (0, Worker::new(engine, 0, LazyFree::inline(), 0));
+    let mut woken_ns = 0;
+    let mut worker = Worker::new(engine, 0, LazyFree::inline(), 0);
     while !engine.is_stopping() {
         let budget = Budget::begin(engine.command_budget(&worker.runtime.settings));
         let working = Working::begin();
         let work = services.all().iter().map(|service| service.work(&engine.shards)).max();
-        drop((working, budget));
+        drop(working);
+        drop(budget);
         let is_behind = services.all().iter().any(|service| service.is_behind());
         let was_behind = services.is_behind.swap(is_behind, SeqCst);
         let now_ns = engine.host.ticks_ns();
@@ -117,8 +131,8 @@ fn work(engine: &'static Engine) {
     end_thread(engine);
 }
 
-/// Makes the writes that no client asks for, under the rules for expired keys: deletes definitions
-/// that have expired, and logs all others if a replica needs them.
+/// Deletes the services' expired definitions, and logs the remaining definitions if a replica needs
+/// them. Writes only while expired keys may be deleted.
 fn maintain(engine: &'static Engine, worker: &mut Worker) {
     let services = &engine.services;
     let is_primary = || !engine.primary_link.is_on() && !engine.loading.is_on();
@@ -134,6 +148,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
         && let Some(mut locked) = admit::blocking(engine, worker, Scope::Exclusive, may_run)
     {
         locked.widen_all();
+        debug_assert!(locked.holds_all(), "`expire` and `as_commands` need all shards");
         worker.work.writes = true;
         let owes_definitions = services.owes_definitions.swap(false, SeqCst);
         // After a long wait, the queries that have waited too go first. They may end the idle time.

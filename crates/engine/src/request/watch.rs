@@ -18,11 +18,12 @@ use crate::state::registry::Row;
 
 const GRACE_NS: u64 = 1_000_000_000;
 
-/// Most bytes of an unwatched pattern, from its first wildcard on.
+/// Maximum length of a glob pattern whose matching cannot be interrupted, in bytes from its first
+/// wildcard.
 const PATTERN_BYTES_MAX: usize = 512;
 
-/// Bounds a glob pattern that is matched where no watch can stop it, as in a commit. A match can
-/// cost the product of the two lengths.
+/// Limits the length of a glob pattern whose matching cannot be interrupted, as in a commit. A
+/// match can cost the pattern's length times the text's.
 pub(crate) fn bounded_pattern(pattern: &[u8]) -> Result<&[u8]> {
     let start = &pattern[..pattern.len().saturating_sub(PATTERN_BYTES_MAX)];
     if start.iter().any(|byte| b"*?[".contains(byte)) {
@@ -31,13 +32,14 @@ pub(crate) fn bounded_pattern(pattern: &[u8]) -> Result<&[u8]> {
     Ok(pattern)
 }
 
-/// Whether a command needs a watch. The others do little work for each byte of their request.
+/// Whether a command must be interruptible. Other commands do little work per request byte.
 #[inline]
 pub(crate) fn may_take_long(row: &Row) -> bool {
     row.spec.extent != Extent::Few
 }
 
-/// Watches the client's next command. Nothing stops a command of the primary or of a file.
+/// Makes the client's next command interruptible. Commands from the primary or a file are never
+/// interrupted.
 pub(crate) fn for_client(cx: &mut Context<'_>) -> Option<Watched> {
     if cx.worker.must_obey() {
         return None;

@@ -35,9 +35,10 @@ impl Commands for Registry {
             return Categories::ADMIN | Categories::DANGEROUS | Categories::SLOW;
         }
         // A container itself does nothing: its subcommands have the categories.
-        match row.subcommands.is_empty() {
-            true => row.spec.categories(),
-            false => row.spec.extra | Categories::SLOW,
+        if row.subcommands.is_empty() {
+            row.spec.categories()
+        } else {
+            row.spec.extra | Categories::SLOW
         }
     }
 
@@ -47,17 +48,18 @@ impl Commands for Registry {
     }
 }
 
-/// Whether ACL rules treat this container's subcommands as first arguments.
+/// Whether ACL rules treat this container as one command, with its subcommands as plain first
+/// arguments.
 pub(crate) fn is_one_command(row: &Row) -> bool {
     row.spec.flags.contains(Flags::ONE_COMMAND)
 }
 
-/// Whether a row is invisible to ACL rules.
+/// Whether a command table entry is invisible to ACL rules.
 pub(crate) fn is_inner(registry: &Registry, row: &Row) -> bool {
     row.parent.is_some_and(|parent| is_one_command(registry.row(parent)))
 }
 
-/// The row that represents `row` in ACL rules.
+/// The command table entry that represents `row` in ACL rules.
 pub(crate) fn outer<'a>(registry: &'a Registry, row: &'a Row) -> &'a Row {
     match row.parent {
         Some(parent) if is_inner(registry, row) => registry.row(parent),

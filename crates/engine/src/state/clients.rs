@@ -114,7 +114,7 @@ pub struct ClientInfo {
     pub subscriptions: [AtomicU32; 3],
     /// ID of the client that receives invalidations; 0 for no redirection, -1 if tracking is off.
     pub redirect: AtomicI64,
-    /// Row id of the last command, plus one.
+    /// The last command's index in the command table, plus one.
     pub last_row: AtomicU16,
     /// Bytes in the query buffer.
     pub query_bytes: AtomicU64,
@@ -270,7 +270,7 @@ impl ClientInfo {
         self.names.lock().user.clone().unwrap_or_else(|| (*b"default").into())
     }
 
-    /// Changes the client's names. Only the owner calls it.
+    /// Changes the client's names. Only the client's event loop calls this.
     pub fn change_names(&self, change: impl FnOnce(&mut Names)) {
         let mut names = self.names.lock();
         change(&mut names);
@@ -284,12 +284,12 @@ impl ClientInfo {
         waiting.as_ref().is_some_and(|waiter| waiter.claim())
     }
 
-    /// Sets the client's waiter. Only the owner calls it.
+    /// Sets the client's waiter. Only the client's event loop calls this.
     pub(crate) fn set_waiting(&self, waiter: Option<Arc<Waiter>>) {
         *self.waiting.lock() = waiter;
     }
 
-    /// Sets or clears flag bits. Only the owner calls it.
+    /// Sets or clears flag bits. Only the client's event loop calls this.
     pub fn set_flag(&self, bits: u32, on: bool) {
         if on {
             self.flags.fetch_or(bits, Ordering::Relaxed);

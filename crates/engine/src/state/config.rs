@@ -68,9 +68,10 @@ impl RuntimeConfig {
                 hll_sparse_max_bytes: count(encodings.hll_sparse_bytes),
                 modules: settings.modules,
             },
-            databases: match settings.cluster.enabled {
-                true => settings.cluster.databases,
-                false => settings.databases,
+            databases: if settings.cluster.enabled {
+                settings.cluster.databases
+            } else {
+                settings.databases
             }
             .min(u32::from(DbIndex::MAX)) as DbIndex,
             string_max: count(settings.proto_max_bulk_len),

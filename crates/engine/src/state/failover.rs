@@ -52,7 +52,7 @@ impl Failover {
         self.on.load(Ordering::Acquire)
     }
 
-    /// Whether the new primary is to be asked to take over.
+    /// Whether the failover has reached the stage that asks the new primary to take over.
     pub fn is_in_progress(&self) -> bool {
         *self.lock() == Some(Stage::InProgress)
     }

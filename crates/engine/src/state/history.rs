@@ -24,26 +24,28 @@ pub struct History {
 
 #[derive(Debug)]
 pub(crate) struct Descent {
-    /// The lineage as it was last brought up to date.
+    /// The data set's replication IDs and offsets, as of their last update.
     pub(crate) lineage: Lineage,
-    /// The server's count of changes at that time. It matters only while the log is off.
+    /// The server's change counter at the last update of `lineage`. It matters only while the
+    /// replication log is off.
     pub(crate) changes: u64,
-    /// Set while the server has been a primary since its start.
+    /// Set while the server has been a primary since startup.
     pub(crate) start: Option<Start>,
 }
 
-/// The start of a primary, which may have lost writes.
+/// The state of a primary at startup, when it may have lost writes.
 #[derive(Debug)]
 pub(crate) struct Start {
-    /// The lineage of the data that it has loaded.
+    /// The replication IDs and offsets of the data loaded at startup.
     pub(crate) loaded: Lineage,
     /// The end of the load, in steady milliseconds.
     pub(crate) at_ms: i64,
-    /// The highest offset of that data, or of a replica that was found not to be ahead.
+    /// The highest replication offset of the loaded data, or of any replica that was found not to
+    /// be ahead.
     pub(crate) cleared_offset: u64,
 }
 
-/// A file with data that was replaced.
+/// A file with the data that a full synchronization has replaced.
 #[derive(Debug, Clone)]
 pub(crate) struct SetAside {
     pub(crate) file: String,

@@ -8,14 +8,18 @@ use smallvec::SmallVec;
 /// The counts of one shard, or their sum over all shards.
 #[derive(Debug, Default, Clone)]
 pub struct KeyCounts {
-    /// A shard was busy, so its last counts stand in.
+    /// A shard was busy, so its last known counts are used.
     pub is_stale: bool,
     /// The databases that have keys, in ascending order.
     pub dbs: SmallVec<[DbCounts; 1]>,
-    /// Number of tracked keys, and of registrations on them.
-    pub tracked: (usize, usize),
-    /// Number of keys with blocked clients, and of those whose deletion also unblocks.
-    pub awaited: (usize, usize),
+    /// Number of keys that clients track.
+    pub tracked_keys: usize,
+    /// Number of registrations on the tracked keys.
+    pub tracked_items: usize,
+    /// Number of keys with blocked clients.
+    pub awaited_keys: usize,
+    /// Number of keys whose deletion unblocks a client.
+    pub awaited_deletions: usize,
     /// Bytes of the hash tables.
     pub table_bytes: usize,
     /// Free bytes in the arenas.
@@ -44,9 +48,11 @@ pub struct DbCounts {
 impl KeyCounts {
     /// Counts a locked shard. `now_ms` is Unix time. O(databases + awaited keys).
     pub(crate) fn of(shard: &Shard, hidden: Option<&SlotSet>, now_ms: i64) -> Self {
-        let mut counts = Self { tracked: shard.tracked(), ..Self::default() };
+        let (tracked_keys, tracked_items) = shard.tracked();
+        let mut counts = Self { tracked_keys, tracked_items, ..Self::default() };
         if shard.has_waiters() {
-            counts.awaited = (shard.awaited_keys(), shard.keys_missed());
+            counts.awaited_keys = shard.awaited_keys();
+            counts.awaited_deletions = shard.keys_missed();
         }
         for (index, db) in shard.dbs() {
             counts.table_bytes += db.table().heap_bytes();
@@ -81,8 +87,10 @@ impl KeyCounts {
 
     /// Adds another shard's counts.
     pub(crate) fn add(&mut self, other: &Self) {
-        self.tracked = (self.tracked.0 + other.tracked.0, self.tracked.1 + other.tracked.1);
-        self.awaited = (self.awaited.0 + other.awaited.0, self.awaited.1 + other.awaited.1);
+        self.tracked_keys += other.tracked_keys;
+        self.tracked_items += other.tracked_items;
+        self.awaited_keys += other.awaited_keys;
+        self.awaited_deletions += other.awaited_deletions;
         self.table_bytes += other.table_bytes;
         self.arena_free += other.arena_free;
         self.hidden += other.hidden;
@@ -109,11 +117,17 @@ impl KeyCounts {
 
 /// The sum and the number of a few TTLs, for the average.
 fn sample_ttls(db: &Db, now_ms: i64) -> Option<(i64, i64)> {
-    let segment = (db.expires() > 0).then(|| db.table().due_segment(0, u64::MAX))??;
+    if db.expires() == 0 {
+        return None;
+    }
+    let segment = db.table().due_segment(0, u64::MAX)?;
     let values = db.table().segment_values(segment);
     let expiries = values.filter_map(|value| db.entry_of(value).expiry).take(4);
-    let add = |(sum, count): (i64, i64), at: i64| {
-        (sum.saturating_add(at.saturating_sub(now_ms).max(0)), count + 1)
-    };
-    Some(expiries.fold((0, 0), add))
+    let mut sum_ms: i64 = 0;
+    let mut count = 0;
+    for expiry in expiries {
+        sum_ms = sum_ms.saturating_add(expiry.saturating_sub(now_ms).max(0));
+        count += 1;
+    }
+    Some((sum_ms, count))
 }

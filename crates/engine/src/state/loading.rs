@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_shown_while_it_lasts() {
+    fn progress_is_shown_only_during_a_load() {
         let loading = Loading::default();
         assert_eq!(loading.progress(), None);
         let under_way = loading.begin(100, 1000);

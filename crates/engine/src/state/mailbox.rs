@@ -34,7 +34,7 @@ pub enum Message {
         /// The log offset after the command's effects; 0 if it had none.
         written_to: u64,
     },
-    /// A client's ticket was woken.
+    /// A client that waits in the admission queue may retry its command.
     Resume {
         /// ID of the client.
         client: u64,
@@ -85,7 +85,7 @@ impl Message {
     }
 }
 
-/// Output for a client that is no reply to one of its commands.
+/// Output for a client that is not a reply to one of its commands.
 #[derive(Debug, Clone)]
 pub enum Push {
     /// A published message, encoded for RESP2.
@@ -123,7 +123,7 @@ pub enum Form {
 pub struct Snapshot {
     /// The file or stream.
     pub form: Form,
-    /// The replication offset at the snapshot's cut.
+    /// The replication offset that the snapshot represents.
     pub offset: u64,
     /// The replication ID.
     pub history: String,
@@ -147,7 +147,7 @@ pub struct Mailbox {
 struct Queue {
     messages: Vec<Message>,
     pushes: Pushes,
-    /// Older pushes for clients whose connections are away on other threads.
+    /// Older pushes for clients whose connections are currently on other threads.
     kept: Vec<(u64, Push)>,
     /// The loop waits for events, or is about to, and has not been woken.
     asleep: bool,
@@ -186,6 +186,7 @@ impl Mailbox {
 
     /// Enqueues a push for clients of this loop. Their IDs ascend.
     pub(crate) fn push(&self, clients: Vec<u64>, push: Push) {
+        debug_assert!(clients.is_sorted(), "`take_out` searches the IDs");
         self.add(|queue| queue.pushes.push((clients, push)));
     }
 
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_sleeping_loop_is_woken_and_once() {
+    fn only_a_sleeping_loop_is_woken_and_only_once() {
         let wakes = Arc::new(AtomicUsize::new(0));
         let mailbox = Mailbox::new(Box::new(Count(Arc::clone(&wakes))));
         mailbox.send(Message::Wake);

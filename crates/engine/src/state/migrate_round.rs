@@ -85,6 +85,23 @@ impl Broken {
     }
 }
 
+/// The target's error reply for one key, with its text.
+#[derive(Debug)]
+pub enum TargetError {
+    /// The target cannot read the payload's format. It may read another one.
+    Format(String),
+    /// The target refuses the key for any other reason.
+    Other(String),
+}
+
+impl TargetError {
+    /// Parses an error reply as it arrives from the target.
+    pub fn parse(text: String) -> Self {
+        // The protocol has no error code for this: other servers reply with a plain ERR.
+        if text.contains("payload version") { Self::Format(text) } else { Self::Other(text) }
+    }
+}
+
 /// A serialized value to restore on the target.
 #[derive(Debug)]
 pub struct Put {
@@ -138,7 +155,7 @@ pub struct Round {
     /// The target's error for AUTH or SELECT.
     pub refused: Option<String>,
     /// The replies so far. Errors lack the leading `-`.
-    pub answers: Vec<Result<(), String>>,
+    pub answers: Vec<Result<(), TargetError>>,
     /// The step at which the connection failed.
     pub broken: Option<Broken>,
     pub(crate) migration: Migration,
@@ -171,7 +188,8 @@ impl Round {
 
     /// The encoded AUTH and SELECT commands, and their number.
     pub fn greeting(&self, select: bool) -> (Vec<u8>, usize) {
-        let (mut out, mut count) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut count = 0;
         if let Some(who) = &self.target.login {
             match &who.user {
                 Some(user) => write_command(&mut out, &[b"AUTH", user, &who.password]),
@@ -190,7 +208,9 @@ impl Round {
     pub fn commands(&self) -> Vec<u8> {
         let bytes = self.items.iter().filter_map(|item| item.put.as_ref());
         let mut out = Vec::with_capacity(bytes.map(|put| put.payload.len() + 128).sum());
-        self.items.iter().for_each(|item| item.write(&mut out));
+        for item in &self.items {
+            item.write(&mut out);
+        }
         out
     }
 }

@@ -10,14 +10,15 @@ use ochre_os::sync::{Mutex, MutexGuard};
 /// Maximum concurrent MIGRATE commands, which bounds their total payload memory.
 pub const AT_ONCE: usize = 64;
 
-/// Longest time for which writers wait for a move, in milliseconds.
+/// Maximum time that writes wait for a migration, in milliseconds.
 const HOLD_MS: i64 = 5000;
 
-/// The held keys and slots.
+/// The keys and slots whose writes are paused by migrations.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     pub(crate) slots: SlotSet,
-    /// Held slots that another node may own already. Reads wait too: they could be stale.
+    /// Migrating slots that another node may already own. Reads wait as well as writes, because
+    /// they could be stale.
     pub(crate) granted: SlotSet,
     pub(crate) keys: BTreeMap<Box<[u8]>, HeldKey>,
 }
@@ -25,22 +26,22 @@ pub(crate) struct Held {
 /// A key that is being moved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HeldKey {
-    /// Number of migrations that hold the key.
+    /// Number of migrations that pause writes to the key.
     pub(crate) count: usize,
-    /// End of the hold, in steady milliseconds.
+    /// End of the key's write pause, in steady milliseconds.
     pub(crate) until_ms: i64,
 }
 
-/// The write holds of all migrations in progress.
+/// The write pauses of all migrations in progress.
 #[derive(Debug, Default)]
 pub struct Migrations {
     pub(crate) under_way: AtomicUsize,
-    /// Number of migrations that hold keys or slots.
+    /// Number of migrations that pause writes to keys or slots.
     pub(crate) holding: AtomicUsize,
     pub(crate) held: Mutex<Held>,
 }
 
-/// The keys held by one migration. The hold must be released with [`Migrations::end`].
+/// The keys whose writes one migration has paused. They must be released with [`Migrations::end`].
 #[derive(Debug)]
 pub(crate) struct Hold(Vec<Box<[u8]>>);
 
@@ -49,18 +50,18 @@ impl Migrations {
         self.held.lock()
     }
 
-    /// Whether any key or slot is held.
+    /// Whether a migration pauses writes to any key or slot.
     #[inline]
     pub fn hold_any(&self) -> bool {
         self.holding.load(Ordering::Acquire) > 0
     }
 
-    /// Whether a hand-over holds any slot.
+    /// Whether a migration pauses writes to any slot.
     pub(crate) fn hold_slots(&self) -> bool {
         !self.held().slots.is_empty()
     }
 
-    /// Holds keys; `None` when too many moves are in progress.
+    /// Pauses writes to these keys. Returns `None` if too many migrations are in progress.
     pub(crate) fn begin(&self, names: Vec<Box<[u8]>>, now_ms: i64) -> Option<Hold> {
         if self.under_way.fetch_add(1, Ordering::AcqRel) >= AT_ONCE {
             self.under_way.fetch_sub(1, Ordering::AcqRel);

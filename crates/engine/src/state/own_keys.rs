@@ -25,7 +25,7 @@ pub struct OwnKeys {
 }
 
 impl OwnKeys {
-    /// Records those of a write's keys that have a TTL, in any database. Their locks are held.
+    /// Records each written key that has a TTL, in any database. The keys' shards are locked.
     #[cold]
     pub(crate) fn remember(&mut self, role_version: u64, locked: &Locked<'_>, keys: &[Key<'_>]) {
         for key in keys {
@@ -77,11 +77,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_looked_at_in_a_circle_and_forgotten_with_the_role() {
+    fn names_are_checked_in_turn_and_dropped_at_a_role_change() {
         let mut own = OwnKeys::default();
         let names: Vec<String> = (0..STEP * 2).map(|n| format!("k{n:03}")).collect();
-        names.into_iter().for_each(|name| own.insert(1, (0, name.into_bytes())));
-        let (first, second) = (own.next_step(), own.next_step());
+        for name in names {
+            own.insert(1, (0, name.into_bytes()));
+        }
+        let first = own.next_step();
+        let second = own.next_step();
         assert_eq!((first.len(), second.len()), (STEP, STEP));
         assert!(first.last() < second.first());
         assert!(own.next_step().is_empty());

@@ -14,15 +14,15 @@ use ochre_os::sync::Mutex;
 /// The recorded past of one server.
 #[derive(Debug, Default)]
 pub struct Past {
-    /// The samples.
+    /// The samples of the last two days.
     pub recorder: Mutex<Recorder>,
     /// The event list.
     pub events: Mutex<Events>,
     /// The mass deletions.
     pub deletions: Mutex<Deletions>,
-    /// The Unix second until which a small DEL may be the rest of a mass deletion.
+    /// The Unix second until which a small DEL may count as the continuation of a mass deletion.
     pub(crate) rest_until_s: AtomicI64,
-    /// The readings of a second ago. The next sample and its events are the difference to them.
+    /// The counters and state of a second ago: the baseline for the next sample and its events.
     pub(crate) last: Mutex<Option<(Totals, Situation)>>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Totals {
     pub(crate) busy_us: Vec<u64>,
 }
 
-/// The states whose changes are events.
+/// The parts of the server's state whose changes are recorded as events.
 #[derive(Debug, Default)]
 pub(crate) struct Situation {
     /// The primary's address, on a replica.
@@ -47,8 +47,10 @@ pub(crate) struct Situation {
     pub(crate) saves: u64,
     pub(crate) rewrites: u64,
     pub(crate) backup_s: i64,
-    /// Whether the last snapshot, AOF rewrite, AOF write and backup have failed.
-    pub(crate) failures: [bool; 4],
+    pub(crate) save_failed: bool,
+    pub(crate) rewrite_failed: bool,
+    pub(crate) aof_failed: bool,
+    pub(crate) backup_failed: bool,
     pub(crate) is_cluster_down: bool,
     /// The number of this node's slots.
     pub(crate) slots: usize,

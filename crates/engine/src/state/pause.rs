@@ -19,7 +19,7 @@ pub enum Pause {
 /// The bits of CLIENT PAUSE.
 const BY_CLIENT: u32 = Pause::Write as u32 | Pause::All as u32;
 
-/// An operation that holds writes until it ends.
+/// An operation that pauses writes until it ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Holder {
     Failover = 4,
@@ -27,12 +27,12 @@ pub(crate) enum Holder {
     ClusterFailover = 16,
 }
 
-/// All pauses and holds of a server.
+/// All pauses of a server: by CLIENT PAUSE, a failover or a shutdown.
 #[derive(Debug, Default)]
 pub struct Pauses {
     bits: AtomicU32,
     until_ms: AtomicI64,
-    /// The end of the hold of a cluster failover, in steady milliseconds.
+    /// End of a cluster failover's write pause, in steady milliseconds.
     pub(crate) held_until_ms: AtomicI64,
 }
 
@@ -51,21 +51,23 @@ impl Pauses {
         }
     }
 
-    /// Whether a failover or shutdown holds writes.
+    /// Whether a failover or shutdown has paused writes.
     pub fn holds_writes(&self) -> bool {
         self.bits.load(Ordering::Acquire) & !BY_CLIENT != 0
     }
 
-    /// The reason for the pause in INFO, and its end in steady milliseconds; 0 if that is open.
+    /// The pause's reason as INFO shows it, and its end in steady milliseconds; 0 without a
+    /// deadline.
     pub(crate) fn reason(&self) -> (&'static str, i64) {
         let holds = |holder: Holder| self.bits.load(Ordering::Acquire) & holder as u32 != 0;
-        match () {
-            () if holds(Holder::Shutdown) => ("shutdown_in_progress", 0),
-            () if holds(Holder::Failover) => ("failover_in_progress", 0),
-            () if holds(Holder::ClusterFailover) => {
-                ("failover_in_progress", self.held_until_ms.load(Ordering::Relaxed))
-            }
-            () => ("client_pause", self.until_ms()),
+        if holds(Holder::Shutdown) {
+            ("shutdown_in_progress", 0)
+        } else if holds(Holder::Failover) {
+            ("failover_in_progress", 0)
+        } else if holds(Holder::ClusterFailover) {
+            ("failover_in_progress", self.held_until_ms.load(Ordering::Relaxed))
+        } else {
+            ("client_pause", self.until_ms())
         }
     }
 
@@ -82,9 +84,10 @@ impl Pauses {
     }
 
     pub(crate) fn hold_writes(&self, holder: Holder, on: bool) {
-        match on {
-            true => self.bits.fetch_or(holder as u32, Ordering::AcqRel),
-            false => self.bits.fetch_and(!(holder as u32), Ordering::AcqRel),
+        if on {
+            self.bits.fetch_or(holder as u32, Ordering::AcqRel)
+        } else {
+            self.bits.fetch_and(!(holder as u32), Ordering::AcqRel)
         };
     }
 }
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hold_outlasts_client_pause_and_other_holds() {
+    fn ending_one_pause_leaves_other_write_pauses_in_force() {
         let pauses = Pauses::default();
         pauses.hold_writes(Holder::Failover, true);
         pauses.set(Pause::All, 10);

@@ -6,13 +6,13 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_observe::prefixes::Group;
 use ochre_os::sync::Mutex;
 
-/// A walk that a background thread advances.
+/// A background scan of a database's keys, for MEMORY PREFIXES.
 #[derive(Debug)]
 pub struct PrefixWalk {
     pub(crate) db: DbIndex,
-    /// Number of keys when the walk began.
+    /// Number of keys when the scan began.
     pub(crate) keys: usize,
-    /// A newer walk has replaced this one.
+    /// A newer scan has replaced this one.
     pub(crate) is_cancelled: AtomicBool,
     /// The result so far.
     pub(crate) usage: Mutex<Usage>,
@@ -23,7 +23,7 @@ pub struct PrefixWalk {
 pub struct Usage {
     /// Number of keys that were visited.
     pub visited: u64,
-    /// The end of the walk, in steady milliseconds; `None` while the groups are estimates.
+    /// End of the scan, in steady milliseconds; `None` while the groups are estimates.
     pub ended_ms: Option<i64>,
     /// The largest groups, in descending order.
     pub groups: Vec<Group>,

@@ -71,12 +71,14 @@ pub enum Freshness {
     At(i64),
 }
 
-/// The way in which a cluster node changes its shard. Its data is then of no use to its primary.
+/// The way in which a node moves to another cluster shard. Its data is unrelated to that of its new
+/// primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Relocation {
     /// The node stays in its shard.
     None,
-    /// Other nodes have the data: those of the old shard, or the target of a slot move.
+    /// The node leaves its cluster shard. The old shard, or the target of a slot migration, still
+    /// has the data.
     Leaving,
     /// A primary has lost its slots without moving them. It may have the only copy of the data.
     Displaced,
@@ -99,7 +101,8 @@ pub struct LinkView {
     pub freshness: Freshness,
     /// The primary has said that this replica is ahead, and waits for a failover.
     pub holds_out: bool,
-    /// Data that is [`Freshness::Unrelated`] needs no copy, because others have it or it was dropped.
+    /// The [`Freshness::Unrelated`] data needs no safety copy, because other nodes have it or it
+    /// was dropped.
     pub has_left_data: bool,
 }
 
@@ -109,11 +112,14 @@ pub struct LinkView {
 /// acknowledges no later offset, ranks last in failovers, and saves no offset in its snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Divergence {
-    /// The replication offset before that write.
+    /// The replication offset before the write that failed.
     pub offset: u64,
     /// The command and its error.
     pub reason: String,
 }
+
+/// The right to apply a batch of the primary's stream. A promotion waits for it.
+pub type BatchLock<'a> = MutexGuard<'a, ()>;
 
 /// The configured primary and the state of the link.
 #[derive(Debug, Default)]
@@ -151,7 +157,7 @@ impl PrimaryLink {
         self.follows.load(Ordering::Acquire)
     }
 
-    /// Whether the primary's stream is being followed.
+    /// Whether this replica is connected and applies the primary's stream.
     #[inline]
     pub fn is_linked(&self) -> bool {
         self.linked.load(Ordering::Acquire)
@@ -219,7 +225,7 @@ impl PrimaryLink {
     }
 
     /// Takes the lock for applying a batch; `None` if `version` is outdated.
-    pub fn begin_batch(&self, version: u64) -> Option<MutexGuard<'_, ()>> {
+    pub fn begin_batch(&self, version: u64) -> Option<BatchLock<'_>> {
         let batch = self.applying.lock();
         (self.version() == version).then_some(batch)
     }
@@ -232,7 +238,11 @@ impl PrimaryLink {
     /// Records a write that could not be applied. Returns true for the first one.
     pub(crate) fn diverge(&self, divergence: Divergence) -> bool {
         let mut current = self.divergence.lock();
-        current.is_none() && current.replace(divergence).is_none()
+        if current.is_some() {
+            return false;
+        }
+        *current = Some(divergence);
+        true
     }
 
     /// Forgets the divergence, because the data is replaced or has become the primary's.
@@ -242,9 +252,10 @@ impl PrimaryLink {
 
     /// Stalls or resumes the link.
     pub(crate) fn halt(&self, on: bool) {
-        match on {
-            true => self.halts.fetch_add(1, Ordering::AcqRel),
-            false => self.halts.fetch_sub(1, Ordering::AcqRel),
+        if on {
+            self.halts.fetch_add(1, Ordering::AcqRel)
+        } else {
+            self.halts.fetch_sub(1, Ordering::AcqRel)
         };
     }
 
@@ -282,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_done_for_an_older_primary_is_void() {
+    fn updates_for_an_earlier_primary_are_ignored() {
         let primary_link = PrimaryLink::default();
         assert!(!primary_link.is_on() && primary_link.primary().is_none());
         primary_link.follow(Primary { host: "a".into(), port: 1 });

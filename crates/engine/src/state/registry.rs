@@ -32,22 +32,23 @@ pub struct Row {
     pub spec: CommandSpec,
     /// The way the command is executed.
     pub run: Run,
-    /// The row's index in the table.
+    /// The command's index in the command table.
     pub id: RowId,
     /// The full command name, such as `get` or `config|set`.
     pub full_name: String,
-    /// The row ids of the subcommands.
+    /// The command table indices of the subcommands.
     pub subcommands: Vec<RowId>,
-    /// The row id of the container.
+    /// The command table index of the container command, for a subcommand.
     pub parent: Option<RowId>,
-    /// The row under which calls are counted. Redis and Valkey count all DEBUG subcommands as one.
+    /// The command under which calls are counted. Redis and Valkey count all DEBUG subcommands as
+    /// one.
     pub counts_as: RowId,
     /// The first argument is the only key, so the lock set is one shard.
     pub one_key: bool,
     /// `rename-command` has changed the name that clients use.
     pub is_renamed: bool,
-    /// A data command that has no subcommands and is not protected. With the right arity it skips
-    /// the gate's rules on form.
+    /// A data command that has no subcommands and is not protected. With the right arity, it skips
+    /// the gate's syntax checks.
     pub is_plain: bool,
 }
 
@@ -56,6 +57,26 @@ impl std::fmt::Debug for Row {
         f.debug_tuple("Row").field(&self.full_name).finish()
     }
 }
+
+/// An invalid `rename-command` directive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RenameError {
+    /// No command has the old name.
+    NoSuchCommand,
+    /// Another command has the new name.
+    NameInUse,
+}
+
+impl std::fmt::Display for RenameError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::NoSuchCommand => "No such command in rename-command",
+            Self::NameInUse => "Target command name already exists",
+        })
+    }
+}
+
+impl std::error::Error for RenameError {}
 
 /// The command table.
 #[derive(Debug)]
@@ -88,6 +109,8 @@ fn fold(name: &[u8]) -> (u64, u64) {
 #[inline]
 fn upper_mask(words: u128) -> u128 {
     const ONES: u128 = 0x0101_0101_0101_0101_0101_0101_0101_0101;
+    // Adding to seven bits never carries into the next byte. Bit 7 of each sum then says
+    // whether the byte is above `Z`, or at least `A`.
     let heptets = words & (ONES * 0x7F);
     let above_z = heptets + ONES * (0x7F - b'Z' as u128);
     let from_a = heptets + ONES * (0x80 - b'A' as u128);
@@ -180,6 +203,7 @@ impl Registry {
     fn index(&mut self) {
         let tops: Vec<RowId> =
             self.rows.iter().filter(|row| row.parent.is_none()).map(|row| row.id).collect();
+        // At most a quarter of the slots is used, so every probe soon meets a free one.
         self.slots = vec![(0, 0, FREE); (tops.len() * 4).next_power_of_two()];
         for id in tops {
             let name = self.rows[usize::from(id)].spec.name.as_bytes();
@@ -217,8 +241,8 @@ impl Registry {
         }
     }
 
-    /// Finds the row for `args`. For a container this is the subcommand's row, or its own if the
-    /// subcommand is unknown.
+    /// Finds the command table entry for `args`. For a container command, returns the subcommand's
+    /// entry if the subcommand is known.
     #[inline]
     pub fn resolve(&self, args: &[&[u8]]) -> Option<&Row> {
         let row = self.find(args.first()?)?;
@@ -229,11 +253,12 @@ impl Registry {
     }
 
     /// Renames a command, or disables it if `new` is empty.
-    pub fn rename(&mut self, old: &[u8], new: &[u8]) -> Result<(), &'static str> {
-        let row = self.find_called(old).ok_or("No such command in rename-command")?.id;
-        let (old, new) = (old.to_ascii_lowercase(), new.to_ascii_lowercase());
+    pub fn rename(&mut self, old: &[u8], new: &[u8]) -> Result<(), RenameError> {
+        let row = self.find_called(old).ok_or(RenameError::NoSuchCommand)?.id;
+        let old = old.to_ascii_lowercase();
+        let new = new.to_ascii_lowercase();
         if !new.is_empty() && new != old && self.find_called(&new).is_some() {
-            return Err("Target command name already exists");
+            return Err(RenameError::NameInUse);
         }
         self.rows[usize::from(row)].is_renamed = true;
         for at in self.rows[usize::from(row)].subcommands.clone() {
@@ -306,7 +331,7 @@ impl Registry {
         &self.rows[usize::from(id)]
     }
 
-    /// All rows, subcommands included.
+    /// All command table entries, subcommands included.
     pub fn rows(&self) -> &[Row] {
         &self.rows
     }
@@ -329,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folding_touches_letters_only() {
+    fn case_folding_changes_only_letters() {
         for byte in 0..=255u8 {
             let folded = fold(&[byte]).0 as u8;
             assert_eq!(folded, byte.to_ascii_lowercase(), "{byte}");

@@ -81,11 +81,12 @@ pub struct AckWait {
 /// The replicas that an [`AckWait`] waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Required {
-    /// This many, while no other node can have taken over (WAIT, WAITAOF).
+    /// This many replicas must acknowledge, while no other node can have become the primary (WAIT,
+    /// WAITAOF).
     Confirmed(u64),
-    /// This many, even while the cluster is down.
+    /// This many replicas must acknowledge. They count even while the cluster is down.
     Count(u64),
-    /// As many as the cluster bus knows to be up, whether they are connected or not.
+    /// All replicas that the cluster bus knows to be up, whether they are connected or not.
     AllUp,
 }
 

@@ -42,16 +42,17 @@ pub(crate) struct Slow {
     pub(crate) command: Vec<Vec<u8>>,
     /// Start time, in monotonic nanoseconds.
     pub(crate) since_ns: u64,
-    /// The obstacle that a command waits for if it must follow the script.
+    /// The handle on which a command waits if it must run after this script.
     pub(crate) obstacle: Obstacle,
     /// The script is in the list of slow scripts.
     pub(crate) is_listed: AtomicBool,
     pub(crate) is_busy: AtomicBool,
-    /// Set by the first write, or by a kill before it. The other one then fails.
+    /// Whether the script finishes or is killed. The first write or kill decides: a kill after a
+    /// write fails, and so does a write after a kill.
     pub(crate) fate: OnceLock<Fate>,
 }
 
-/// The end that a slow script is bound for.
+/// The decision whether a slow script runs to its end or is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// The script has written, or comes from a log. It cannot be killed.
@@ -60,7 +61,8 @@ pub(crate) enum Fate {
 }
 
 impl Slow {
-    /// Decides the script's fate, unless that is decided. Returns whether it is `fate` now.
+    /// Sets whether the script finishes or is killed, unless that is already decided. Returns
+    /// whether the decision equals `fate`.
     pub(crate) fn decide(&self, fate: Fate) -> bool {
         *self.fate.get_or_init(|| fate) == fate
     }
@@ -209,7 +211,11 @@ impl ScriptEngine {
                 Kind::Function => BUSY_SCRIPT,
             });
         }
-        if mine.filter(|slow| slow.decide(Fate::Killed)).count() > 0 {
+        let mut has_killed = false;
+        for script in mine {
+            has_killed |= script.decide(Fate::Killed);
+        }
+        if has_killed {
             return Ok(());
         }
         Err(ReplyError::fixed(
@@ -242,9 +248,9 @@ impl ScriptEngine {
         match row.spec.script.filter(|_| !row.spec.flags.contains(Flags::READONLY))? {
             ScriptArgument::Source => shebang::script(script).ok().and_then(|(flags, _)| flags),
             ScriptArgument::Sha => {
-                let sha = script.try_into().map(|sha: [u8; 40]| sha.to_ascii_lowercase());
-                let sha = sha.ok().and_then(|sha| sha.try_into().ok());
-                sha.and_then(|sha| self.scripts().find(&sha)).and_then(|script| script.flags)
+                let mut sha: [u8; 40] = script.try_into().ok()?;
+                sha.make_ascii_lowercase();
+                self.scripts().find(&sha)?.flags
             }
             ScriptArgument::Function => {
                 let libraries = self.libraries();

@@ -20,17 +20,18 @@ use ochre_os::sync::{Condvar, Mutex};
 /// Queries that may run at a time. There are 16 spare threads.
 const QUERIES_MAX: usize = 12;
 
-/// The services of one server.
+/// One server's state outside the keyspace, such as search indexes, and the clients that wait for
+/// it.
 pub struct Services {
     all: Vec<Box<dyn Service>>,
     state: Mutex<State>,
-    /// A service is behind. Only a running background thread sets it.
+    /// A service lags behind the writes. Only a running background thread sets this.
     pub(crate) is_behind: AtomicBool,
-    /// [`Services::repeat_definitions`] was called, and they are not logged yet.
+    /// [`Services::repeat_definitions`] was called, and the definitions are not logged yet.
     pub(crate) owes_definitions: AtomicBool,
     /// Number of background threads.
     pub(crate) threads: AtomicUsize,
-    /// Background threads sleep on it.
+    /// Wakes the background threads when a query waits.
     news: Condvar,
 }
 
@@ -74,7 +75,8 @@ impl Services {
         &self.all
     }
 
-    /// Has the definitions logged soon, for a replica that cannot read them in its snapshot.
+    /// Asks a background thread to log all definitions,
+    /// for a replica that cannot read them in its snapshot.
     pub fn repeat_definitions(&self) {
         if self.all.iter().any(|service| service.save().is_some()) {
             self.owes_definitions.store(true, Ordering::SeqCst);
@@ -83,10 +85,12 @@ impl Services {
 
     /// Forgets all definitions.
     pub(crate) fn clear(&self) {
-        self.all.iter().for_each(|service| service.clear());
+        for service in &self.all {
+            service.clear();
+        }
     }
 
-    /// Admits a query if there is room and `is_ready` holds. Otherwise keeps the waker.
+    /// Admits a query if a permit is free and `is_ready` is true. Otherwise registers the waker.
     pub(crate) fn permit(
         &self,
         is_ready: impl Fn(&dyn Service) -> bool,
@@ -105,11 +109,13 @@ impl Services {
         None
     }
 
-    /// Keeps the waker if a service is still behind, and returns whether it did.
+    /// Makes a writer wait if a service still lags. Returns whether the waker was registered.
     pub(crate) fn hold_writer(&self, waker: impl FnOnce() -> Waker) -> bool {
         let mut state = self.state.lock();
         let is_behind = self.is_behind.load(Ordering::SeqCst);
-        state.waiting.extend(is_behind.then(waker));
+        if is_behind {
+            state.waiting.push(waker());
+        }
         is_behind
     }
 

@@ -26,7 +26,7 @@ pub struct Order {
     pub now: bool,
     /// Shut down even if the save fails.
     pub force: bool,
-    /// A cluster primary with slots refuses, unless `force` is set.
+    /// A cluster primary with slots refuses to shut down, unless `force` is set.
     pub safe: bool,
     /// A cluster primary asks a replica to take over.
     pub failover: bool,

@@ -121,7 +121,8 @@ impl Move {
         name: NodeId,
         side: Side,
         ranges: Vec<(u16, u16)>,
-        (source, target): (NodeId, NodeId),
+        source: NodeId,
+        target: NodeId,
         now_s: i64,
     ) -> Self {
         let progress = Mutex::new(Progress {
@@ -183,7 +184,8 @@ impl Move {
     pub fn set(&self, state: State, now_s: i64) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
-            (progress.state, progress.changed_s) = (state, now_s);
+            progress.state = state;
+            progress.changed_s = now_s;
         }
     }
 
@@ -191,7 +193,8 @@ impl Move {
     pub fn fail(&self, why: &str, now_s: i64) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
-            (progress.state, progress.changed_s) = (State::Failed, now_s);
+            progress.state = State::Failed;
+            progress.changed_s = now_s;
             why.clone_into(&mut progress.message);
         }
     }
@@ -210,7 +213,8 @@ impl Move {
     pub(crate) fn cancel(&self, now_s: i64) {
         let mut progress = self.progress();
         if !is_end(progress.state) && progress.state != State::Granted {
-            (progress.state, progress.changed_s) = (State::Cancelled, now_s);
+            progress.state = State::Cancelled;
+            progress.changed_s = now_s;
             CANCELLED.clone_into(&mut progress.message);
         }
     }

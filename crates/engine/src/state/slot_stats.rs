@@ -63,14 +63,18 @@ impl Usage {
     pub(crate) fn totals(&self) -> Vec<Use> {
         let mut totals = vec![Use::default(); SLOTS];
         for part in &self.parts {
-            totals.iter_mut().zip(lock(part).iter()).for_each(|(sum, used)| *sum += *used);
+            for (sum, used) in totals.iter_mut().zip(lock(part).iter()) {
+                *sum += *used;
+            }
         }
         totals
     }
 
     /// Resets the usage counters of all slots.
     pub(crate) fn reset(&self) {
-        self.parts.iter().for_each(|part| *lock(part) = Vec::new());
+        for part in &self.parts {
+            *lock(part) = Vec::new();
+        }
     }
 
     /// Resets the usage of the slots that this node's shard no longer has.
@@ -88,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loops_add_up_and_slots_are_forgotten() {
+    fn usage_is_summed_over_loops_and_reset_for_lost_slots() {
         let usage = Usage::new(2);
         let used = Use { cpu_ns: 1, bytes_in: 2, bytes_out: 3 };
         assert_eq!(usage.totals()[7], Use::default());

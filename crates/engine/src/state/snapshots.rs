@@ -14,7 +14,7 @@ use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 /// The purpose of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// A save to the RDB file that a client, a link or the shutdown waits for.
+    /// A save to the RDB file that a client, the replication link or the shutdown waits for.
     Save,
     /// A save to the RDB file on a thread of its own.
     BackgroundSave,
@@ -22,7 +22,7 @@ pub enum Work {
     Rewrite,
     /// A full synchronization of replicas.
     Transfer,
-    /// A backup. It gives way to a scheduled save.
+    /// A backup. A scheduled save takes precedence over it.
     Backup,
     /// A copy of data that is about to be dropped.
     Copy,
@@ -37,12 +37,12 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The purpose for which the claim was made.
+    /// The purpose of the snapshot.
     pub fn work(&self) -> Work {
         self.work
     }
 
-    /// Ends a save. On success, `dirty` is the change counter at its cut.
+    /// Ends a save. On success, `dirty` is the change counter at the start of the snapshot.
     pub fn end_save(self, now_s: i64, dirty: Option<u64>) {
         debug_assert!(matches!(self.work, Work::Save | Work::BackgroundSave));
         let status = self.status;
@@ -56,12 +56,14 @@ impl Claim {
             state.dirty = dirty;
             state.count += 1;
         }
+        // Any successful save clears the failure. Only a background save that was not cancelled
+        // sets it.
         if dirty.is_some() || (is_background && !status.is_cancelled()) {
             status.failed.store(dirty.is_none(), Ordering::Relaxed);
         }
     }
 
-    /// Ends an AOF rewrite. A cancelled one has not failed.
+    /// Ends an AOF rewrite. A cancellation does not count as a failure.
     pub fn end_rewrite(self, now_s: i64, is_good: bool) {
         debug_assert_eq!(self.work, Work::Rewrite);
         let mut state = self.status.lock();
@@ -87,7 +89,7 @@ impl Drop for Claim {
 #[derive(Debug, Default)]
 pub struct SnapshotStatus {
     state: Mutex<State>,
-    /// Notified when a claim ends.
+    /// Notified when the running snapshot ends.
     idle: Condvar,
     /// The running snapshot must abort. Changes only under the lock of `state`.
     cancelled: AtomicBool,
@@ -111,7 +113,7 @@ pub struct State {
     pub took_s: Option<i64>,
     /// Start of the running snapshot, in steady seconds.
     pub began_s: i64,
-    /// The change counter at the cut of the last successful save.
+    /// The change counter at the start of the last successful save.
     pub dirty: u64,
     /// Successful saves since startup.
     pub count: u64,
@@ -130,10 +132,10 @@ pub struct State {
     pub rewrite_took_s: Option<i64>,
     /// Rewrites that have failed since the last one that succeeded.
     pub failed_rewrites: u64,
-    /// No rewrite starts by itself before this time, in steady seconds. Each one that fails leaves
-    /// another incremental file.
+    /// Earliest time of the next automatic AOF rewrite, in steady seconds. Retries are delayed
+    /// because each failure leaves another incremental file.
     pub rewrite_not_before_s: i64,
-    /// Keys that the running snapshot has written, and all keys of its cut.
+    /// The running snapshot's number of keys written, and its total number of keys.
     pub progress: (u64, u64),
     /// A background fsync of the AOF is running.
     pub is_syncing: bool,
@@ -199,13 +201,13 @@ impl SnapshotStatus {
         change(&mut self.lock());
     }
 
-    /// Claims the snapshot, unless one is running.
+    /// Acquires the right to take a snapshot, unless one is running.
     pub fn try_claim(&'static self, work: Work, now_s: i64) -> Option<Claim> {
         let mut state = self.lock();
         state.admits(work).then(|| self.grant(&mut state, work, now_s))
     }
 
-    /// Waits until no snapshot is running or scheduled, or one ends, at most for `patience`.
+    /// Waits up to `patience` until a snapshot ends, or until none is running or scheduled.
     pub fn await_idle(&self, patience: Duration) {
         let mut state = self.lock();
         if state.running.is_some() || state.scheduled {
@@ -213,7 +215,7 @@ impl SnapshotStatus {
         }
     }
 
-    /// Claims the snapshot as soon as possible. Cancels each one that runs meanwhile, except a
+    /// Acquires the right to take a snapshot, cancelling running snapshots. Never cancels a
     /// [`Work::Save`], which may be the last before a shutdown.
     pub fn claim_urgently(&'static self, work: Work, now_s: i64) -> Claim {
         let mut state = self.lock();
@@ -226,6 +228,7 @@ impl SnapshotStatus {
 
     fn grant(&'static self, state: &mut State, work: Work, now_s: i64) -> Claim {
         debug_assert_eq!(state.running, None);
+        // The state is locked, so a cancellation of the previous snapshot cannot hit this one.
         self.cancelled.store(false, Ordering::Release);
         state.running = Some(work);
         state.began_s = now_s;
@@ -289,7 +292,8 @@ impl SnapshotStatus {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Aborts the running snapshot if `is_meant` says so. Returns whether it has.
+    /// Aborts the running snapshot if `is_meant` accepts its purpose. Returns whether it was
+    /// aborted.
     pub fn cancel_if(&self, is_meant: impl FnOnce(Work) -> bool) -> bool {
         let state = self.lock();
         let is_meant = state.running.is_some_and(is_meant);

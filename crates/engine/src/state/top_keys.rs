@@ -5,7 +5,7 @@
 //! its weight. So a weight is never too low, and too high by at most the total divided by the
 //! capacity. Every name heavier than that bound is kept.
 //!
-//! Invariants: `heap` is a min-heap of the entries by weight; `places[p].at` is the heap position
+//! Invariants: `heap` is a min-heap of the entries by weight; `entries[p].at` is the heap position
 //! of entry `p`; `by_name` indexes exactly the stored entries. An addition costs O(log capacity).
 //! Names longer than [`NAME_MAX`] bytes are ignored.
 
@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(crate) const NAME_MAX: usize = 4096;
 
 #[derive(Debug)]
-struct Place {
+struct Entry {
     name: Arc<[u8]>,
     weight: u64,
     /// The entry's position in the heap.
@@ -27,7 +27,7 @@ struct Place {
 #[derive(Debug)]
 pub(crate) struct Top {
     limit: usize,
-    places: Vec<Place>,
+    entries: Vec<Entry>,
     heap: Vec<usize>,
     by_name: BTreeMap<Arc<[u8]>, usize>,
 }
@@ -36,7 +36,7 @@ impl Top {
     /// Creates a sketch with capacity for `limit` names, at least one.
     pub(crate) fn new(limit: usize) -> Self {
         let limit = limit.max(1);
-        Self { limit, places: Vec::new(), heap: Vec::new(), by_name: BTreeMap::new() }
+        Self { limit, entries: Vec::new(), heap: Vec::new(), by_name: BTreeMap::new() }
     }
 
     /// Adds to a name's weight.
@@ -44,39 +44,43 @@ impl Top {
         if weight == 0 || name.len() > NAME_MAX {
             return;
         }
-        if let Some(&place) = self.by_name.get(name) {
-            self.places[place].weight += weight;
-            self.sink(self.places[place].at);
-        } else if self.places.len() < self.limit {
-            let (name, at) = (Arc::<[u8]>::from(name), self.heap.len());
-            self.heap.push(self.places.len());
-            self.by_name.insert(Arc::clone(&name), self.places.len());
-            self.places.push(Place { name, weight, at });
+        if let Some(&entry) = self.by_name.get(name) {
+            self.entries[entry].weight += weight;
+            self.sink(self.entries[entry].at);
+        } else if self.entries.len() < self.limit {
+            let name = Arc::<[u8]>::from(name);
+            let at = self.heap.len();
+            self.heap.push(self.entries.len());
+            self.by_name.insert(Arc::clone(&name), self.entries.len());
+            self.entries.push(Entry { name, weight, at });
             self.rise(at);
         } else if let Some(&lightest) = self.heap.first() {
             let name = Arc::<[u8]>::from(name);
-            let place = &mut self.places[lightest];
-            let old = std::mem::replace(&mut place.name, Arc::clone(&name));
-            place.weight += weight;
+            let entry = &mut self.entries[lightest];
+            let old = std::mem::replace(&mut entry.name, Arc::clone(&name));
+            entry.weight += weight;
             self.by_name.remove(&old);
             self.by_name.insert(name, lightest);
             self.sink(0);
         }
+        debug_assert_eq!(self.by_name.len(), self.entries.len());
+        debug_assert_eq!(self.heap.len(), self.entries.len());
     }
 
     /// Iterates over the tracked names and their weights, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], u64)> {
-        self.places.iter().map(|place| (&*place.name, place.weight))
+        self.entries.iter().map(|entry| (&*entry.name, entry.weight))
     }
 
     fn weight_at(&self, at: usize) -> u64 {
-        self.places[self.heap[at]].weight
+        debug_assert_eq!(self.entries[self.heap[at]].at, at);
+        self.entries[self.heap[at]].weight
     }
 
     fn swap(&mut self, a: usize, b: usize) {
         self.heap.swap(a, b);
-        self.places[self.heap[a]].at = a;
-        self.places[self.heap[b]].at = b;
+        self.entries[self.heap[a]].at = a;
+        self.entries[self.heap[b]].at = b;
     }
 
     fn rise(&mut self, mut at: usize) {
@@ -107,11 +111,12 @@ mod tests {
     /// Compared with exact sums, no weight is underestimated, overestimates stay within the bound,
     /// and every name heavier than the bound is kept.
     #[test]
-    fn weights_are_within_the_bound() {
+    fn estimated_weights_are_within_the_error_bound() {
         let mut rng = Rng::new(7);
         for limit in [1, 2, 10, 100] {
             let mut top = Top::new(limit);
-            let (mut exact, mut total) = (BTreeMap::<Vec<u8>, u64>::new(), 0);
+            let mut exact = BTreeMap::<Vec<u8>, u64>::new();
+            let mut total = 0;
             for _ in 0..20_000 {
                 // Low numbers are frequent.
                 let below = 1 + rng.below(300);
@@ -132,7 +137,7 @@ mod tests {
             assert!(heavy.clone().all(|(name, _)| kept.contains_key(name.as_slice())));
             let is_heap =
                 (1..top.heap.len()).all(|at| top.weight_at((at - 1) / 2) <= top.weight_at(at));
-            assert!(is_heap && top.heap.iter().enumerate().all(|(at, &p)| top.places[p].at == at));
+            assert!(is_heap && top.heap.iter().enumerate().all(|(at, &p)| top.entries[p].at == at));
         }
     }
 

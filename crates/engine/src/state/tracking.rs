@@ -15,7 +15,7 @@ pub struct TrackingTables {
     pub clients: AtomicUsize,
     /// Number of tracked keys in all shards. May briefly lag behind a writer.
     pub keys: AtomicI64,
-    /// Bytes of the names of those keys, and of the registrations on them.
+    /// Bytes of the tracked keys' names and of their client registrations.
     pub(crate) bytes: AtomicI64,
     /// A client has ever redirected its invalidations to another.
     pub(crate) has_redirects: AtomicBool,
@@ -37,9 +37,14 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Whether the invalidation concerns a client that tracks by prefix, or one that does not.
+    /// Whether the invalidation applies to a client. `by_prefix` is true for a client in BCAST
+    /// mode.
     pub(crate) fn concerns(self, by_prefix: bool) -> bool {
-        self != if by_prefix { Self::Read } else { Self::Prefix }
+        match self {
+            Self::Read => !by_prefix,
+            Self::Prefix => by_prefix,
+            Self::Flush | Self::Redirect => true,
+        }
     }
 }
 

@@ -61,7 +61,7 @@ pub enum ReplicaVersion {
     /// A tool, or a Redis that announces `rdb-channel-repl`, as all from 8.0 on do by default.
     #[default]
     Unknown,
-    /// A replica that announces neither that capability nor a version.
+    /// A replica that announces neither `rdb-channel-repl` nor a version.
     OlderRedis,
     /// Valkey before 9.0.
     Valkey8,
@@ -159,6 +159,7 @@ impl SnapshotStream {
             if state.readers.is_empty() || !is_wanted() {
                 return Err(Unwanted);
             }
+            // An empty queue takes a chunk of any size, or a large one would wait forever.
             if state.chunks.is_empty() || state.size.bytes() + chunk.len() <= QUEUE_BYTES {
                 state.size.add(chunk.len());
                 state.chunks.push_back(chunk);
@@ -218,24 +219,29 @@ impl StreamReader {
                 self.chunk = None;
             }
             match self.next_chunk() {
-                Ok(Some(chunk)) => (self.chunk, self.used) = (Some(chunk), 0),
+                Ok(Some(chunk)) => {
+                    self.chunk = Some(chunk);
+                    self.used = 0;
+                }
                 Ok(None) => return Taken::Bytes(out.len() - before),
+                // The bytes come first. The next call reports the end.
                 Err(_) if out.len() > before => return Taken::Bytes(out.len() - before),
-                Err(true) => return Taken::Over,
-                Err(false) => return Taken::Failed,
+                Err(end) => return end,
             }
         }
     }
 
     /// The next chunk, if available. At the end of the stream, the error says whether the snapshot
     /// is complete.
-    fn next_chunk(&mut self) -> Result<Option<Arc<[u8]>>, bool> {
+    fn next_chunk(&mut self) -> Result<Option<Arc<[u8]>>, Taken> {
         let mut state = self.stream.lock();
         if state.ended == Some(false) {
-            return Err(false);
+            return Err(Taken::Failed);
         }
         let chunk = usize::try_from(self.at - state.first).ok().and_then(|at| state.chunks.get(at));
-        let Some(chunk) = chunk.cloned() else { return state.ended.map_or(Ok(None), Err) };
+        let Some(chunk) = chunk.cloned() else {
+            return if state.ended.is_some() { Err(Taken::Over) } else { Ok(None) };
+        };
         self.at += 1;
         state.readers.insert(self.client, self.at);
         if state.trim() {
@@ -286,9 +292,10 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_reader_holds_the_sender_up_until_it_goes() {
+    fn the_slowest_reader_blocks_the_producer_until_it_is_dropped() {
         let stream = Arc::new(SnapshotStream::default());
-        let (mut quick, slow) = (stream.reader(1), stream.reader(2));
+        let mut quick = stream.reader(1);
+        let slow = stream.reader(2);
         let chunk = vec![7; QUEUE_BYTES / 2];
         assert_eq!(stream.push(&chunk, &|| true), Ok(()));
         assert_eq!(stream.push(&chunk, &|| true), Ok(()));
@@ -307,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_at_once() {
+    fn readers_learn_of_a_failed_snapshot_at_once() {
         let stream = Arc::new(SnapshotStream::default());
         let mut reader = stream.reader(1);
         assert_eq!(reader.take(10, &mut Vec::new()), Taken::Bytes(0));

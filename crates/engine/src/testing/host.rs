@@ -9,13 +9,15 @@ use std::time::Duration;
 use ochre_acl::User;
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
+use ochre_command::ReplyError;
+use ochre_config::get_set::SetError;
 use ochre_config::{Id, Settings};
 use ochre_observe::deletions::{Deletion, Hold};
 use ochre_os::thread;
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
-use crate::host::{Facts, Host, MemoryFacts};
+use crate::host::{AskError, Facts, Host, LoadFailed, MemoryFacts};
 use crate::state::clients::ClientInfo;
 use crate::state::mailbox::Wake;
 use crate::state::migrate_round::Round;
@@ -60,7 +62,7 @@ impl Host for NoProcess {
         }
     }
 
-    fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), (Id, String)> {
+    fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), SetError> {
         Ok(())
     }
 
@@ -80,7 +82,7 @@ impl Host for NoProcess {
         Facts::default()
     }
 
-    fn save(&self, _: &'static Engine, _: Claim) -> Result<(), String> {
+    fn save(&self, _: &'static Engine, _: Claim) -> io::Result<()> {
         unsupported()
     }
 
@@ -92,7 +94,7 @@ impl Host for NoProcess {
         unsupported()
     }
 
-    fn reload(&self, _: &'static Engine) -> Result<(), String> {
+    fn reload(&self, _: &'static Engine) -> Result<(), LoadFailed> {
         unsupported()
     }
 
@@ -110,7 +112,7 @@ impl Host for NoProcess {
         unsupported()
     }
 
-    fn reload_aof(&self, _: &'static Engine) -> Result<(), String> {
+    fn reload_aof(&self, _: &'static Engine) -> Result<(), LoadFailed> {
         unsupported()
     }
 
@@ -134,7 +136,7 @@ impl Host for NoProcess {
         _: Deletion,
         _: Arc<User>,
         _: &ClientInfo,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReplyError> {
         unsupported()
     }
 
@@ -150,7 +152,7 @@ impl Host for NoProcess {
         unsupported()
     }
 
-    fn ask_node(&self, _: &Engine, _: &NodeId, _: &[&str]) -> Result<Value, String> {
+    fn ask_node(&self, _: &Engine, _: &NodeId, _: &[&str]) -> Result<Value, AskError> {
         unsupported()
     }
 

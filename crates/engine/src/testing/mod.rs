@@ -155,7 +155,8 @@ impl Bench {
                 is_busy |= self.run_input(id);
             }
             for mailbox in &self.engine.mailboxes {
-                let (mut messages, mut pushes) = Default::default();
+                let mut messages = Vec::new();
+                let mut pushes = Vec::new();
                 mailbox.take(&mut messages, &mut pushes, &[]);
                 is_busy |= !messages.is_empty() || !pushes.is_empty();
                 for (clients, push) in pushes {
@@ -165,14 +166,17 @@ impl Bench {
                         });
                     }
                 }
-                messages.into_iter().for_each(|message| self.deliver(message));
+                for message in messages {
+                    self.deliver(message);
+                }
             }
         }
     }
 
     /// Runs a client's pending commands. Returns whether any ran.
     fn run_input(&mut self, id: u64) -> bool {
-        let (engine, now) = (self.engine, self.host.now());
+        let engine = self.engine;
+        let now = self.host.now();
         let Client { session, parser, input, output, is_closed } =
             self.clients.get_mut(&id).unwrap();
         let worker = self.loops.get_mut(&session.info.event_loop).unwrap();

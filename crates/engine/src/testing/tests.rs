@@ -15,7 +15,9 @@ fn an_aborted_failover_leaves_a_primary_that_accepts_writes() {
         let client = scope.spawn(|| {
             for round in 0..5000 {
                 assert!(failover::begin(engine, &engine.failover.change_role(), forced.clone()));
-                (0..round % 1000).for_each(|_| std::hint::spin_loop());
+                for _ in 0..round % 1000 {
+                    std::hint::spin_loop();
+                }
                 assert!(failover::abort(engine));
                 assert!(!engine.primary_link.is_on() && !engine.pauses.holds_writes(), "{round}");
             }

@@ -71,6 +71,7 @@ fn setbit(ctx: &mut Ctx<'_>) -> Result {
     };
     let len = (at / 8) as usize + 1;
     let was = lend_bytes(&mut ctx.data, key, entry_ref, len, |text| bitmap::set_bit(text, at, on))?;
+    // Growing the string is a change even if the bit keeps its value.
     if was != on || old_len < len {
         ctx.data.changed(key, Class::String, "setbit");
     }
@@ -101,7 +102,8 @@ struct Part {
 impl Part {
     fn parse(args: &[&[u8]], at: usize) -> Result<Self> {
         let mut cursor = Cursor::new(args, at);
-        let (start, end) = (cursor.take_next(), cursor.take_next());
+        let start = cursor.take_next();
+        let end = cursor.take_next();
         // A syntax error takes precedence over a non-numeric end.
         let unit = match cursor.take_next() {
             None => 8,
@@ -122,7 +124,8 @@ impl Part {
     fn bits(self, len: usize) -> Option<Range<u64>> {
         let units = (len as u64 * 8 / self.unit) as i64;
         let from_end = |at: i64| if at < 0 { at.saturating_add(units).max(0) } else { at };
-        let (start, end) = (from_end(self.start), from_end(self.end).min(units - 1));
+        let start = from_end(self.start);
+        let end = from_end(self.end).min(units - 1);
         if start > end {
             return None;
         }
@@ -142,8 +145,10 @@ fn bitcount(ctx: &mut Ctx<'_>) -> Result {
     // Reversed negative bounds may both clamp to the start of the string. BITPOS searches there,
     // but BITCOUNT does not.
     let crossed = part.start < 0 && part.end < 0 && part.start > part.end;
-    let bits = part.bits(text.len()).filter(|_| !crossed);
-    let count = bits.map_or(0, |bits| bitmap::count_range(text, bits));
+    let count = match part.bits(text.len()) {
+        Some(bits) if !crossed => bitmap::count_range(text, bits),
+        _ => 0,
+    };
     ctx.reply.integer(count as i64);
     Ok(())
 }
@@ -167,8 +172,13 @@ fn bitpos(ctx: &mut Ctx<'_>) -> Result {
     let found = match part.bits(text.len()) {
         None => None,
         Some(bits) => {
-            let behind = (!wanted && !part.bounded).then_some(text.len() as u64 * 8);
-            bitmap::position(text, bits, wanted).or(behind)
+            let position = bitmap::position(text, bits, wanted);
+            if position.is_none() && !wanted && !part.bounded {
+                // Without an explicit end, the string counts as padded with zeros.
+                Some(text.len() as u64 * 8)
+            } else {
+                position
+            }
         }
     };
     ctx.reply.integer(found.map_or(-1, |at| at as i64));
@@ -180,7 +190,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn bits_of_every_form_of_string() {
+    fn bit_commands_work_on_every_string_encoding() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("SETBIT k 7 1"), ":0|");
         assert_eq!(bench.run("GET k"), "$1|\u{1}|");
@@ -209,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_stays() {
+    fn setbit_keeps_the_ttl() {
         let mut bench = Bench::new();
         bench.run("SET k 5 EX 100");
         bench.run("SETBIT k 20 1");
@@ -219,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn counting_a_part() {
+    fn bitcount_counts_within_a_range() {
         let mut bench = Bench::new();
         bench.run("SET k foobar");
         for (part, count) in [
@@ -244,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn searching() {
+    fn bitpos_finds_the_first_matching_bit_in_a_range() {
         let mut bench = Bench::new();
         bench.run_args(&[b"SET", b"k", b"\xff\xf0\x00"]);
         bench.run_args(&[b"SET", b"ones", b"\xff\xff"]);
@@ -269,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("RPUSH l a");
         let offset = "-ERR bit offset is not an integer or out of range|";

@@ -114,7 +114,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn operations() {
+    fn bitop_stores_the_result_of_each_operation() {
         let mut bench = Bench::new();
         bench.run("MSET a abcd b ab n 12 c aXc");
         for (args, len, result) in [
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_result_deletes() {
+    fn an_empty_result_deletes_the_destination() {
         let mut bench = Bench::new();
         bench.run("SET d x EX 100");
         assert_eq!(bench.run("BITOP AND d none none"), ":0|");
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("RPUSH l a");
         assert_eq!(bench.run("BITOP foo d a"), "-ERR syntax error|");

@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// BITFIELD writes its key only with SET or INCRBY.
+/// Finds BITFIELD's key, which counts as written only with SET or INCRBY.
 fn key_of_bitfield(args: &[&[u8]]) -> FoundKeys {
     let is_write =
         |arg: &[u8]| arg.eq_ignore_ascii_case(b"set") || arg.eq_ignore_ascii_case(b"incrby");
@@ -113,7 +113,8 @@ fn parse(ctx: &Ctx<'_>) -> Result<Operations> {
          i64 is.",
     );
     let mut cursor = Cursor::new(ctx.args, 2);
-    let (mut operations, mut overflow) = (Operations::new(), Overflow::Wrap);
+    let mut operations = Operations::new();
+    let mut overflow = Overflow::Wrap;
     while let Some(word) = cursor.take_next() {
         if is(word, "overflow") && cursor.left() >= 1 {
             overflow = parse_overflow(cursor.need()?)?;
@@ -123,11 +124,13 @@ fn parse(ctx: &Ctx<'_>) -> Result<Operations> {
         if !reads && !is(word, "set") && !is(word, "incrby") {
             return Err(outcome::SYNTAX);
         }
-        if cursor.left() < if reads { 2 } else { 3 } {
+        let operands = if reads { 2 } else { 3 };
+        if cursor.left() < operands {
             return Err(outcome::SYNTAX);
         }
         let field = Field::parse(cursor.need()?).ok_or(BAD_FIELD)?;
         let offset = match cursor.need()? {
+            // `#n` counts in fields of this width instead of bits.
             [b'#', index @ ..] => scaled_offset(ctx, index, field.bits())?,
             offset => scaled_offset(ctx, offset, 1)?,
         };
@@ -231,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn overflows() {
+    fn an_overflow_follows_the_chosen_policy() {
         let mut bench = Bench::new();
         bench.run("BITFIELD k SET u8 0 250 SET i8 8 120");
         assert_eq!(
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("RPUSH l a");
         for (args, error) in [

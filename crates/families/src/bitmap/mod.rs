@@ -49,9 +49,12 @@ fn bit_offset(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64> {
 
 /// Parses a bit offset given in units of `scale` bits.
 fn scaled_offset(ctx: &Ctx<'_>, arg: &[u8], scale: u64) -> Result<u64> {
-    let at = parse_i64(arg).and_then(|at| u64::try_from(at).ok());
-    let at = at.and_then(|at| at.checked_mul(scale)).filter(|at| i64::try_from(*at).is_ok());
-    at.filter(|at| at / 8 < ctx.data.env.string_max as u64).ok_or(BAD_OFFSET)
+    let index = parse_i64(arg).and_then(|index| u64::try_from(index).ok()).ok_or(BAD_OFFSET)?;
+    let offset = index.checked_mul(scale).ok_or(BAD_OFFSET)?;
+    if i64::try_from(offset).is_err() || offset / 8 >= ctx.data.env.string_max as u64 {
+        return Err(BAD_OFFSET);
+    }
+    Ok(offset)
 }
 
 /// Edits a string's bytes, zero-padded to at least `len`. Creates the key if it is absent. The

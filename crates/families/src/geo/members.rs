@@ -65,29 +65,35 @@ struct Options {
 }
 
 /// A geohash score and its member.
-type Place<'a> = (u64, &'a [u8]);
+struct ScoredMember<'a> {
+    score: u64,
+    member: &'a [u8],
+}
 
 fn geoadd(ctx: &mut Ctx<'_>) -> Result {
     let mut cursor = Cursor::new(ctx.args, 2);
     let mut options = Options::default();
     loop {
-        match () {
-            () if cursor.take("nx") => options.nx = true,
-            () if cursor.take("xx") => options.xx = true,
-            () if cursor.take("ch") => options.ch = true,
-            () => break,
+        if cursor.take("nx") {
+            options.nx = true;
+        } else if cursor.take("xx") {
+            options.xx = true;
+        } else if cursor.take("ch") {
+            options.ch = true;
+        } else {
+            break;
         }
     }
     let (triples, rest) = cursor.rest().as_chunks::<3>();
     if triples.is_empty() || !rest.is_empty() || (options.nx && options.xx) {
         return Err(outcome::SYNTAX);
     }
-    let places: SmallVec<[Place<'_>; 4]> = triples
-        .iter()
-        .map(|[longitude, latitude, member]| {
-            Ok((geohash::encode(position(longitude, latitude)?), *member))
-        })
-        .collect::<Result<_>>()?;
+    // All positions are validated first, so an error changes nothing.
+    let mut places: SmallVec<[ScoredMember<'_>; 4]> = SmallVec::new();
+    for [longitude, latitude, member] in triples {
+        let score = geohash::encode(position(longitude, latitude)?);
+        places.push(ScoredMember { score, member });
+    }
     let key = ctx.key(1);
     let make: Option<fn() -> Value> = (!options.xx).then_some(|| Value::Zset(Zset::new()));
     let compat = ctx.data.env.compat;
@@ -107,12 +113,19 @@ fn geoadd(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-fn add_all(zset: &mut Zset, options: Options, places: &[Place<'_>], limits: &Limits) -> (i64, i64) {
+/// Returns the numbers of added and of updated members.
+fn add_all(
+    zset: &mut Zset,
+    options: Options,
+    places: &[ScoredMember<'_>],
+    limits: &Limits,
+) -> (i64, i64) {
     if zset.is_empty() && places.len() > 1 {
-        *zset = Zset::with_hint(places.len(), places[0].1.len(), limits);
+        *zset = Zset::with_hint(places.len(), places[0].member.len(), limits);
     }
-    let (mut added, mut updated) = (0, 0);
-    for (score, member) in places {
+    let mut added = 0;
+    let mut updated = 0;
+    for ScoredMember { score, member } in places {
         let decide = |old: Option<f64>| match old {
             Some(_) if options.nx => None,
             None if options.xx => None,
@@ -127,10 +140,12 @@ fn add_all(zset: &mut Zset, options: Options, places: &[Place<'_>], limits: &Lim
     (added, updated)
 }
 
-fn log(ctx: &mut Ctx<'_>, options: Options, places: &[Place<'_>]) {
+fn log(ctx: &mut Ctx<'_>, options: Options, places: &[ScoredMember<'_>]) {
     let scores: Vec<SmallVec<[u8; I64_TEXT_MAX]>> = places
         .iter()
-        .map(|(score, _)| SmallVec::from_slice(format_i64(*score as i64, &mut [0; I64_TEXT_MAX])))
+        .map(|ScoredMember { score, .. }| {
+            SmallVec::from_slice(format_i64(*score as i64, &mut [0; I64_TEXT_MAX]))
+        })
         .collect();
     let mut args: Vec<&[u8]> = vec![b"ZADD", ctx.args[1]];
     for (given, word) in [(options.nx, &b"NX"[..]), (options.xx, b"XX"), (options.ch, b"CH")] {
@@ -138,7 +153,7 @@ fn log(ctx: &mut Ctx<'_>, options: Options, places: &[Place<'_>]) {
             args.push(word);
         }
     }
-    for (score, (_, member)) in scores.iter().zip(places) {
+    for (score, ScoredMember { member, .. }) in scores.iter().zip(places) {
         args.extend([&score[..], *member]);
     }
     ctx.data.effect(args.into_iter());
@@ -198,7 +213,7 @@ mod tests {
     const SICILY: &str = "GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania";
 
     #[test]
-    fn adding() {
+    fn geoadd_adds_and_moves_members_as_its_options_allow() {
         let mut bench = Bench::new();
         assert_eq!(bench.run(SICILY), ":2|");
         assert_eq!(bench.run(SICILY), ":0|");
@@ -215,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn reading() {
+    fn members_report_their_distance_geohash_and_position() {
         let mut bench = Bench::new();
         bench.run(SICILY);
         assert_eq!(bench.run("GEODIST g Palermo Catania"), "$11|166274.1516|");
@@ -233,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("SET s v");
         for (line, error) in [

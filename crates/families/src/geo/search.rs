@@ -243,27 +243,34 @@ impl Query {
     }
 
     fn option(&mut self, cursor: &mut Cursor<'_>, form: Form, set: Option<ZsetRef<'_>>) -> Result {
-        match () {
-            () if cursor.take("withdist") => self.with_distance = true,
-            () if cursor.take("withhash") => self.with_hash = true,
-            () if cursor.take("withcoord") => self.with_position = true,
-            () if cursor.take("any") => self.any = true,
-            () if cursor.take("asc") => self.order = Some(Order::Ascending),
-            () if cursor.take("desc") => self.order = Some(Order::Descending),
-            () if cursor.take("count") => match int(cursor.need()?)? {
+        if cursor.take("withdist") {
+            self.with_distance = true;
+        } else if cursor.take("withhash") {
+            self.with_hash = true;
+        } else if cursor.take("withcoord") {
+            self.with_position = true;
+        } else if cursor.take("any") {
+            self.any = true;
+        } else if cursor.take("asc") {
+            self.order = Some(Order::Ascending);
+        } else if cursor.take("desc") {
+            self.order = Some(Order::Descending);
+        } else if cursor.take("count") {
+            match int(cursor.need()?)? {
                 n if n > 0 => self.count = Some(usize::try_from(n).unwrap_or(usize::MAX)),
                 _ => return Err(ReplyError::fixed("ERR COUNT must be > 0")),
-            },
-            () if form.is_search() => self.area(cursor, form, set)?,
-            () if matches!(form, Form::Radius(true) | Form::ByMember(true)) => {
-                self.stores_distance = cursor.take("storedist");
-                if !self.stores_distance && !cursor.take("store") {
-                    return Err(outcome::SYNTAX);
-                }
-                self.target = Some(cursor.position());
-                cursor.need()?;
             }
-            () => return Err(outcome::SYNTAX),
+        } else if form.is_search() {
+            self.area(cursor, form, set)?;
+        } else if matches!(form, Form::Radius(true) | Form::ByMember(true)) {
+            self.stores_distance = cursor.take("storedist");
+            if !self.stores_distance && !cursor.take("store") {
+                return Err(outcome::SYNTAX);
+            }
+            self.target = Some(cursor.position());
+            cursor.need()?;
+        } else {
+            return Err(outcome::SYNTAX);
         }
         Ok(())
     }
@@ -271,28 +278,28 @@ impl Query {
     /// Parses GEOSEARCH's area options and GEOSEARCHSTORE's storage option.
     fn area(&mut self, cursor: &mut Cursor<'_>, form: Form, set: Option<ZsetRef<'_>>) -> Result {
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
-        let (member, place) = (self.from_member, self.from_place);
-        match () {
-            () if form == Form::Store && cursor.take("storedist") => self.stores_distance = true,
-            () if polygon && !is_next(cursor, "bypolygon") => return Err(outcome::SYNTAX),
-            () if !place && cursor.take("frommember") => {
-                self.member(cursor.need()?, set)?;
-            }
-            () if !member && cursor.take("fromlonlat") => {
-                let [longitude, latitude] = *cursor.take_slice(2)? else {
-                    return Err(outcome::SYNTAX);
-                };
-                self.centre = Some(position(longitude, latitude)?);
-                self.from_place = true;
-            }
-            () if !matches!(self.shape, Some(Shape::Box { .. })) && cursor.take("byradius") => {
-                self.circle(cursor)?;
-            }
-            () if !matches!(self.shape, Some(Shape::Circle { .. })) && cursor.take("bybox") => {
-                self.rectangle(cursor)?;
-            }
-            () if !member && !place && (polygon || self.shape.is_none()) => self.polygon(cursor)?,
-            () => return Err(outcome::SYNTAX),
+        let member = self.from_member;
+        let place = self.from_place;
+        if form == Form::Store && cursor.take("storedist") {
+            self.stores_distance = true;
+        } else if polygon && !is_next(cursor, "bypolygon") {
+            return Err(outcome::SYNTAX);
+        } else if !place && cursor.take("frommember") {
+            self.member(cursor.need()?, set)?;
+        } else if !member && cursor.take("fromlonlat") {
+            let [longitude, latitude] = *cursor.take_slice(2)? else {
+                return Err(outcome::SYNTAX);
+            };
+            self.centre = Some(position(longitude, latitude)?);
+            self.from_place = true;
+        } else if !matches!(self.shape, Some(Shape::Box { .. })) && cursor.take("byradius") {
+            self.circle(cursor)?;
+        } else if !matches!(self.shape, Some(Shape::Circle { .. })) && cursor.take("bybox") {
+            self.rectangle(cursor)?;
+        } else if !member && !place && (polygon || self.shape.is_none()) {
+            self.polygon(cursor)?;
+        } else {
+            return Err(outcome::SYNTAX);
         }
         Ok(())
     }
@@ -385,6 +392,7 @@ impl Query {
         if self.any && self.count.is_none() {
             return Err(ReplyError::fixed("ERR the ANY argument requires COUNT argument"));
         }
+        // COUNT without ANY selects the nearest members, which requires an order.
         if self.count.is_some() && self.order.is_none() && !self.any {
             self.order = Some(Order::Ascending);
         }
@@ -486,6 +494,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let result = Zset::from_unsorted(entries, ctx.data.env.limits);
     let target = target.unwrap_or_else(|| ctx.data.key(args[at]));
     let event = if form == Form::Store { "geosearchstore" } else { "georadiusstore" };
+    // Redis does not know BYPOLYGON, so the log gets the result instead of the command.
     let logged = if is_polygon { Logged::Members } else { Logged::Command };
     store(ctx, target, result, event, logged)?;
     Ok(())

@@ -10,7 +10,7 @@ fn sicily() -> Bench {
 }
 
 #[test]
-fn circles_and_boxes() {
+fn searches_find_the_members_within_circles_and_boxes() {
     let mut bench = sicily();
     for (query, found) in [
         ("GEORADIUS g 15 37 200 km", "*2|$7|Palermo|$7|Catania|"),
@@ -39,7 +39,7 @@ fn circles_and_boxes() {
 }
 
 #[test]
-fn what_is_answered() {
+fn options_select_the_content_of_the_reply() {
     let mut bench = sicily();
     assert_eq!(
         bench.run("GEORADIUS g 15 37 100 km WITHCOORD WITHDIST WITHHASH"),
@@ -53,7 +53,7 @@ fn what_is_answered() {
 }
 
 #[test]
-fn stores() {
+fn a_search_stores_geohashes_or_distances() {
     let mut bench = sicily();
     assert_eq!(bench.run("GEORADIUS g 15 37 200 km STORE d"), ":2|");
     assert_eq!(bench.run("ZSCORE d Palermo"), "$16|3479099956230698|");
@@ -73,7 +73,7 @@ fn stores() {
 }
 
 #[test]
-fn refusals() {
+fn wrong_types_and_bad_arguments_are_refused() {
     let mut bench = sicily();
     bench.run("SET s v");
     for (line, error) in [

@@ -40,7 +40,7 @@ const fn setter(name: &'static str, handler: Handler) -> CommandSpec {
         .extent(Extent::Arguments)
 }
 
-const fn asker(name: &'static str, handler: Handler) -> CommandSpec {
+const fn getter(name: &'static str, handler: Handler) -> CommandSpec {
     CommandSpec::new(name, -5, READ_FAST, Group::Hash, handler).keys(READ).extent(Extent::Arguments)
 }
 
@@ -70,25 +70,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         PER_FIELD,
         "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
     ),
-    asker("httl", httl).docs(
+    getter("httl", httl).docs(
         "7.4.0",
         "Returns in how many seconds fields of a hash expire.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
-    asker("hpttl", hpttl).docs(
+    getter("hpttl", hpttl).docs(
         "7.4.0",
         "Returns in how many milliseconds fields of a hash expire.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
-    asker("hexpiretime", hexpiretime).docs(
+    getter("hexpiretime", hexpiretime).docs(
         "7.4.0",
         "Returns the Unix times in seconds at which fields of a hash expire.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
-    asker("hpexpiretime", hpexpiretime).docs(
+    getter("hpexpiretime", hpexpiretime).docs(
         "7.4.0",
         "Returns the Unix times in milliseconds at which fields of a hash expire.",
         PER_FIELD,
@@ -127,12 +127,19 @@ fn fields_after<'a>(
         return Err(mismatch);
     };
     let number = args::int(number)?;
-    let fits = number > 0
-        && usize::try_from(number)
-            .ok()
-            .and_then(|number| number.checked_mul(each))
-            .is_some_and(|number| number == fields.len());
-    if fits { Ok(fields) } else { Err(mismatch) }
+    let Ok(number @ 1..) = usize::try_from(number) else { return Err(mismatch) };
+    if number.checked_mul(each) != Some(fields.len()) {
+        return Err(mismatch);
+    }
+    Ok(fields)
+}
+
+/// The index after the last field, according to the count that follows FIELDS at `word_at`.
+/// Returns `None` if the count is missing or invalid.
+fn declared_end(args: &[&[u8]], word_at: usize, each: usize) -> Option<usize> {
+    let count = args::int(args.get(word_at + 1)?).ok()?;
+    let count = usize::try_from(count).ok()?;
+    count.checked_mul(each)?.checked_add(word_at + 2)
 }
 
 /// Splits the arguments from `from` on into options and fields. Each field has `each` arguments.
@@ -147,11 +154,12 @@ pub(super) fn options_and_fields<'a>(
     const OPTIONS: [&str; 12] =
         ["nx", "xx", "gt", "lt", "fnx", "fxx", "ex", "px", "exat", "pxat", "persist", "keepttl"];
     let word_at = fields_word(args, from)?;
-    let count =
-        args.get(word_at + 1).and_then(|count| usize::try_from(args::int(count).ok()?).ok());
-    let end = count.and_then(|count| count.checked_mul(each)?.checked_add(word_at + 2));
     let is_option = |word: &&[u8]| OPTIONS.iter().any(|option| args::is(word, option));
-    let end = end.filter(|end| args.get(*end).is_some_and(is_option)).unwrap_or(args.len());
+    let end = match declared_end(args, word_at, each) {
+        Some(end) if args.get(end).is_some_and(is_option) => end,
+        // Any other surplus counts as fields, so it is reported as a wrong count.
+        _ => args.len(),
+    };
     let options = args[from..word_at].iter().chain(&args[end..]).copied().collect();
     Ok((options, fields_after(&args[..end], word_at, each, NUMFIELDS)))
 }
@@ -224,15 +232,17 @@ impl Condition {
             ReplyError::fixed("ERR GT and LT options at the same time are not compatible");
         let mut parsed = Self::default();
         for word in words {
-            let flag = match () {
-                () if args::is(word, "nx") => &mut parsed.nx,
-                () if args::is(word, "xx") => &mut parsed.xx,
-                () if args::is(word, "gt") => &mut parsed.gt,
-                () if args::is(word, "lt") => &mut parsed.lt,
-                () => {
-                    let word = String::from_utf8_lossy(word);
-                    return Err(ReplyError::new(format!("ERR Unsupported option {word}")));
-                }
+            let flag = if args::is(word, "nx") {
+                &mut parsed.nx
+            } else if args::is(word, "xx") {
+                &mut parsed.xx
+            } else if args::is(word, "gt") {
+                &mut parsed.gt
+            } else if args::is(word, "lt") {
+                &mut parsed.lt
+            } else {
+                let word = String::from_utf8_lossy(word);
+                return Err(ReplyError::new(format!("ERR Unsupported option {word}")));
             };
             *flag = true;
         }
@@ -247,10 +257,10 @@ impl Condition {
 
     /// Whether the expiry `at` may replace `old`. No expiry counts as an infinite TTL.
     fn allows(self, old: Option<u64>, at: u64) -> bool {
-        !(self.nx && old.is_some()
-            || self.xx && old.is_none()
-            || self.gt && old.is_none_or(|old| at <= old)
-            || self.lt && old.is_some_and(|old| at >= old))
+        let Some(old) = old else { return !self.xx && !self.gt };
+        let meets_gt = !self.gt || at > old;
+        let meets_lt = !self.lt || at < old;
+        !self.nx && meets_gt && meets_lt
     }
 }
 
@@ -277,7 +287,8 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
     let moment = ctx.now().unix_ms;
     let at = worded(ctx, Form::Expire, form.parse(ctx.arg(2), moment, ctx.name()))?;
     let is_past = at <= ctx.expiry_now();
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
 
     let reply = &mut ctx.reply;
     let mut touched: Names<'_> = SmallVec::new();
@@ -330,7 +341,8 @@ fn write_all(ctx: &mut Ctx<'_>, fields: usize, number: i64) {
 
 /// Logs an HPEXPIREAT for `fields`.
 pub(super) fn log_expiry(data: &mut Data<'_>, key: Key<'_>, at: Millis, fields: &[&[u8]]) {
-    let (mut at_room, mut count_room) = ([0; I64_TEXT_MAX], [0; I64_TEXT_MAX]);
+    let mut at_room = [0; I64_TEXT_MAX];
+    let mut count_room = [0; I64_TEXT_MAX];
     let at = format_i64(at, &mut at_room);
     let count = format_i64(fields.len() as i64, &mut count_room);
     let mut effect: Names<'_> = SmallVec::new();
@@ -352,26 +364,27 @@ pub(super) fn log_persist(data: &mut Data<'_>, key: Key<'_>, fields: &[&[u8]]) {
 fn httl(ctx: &mut Ctx<'_>) -> Result {
     let now = ctx.now().unix_ms;
     // Round to the nearest second.
-    ask(ctx, |at| (at - now + 500) / 1000)
+    reply_expiries(ctx, |at| (at - now + 500) / 1000)
 }
 
 fn hpttl(ctx: &mut Ctx<'_>) -> Result {
     let now = ctx.now().unix_ms;
-    ask(ctx, |at| at - now)
+    reply_expiries(ctx, |at| at - now)
 }
 
 fn hexpiretime(ctx: &mut Ctx<'_>) -> Result {
-    ask(ctx, |at| (at + 500) / 1000)
+    reply_expiries(ctx, |at| (at + 500) / 1000)
 }
 
 fn hpexpiretime(ctx: &mut Ctx<'_>) -> Result {
-    ask(ctx, |at| at)
+    reply_expiries(ctx, |at| at)
 }
 
-/// Replies with each field's expiry, converted by `say`.
-fn ask(ctx: &mut Ctx<'_>, say: impl Fn(Millis) -> i64) -> Result {
+/// Replies with each field's expiry, converted by `convert`.
+fn reply_expiries(ctx: &mut Ctx<'_>, convert: impl Fn(Millis) -> i64) -> Result {
     let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, outcome::SYNTAX))?;
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     ctx.reply.array(fields.len());
     for field in fields {
@@ -379,7 +392,7 @@ fn ask(ctx: &mut Ctx<'_>, say: impl Fn(Millis) -> i64) -> Result {
         ctx.reply.integer(match found {
             None => -2,
             Some(Field { expire_at_ms: None, .. }) => -1,
-            Some(Field { expire_at_ms: Some(at), .. }) => say(at as Millis),
+            Some(Field { expire_at_ms: Some(at), .. }) => convert(at as Millis),
         });
     }
     Ok(())
@@ -387,7 +400,8 @@ fn ask(ctx: &mut Ctx<'_>, say: impl Fn(Millis) -> i64) -> Result {
 
 fn hpersist(ctx: &mut Ctx<'_>) -> Result {
     let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let reply = &mut ctx.reply;
     let mut touched: Names<'_> = SmallVec::new();
     let edited = ctx.data.edit(key, None, |value, _, _| {

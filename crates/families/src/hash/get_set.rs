@@ -64,7 +64,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expiry<'a> {
     /// No expiry option was given.
-    Unsaid,
+    Unspecified,
     /// Set a new expiry (EX, PX, EXAT or PXAT).
     At(TimeForm, &'a [u8]),
     /// Remove the TTL (PERSIST).
@@ -107,7 +107,8 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     /// Parses the options before FIELDS.
     fn parse(words: &'a [&'a [u8]], form: Form) -> Result<Self> {
-        let mut options = Self { expiry: Expiry::Unsaid, key: Only::Always, fields: Only::Always };
+        let mut options =
+            Self { expiry: Expiry::Unspecified, key: Only::Always, fields: Only::Always };
         let mut rest = Cursor::new(words, 0);
         while rest.left() > 0 {
             let time = [
@@ -119,7 +120,7 @@ impl<'a> Options<'a> {
             if let Some((_, unit)) = time.into_iter().find(|(word, _)| rest.take(word)) {
                 let given = rest.need()?;
                 match options.expiry {
-                    Expiry::Unsaid => {}
+                    Expiry::Unspecified => {}
                     Expiry::At(other, _) if other == unit => {}
                     _ => return Err(outcome::SYNTAX),
                 }
@@ -144,7 +145,7 @@ impl<'a> Options<'a> {
     }
 
     fn keep(&mut self, expiry: Expiry<'a>) -> Result {
-        if self.expiry != Expiry::Unsaid && self.expiry != expiry {
+        if self.expiry != Expiry::Unspecified && self.expiry != expiry {
             return Err(outcome::SYNTAX);
         }
         self.expiry = expiry;
@@ -155,7 +156,7 @@ impl<'a> Options<'a> {
     fn time(&self, ctx: &Ctx<'_>) -> Result<Option<Millis>> {
         match self.expiry {
             Expiry::At(form, given) => form.parse(given, ctx.now().unix_ms, ctx.name()).map(Some),
-            Expiry::Unsaid | Expiry::Persist | Expiry::Keep => Ok(None),
+            Expiry::Unspecified | Expiry::Persist | Expiry::Keep => Ok(None),
         }
     }
 }
@@ -164,8 +165,9 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
     let (words, fields) = worded(ctx, Form::Get, options_and_fields(ctx.args, 2, 1))?;
     let options = worded(ctx, Form::Get, Options::parse(&words, Form::Get))?;
     let fields = worded(ctx, Form::Get, fields)?;
-    let (key, now) = (ctx.key(1), now_ms(ctx));
-    if options.expiry == Expiry::Unsaid {
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
+    if options.expiry == Expiry::Unspecified {
         let hash = read_hash(&mut ctx.data, key)?;
         return Ok(token::stoppable(|| write_values(&mut ctx.reply, hash, fields, now))?);
     }
@@ -230,11 +232,9 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
     let (words, pairs) = worded(ctx, Form::Set, options_and_fields(ctx.args, 2, 2))?;
     let options = worded(ctx, Form::Set, Options::parse(&words, Form::Set))?;
     let pairs = worded(ctx, Form::Set, pairs)?;
-    let (key, now) = (ctx.key(1), now_ms(ctx));
-    let is_there = match ctx.data.peek(key) {
-        None => false,
-        Some(stored) => hash_view(stored).map(|_| true)?,
-    };
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
+    let is_there = ctx.data.peek(key).map(hash_view).transpose()?.is_some();
     let refused = match options.key {
         Only::Always => false,
         Only::IfAbsent => is_there,
@@ -260,8 +260,8 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
     match at {
         Some(at) if at <= ctx.expiry_now() => set_in_the_past(ctx, key, pairs)?,
         Some(at) => set_until(ctx, key, pairs, at)?,
-        None if options.expiry == Expiry::Keep => set_keeping(ctx, key, pairs)?,
-        None => set_for_good(ctx, key, pairs)?,
+        None if options.expiry == Expiry::Keep => set_keeping_expiries(ctx, key, pairs)?,
+        None => set_without_expiry(ctx, key, pairs)?,
     }
     ctx.reply.integer(1);
     Ok(())
@@ -288,16 +288,21 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
     let mut gone: Names<'_> = SmallVec::new();
     let edited = ctx.data.edit(key, None, |value, _, _| {
         let hash = hash_mut(value)?;
-        gone.extend(names(pairs).into_iter().filter(|name| hash.take(name).is_some()));
+        for name in names(pairs) {
+            if hash.take(name).is_some() {
+                gone.push(name);
+            }
+        }
         Ok(())
     })?;
     let last = past_time_event(&mut ctx.data, pairs.len() / 2);
     let events = if last == "hdel" { &["hset", last][..] } else { &["hset", "hexpire", last] };
     let left = edited.map_or(Left::Nothing, |((), left)| left);
     for event in events {
-        match *event == last && !gone.is_empty() {
-            true => ctx.data.changed(key, Class::Hash, event),
-            false => ctx.data.tell(key, Class::Hash, event),
+        if *event == last && !gone.is_empty() {
+            ctx.data.changed(key, Class::Hash, event);
+        } else {
+            ctx.data.tell(key, Class::Hash, event);
         }
         tell_fields(&mut ctx.data, key, event, &names(pairs));
     }
@@ -331,7 +336,7 @@ fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: Millis) -> Re
 }
 
 /// Sets fields that do not expire.
-fn set_for_good(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
+fn set_without_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
     let now = now_ms(ctx);
     ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
@@ -347,7 +352,7 @@ fn set_for_good(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
 }
 
 /// Sets fields that keep their expiries.
-fn set_keeping(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
+fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
     let now = now_ms(ctx);
     let mut expired: Names<'_> = SmallVec::new();
     let mut any_expires = false;
@@ -370,6 +375,7 @@ fn set_keeping(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         return Ok(());
     }
     if !expired.is_empty() {
+        // Otherwise KEEPTTL would keep the past expiry of these fields at replay.
         log_removal(&mut ctx.data, key, &expired);
     }
     let mut count_room = [0; I64_TEXT_MAX];
@@ -383,7 +389,8 @@ fn set_keeping(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
 
 fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
     let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let reply = &mut ctx.reply;
     let mut gone: Names<'_> = SmallVec::new();
     let mut expired: Names<'_> = SmallVec::new();
@@ -419,6 +426,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
         collection::changed(&mut ctx.data, key, left, gone.len(), Class::Hash, "hdel");
         let deleted = gone.iter().copied().filter(|field| !expired.contains(field));
         ctx.data.tell_parts(key, Class::Hash, "hdel", deleted);
+        // A deletion of the key has been reported above; `note_expired` must not repeat it.
         left = Left::Changed;
     }
     if !expired.is_empty() {

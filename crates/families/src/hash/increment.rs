@@ -60,7 +60,9 @@ impl Before {
 fn hincrby(ctx: &mut Ctx<'_>) -> Result {
     const NOT_INTEGER: ReplyError = ReplyError::fixed("ERR hash value is not an integer");
     let increment = args::int(ctx.arg(3))?;
-    let (key, field, now) = (ctx.key(1), ctx.arg(2), now_ms(ctx));
+    let key = ctx.key(1);
+    let field = ctx.arg(2);
+    let now = now_ms(ctx);
     let mut digits = [0; I64_TEXT_MAX];
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
@@ -85,6 +87,7 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
         tell_fields(&mut ctx.data, key, "hincrby", &[field]);
         if before == Before::Expired {
             let text = format_i64(sum, &mut digits);
+            // A replica still has the expired value, so the log gets the result.
             log_values(&mut ctx.data, key, &[field, text]);
         }
         ctx.reply.integer(sum);
@@ -100,7 +103,9 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
     if increment.is_infinite() {
         return Err(INFINITE);
     }
-    let (key, field, now) = (ctx.key(1), ctx.arg(2), now_ms(ctx));
+    let key = ctx.key(1);
+    let field = ctx.arg(2);
+    let now = now_ms(ctx);
     let mut text = Vec::new();
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
@@ -124,6 +129,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.changed(key, Class::Hash, "hincrbyfloat");
         tell_fields(&mut ctx.data, key, "hincrbyfloat", &[field]);
         if before == Before::Expiring {
+            // HSET would remove the field's TTL.
             let effect = [b"HSETEX", key.name, b"KEEPTTL", b"FIELDS", b"1", field, &text];
             ctx.data.effect(effect.iter());
         } else {

@@ -1,4 +1,4 @@
-//! The words of Redis 8 for wrong arguments of the commands that take `FIELDS`.
+//! The error texts of Redis 8 for wrong arguments of the commands that take `FIELDS`.
 //!
 //! The parsers accept what either family accepts, and their errors are Valkey's. Redis names the first
 //! mistake from the left. So this module reads the arguments once more, after they were refused.
@@ -11,18 +11,27 @@ use ochre_command::args::{self, is};
 use ochre_command::outcome::{ReplyError, Result};
 
 /// Options that exclude each other, with the error for two of them.
-type Group = (&'static [&'static str], &'static str);
+struct Group {
+    options: &'static [&'static str],
+    conflict: &'static str,
+}
 
-const CONDITIONS: Group = (&["nx", "xx", "gt", "lt"], "ERR Multiple condition flags specified");
-const READ_TIMES: Group = (
-    &["ex", "px", "exat", "pxat", "persist"],
-    "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
-);
-const WRITE_TIMES: Group = (
-    &["ex", "px", "exat", "pxat", "keepttl"],
-    "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
-);
-const EXISTENCE: Group = (&["fnx", "fxx"], "ERR Only one of FXX or FNX arguments can be specified");
+const CONDITIONS: Group = Group {
+    options: &["nx", "xx", "gt", "lt"],
+    conflict: "ERR Multiple condition flags specified",
+};
+const READ_TIMES: Group = Group {
+    options: &["ex", "px", "exat", "pxat", "persist"],
+    conflict: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+};
+const WRITE_TIMES: Group = Group {
+    options: &["ex", "px", "exat", "pxat", "keepttl"],
+    conflict: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+};
+const EXISTENCE: Group = Group {
+    options: &["fnx", "fxx"],
+    conflict: "ERR Only one of FXX or FNX arguments can be specified",
+};
 
 /// The arguments of a command, after its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,13 +40,13 @@ pub(super) enum Form {
     Fields,
     /// A time, a condition and fields, as in HEXPIRE.
     Expire,
-    /// Those of HGETEX.
+    /// Options and fields, as in HGETEX.
     Get,
-    /// Those of HSETEX.
+    /// Options and fields, as in HSETEX.
     Set,
 }
 
-/// Gives an error of the arguments the words of the server that `compat` names.
+/// Replaces an argument error with the error of the server that `compat` names.
 pub(super) fn worded<T>(ctx: &Ctx<'_>, form: Form, parsed: Result<T>) -> Result<T> {
     if parsed.is_err() && ctx.data.env.compat != Compat::Valkey9 {
         match form {
@@ -56,13 +65,14 @@ fn check_fields(args: &[&[u8]]) -> Result {
     const NO_WORD: &str = "ERR Mandatory argument FIELDS is missing or not at the right position";
     const BAD_COUNT: &str = "ERR Number of fields must be a positive integer";
     const MISMATCH: &str = "ERR The `numfields` parameter must match the number of arguments";
-    let text = match positive(args.get(3)) {
-        _ if !is(args[2], "fields") => NO_WORD,
-        None => BAD_COUNT,
-        Some(count) if count != args.len() - 4 => MISMATCH,
-        Some(_) => return Ok(()),
-    };
-    Err(ReplyError::fixed(text))
+    if !is(args[2], "fields") {
+        return Err(ReplyError::fixed(NO_WORD));
+    }
+    let count = positive(args.get(3)).ok_or(ReplyError::fixed(BAD_COUNT))?;
+    if count != args.len() - 4 {
+        return Err(ReplyError::fixed(MISMATCH));
+    }
+    Ok(())
 }
 
 fn check_time(word: &[u8]) -> Result {
@@ -89,24 +99,27 @@ fn check_options(args: &[&[u8]], form: Form) -> Result {
     let mut has_fields = false;
     while let Some(word) = rest.split_off_first() {
         if is(word, "fields") {
-            if std::mem::replace(&mut has_fields, true) {
+            if has_fields {
                 return Err(ReplyError::fixed("ERR FIELDS keyword specified multiple times"));
             }
+            has_fields = true;
             let count = positive(rest.split_off_first()).ok_or(ReplyError::fixed(bad_count))?;
             let words = count.saturating_mul(if form == Form::Set { 2 } else { 1 });
             rest = rest.get(words..).ok_or(ReplyError::fixed("ERR wrong number of arguments"))?;
             continue;
         }
-        let has_word = |group: &Group| group.0.iter().any(|option| is(word, option));
+        let has_word = |group: &Group| group.options.iter().any(|option| is(word, option));
         let Some(group) = groups.iter().position(has_word) else {
             let word = String::from_utf8_lossy(word);
             return Err(ReplyError::new(format!("ERR unknown argument: {word}")));
         };
-        if std::mem::replace(&mut is_given[group], true) {
-            return Err(ReplyError::fixed(groups[group].1));
+        if is_given[group] {
+            return Err(ReplyError::fixed(groups[group].conflict));
         }
-        if ["ex", "px", "exat", "pxat"].iter().any(|option| is(word, option)) {
-            rest.split_off_first().map_or(Ok(()), |time| check_time(time))?;
+        is_given[group] = true;
+        let takes_time = ["ex", "px", "exat", "pxat"].iter().any(|option| is(word, option));
+        if takes_time && let Some(time) = rest.split_off_first() {
+            check_time(time)?;
         }
     }
     Ok(())

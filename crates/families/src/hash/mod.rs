@@ -129,7 +129,8 @@ fn tell_fields(data: &mut Data<'_>, key: Key<'_>, event: &'static str, fields: &
     data.tell_parts(key, Class::Hash, event, fields.iter().copied());
 }
 
-/// Counts fields that got a time in the past, and names their event. To Redis 8 they are deleted.
+/// Counts fields whose new expiry is in the past, and returns their event name. Redis 8 reports
+/// them as deleted.
 fn past_time_event(data: &mut Data<'_>, fields: usize) -> &'static str {
     if data.env.compat == Compat::Redis8 {
         return "hdel";
@@ -138,7 +139,7 @@ fn past_time_event(data: &mut Data<'_>, fields: usize) -> &'static str {
     "hexpired"
 }
 
-/// Reports and logs the removal of fields that got a time in the past.
+/// Reports and logs the removal of fields whose new expiry is in the past.
 fn removed_by_past_time(data: &mut Data<'_>, key: Key<'_>, left: Left, fields: &[&[u8]]) {
     let event = past_time_event(data, fields.len());
     crate::collection::changed(data, key, left, fields.len(), Class::Hash, event);

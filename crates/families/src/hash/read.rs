@@ -90,7 +90,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 // HOT PATH: the value goes straight from storage to the reply.
 fn hget(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     match hash.and_then(|hash| hash.value(ctx.args[2], now)) {
         None => ctx.reply.null(),
@@ -100,7 +101,8 @@ fn hget(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hmget(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     write_values(&mut ctx.reply, hash, &ctx.args[2..], now);
     Ok(())
@@ -123,7 +125,8 @@ pub(super) fn write_values(
 }
 
 fn hexists(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     let there = hash.is_some_and(|hash| hash.contains(ctx.args[2], now));
     ctx.reply.integer(there.into());
@@ -131,7 +134,8 @@ fn hexists(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hstrlen(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     let value = hash.and_then(|hash| hash.value(ctx.args[2], now));
     ctx.reply.integer(value.map_or(0, |value| value.len() as i64));
@@ -146,7 +150,8 @@ fn hlen(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hkeys(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     write_column(&mut ctx.reply, hash, now, |reply, field| {
         write_entry(reply, field.name);
@@ -155,7 +160,8 @@ fn hkeys(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hvals(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     write_column(&mut ctx.reply, hash, now, |reply, field| {
         write_entry(reply, field.value);
@@ -179,10 +185,10 @@ fn write_column(
     }
     let mark = reply.deferred();
     let mut count = 0;
-    hash.iter(now).for_each(|field| {
+    for field in hash.iter(now) {
         write(reply, field);
         count += 1;
-    });
+    }
     reply.finish_array(mark, count);
 }
 
@@ -197,7 +203,8 @@ fn known_len(hash: HashRef<'_>) -> Option<usize> {
 
 // HOT PATH: one walk, fields go straight from storage to the reply.
 fn hgetall(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let Some(hash) = read_hash(&mut ctx.data, key)? else {
         ctx.reply.map(0);
         return Ok(());
@@ -211,10 +218,14 @@ fn hgetall(ctx: &mut Ctx<'_>) -> Result {
     };
     if let Some(len) = known_len(hash) {
         reply.map(len);
-        hash.iter(now).for_each(|field| write(reply, field));
+        for field in hash.iter(now) {
+            write(reply, field);
+        }
     } else {
         let mark = reply.deferred();
-        hash.iter(now).for_each(|field| write(reply, field));
+        for field in hash.iter(now) {
+            write(reply, field);
+        }
         reply.finish_map(mark, count);
     }
     Ok(())
@@ -238,7 +249,8 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
     {
         return Err(TOO_MANY_PAIRS);
     }
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
@@ -263,6 +275,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
     let sample = sample.within(room)?;
     let mark = reply.deferred();
     let mut count = 0;
+    // RESP3 nests each field with its value; RESP2 has one flat array.
     let pairs_apart = with_values && reply.is_resp3();
     let mut emit = |field: Field<'_>| {
         if pairs_apart {
@@ -285,7 +298,8 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
 
 fn hscan(ctx: &mut Ctx<'_>) -> Result {
     let cursor = collection::scan_cursor(ctx.arg(2))?;
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let Some(hash) = read_hash(&mut ctx.data, key)? else {
         collection::empty_scan(&mut ctx.reply);
         return Ok(());

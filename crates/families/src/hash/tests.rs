@@ -47,7 +47,7 @@ fn sorted(reply: &str) -> String {
 }
 
 #[test]
-fn writes_and_reads() {
+fn written_fields_are_read_back() {
     in_each_form(|bench| {
         assert_eq!(bench.run("HSET h a 1 b x a 2"), ":2|");
         assert_eq!(bench.run("HSET h a 3"), ":0|");
@@ -81,7 +81,7 @@ fn writes_and_reads() {
 }
 
 #[test]
-fn absent_hashes() {
+fn an_absent_key_reads_as_an_empty_hash() {
     let mut bench = Bench::new();
     for (line, resp2, resp3) in [
         ("HGET h a", "$-1|", "_|"),
@@ -164,7 +164,7 @@ fn hgetall_in_resp3_is_a_map() {
 }
 
 #[test]
-fn counters() {
+fn increments_add_to_numeric_fields_and_refuse_others() {
     in_each_form(|bench| {
         assert_eq!(bench.run("HINCRBY h n 5"), ":5|");
         assert_eq!(bench.run("HINCRBY h n -7"), ":-2|");
@@ -193,7 +193,7 @@ fn counters() {
 }
 
 #[test]
-fn counters_keep_an_expiry_and_drop_one_that_is_past() {
+fn increments_keep_a_field_ttl_unless_it_has_expired() {
     in_each_form(|bench| {
         bench.run(&format!("HSETEX h PXAT {FAR} FIELDS 2 n 5 f 5"));
         assert_eq!(bench.run("HINCRBY h n 1"), ":6|");
@@ -212,7 +212,7 @@ fn counters_keep_an_expiry_and_drop_one_that_is_past() {
 }
 
 #[test]
-fn random_fields() {
+fn hrandfield_samples_existing_fields() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2 c 3");
         assert!(bench.run("HRANDFIELD h").starts_with("$1|"));
@@ -244,7 +244,7 @@ fn random_fields() {
 }
 
 #[test]
-fn scans_a_small_hash_at_once() {
+fn hscan_returns_a_small_hash_at_once() {
     let mut bench = Bench::new();
     bench.run("HSET h a 1 b 2");
     assert_eq!(bench.run("HSCAN h 0 COUNT 1"), "*2|$1|0|*4|$1|a|$1|1|$1|b|$1|2|");
@@ -258,12 +258,14 @@ fn scans_a_small_hash_at_once() {
 }
 
 #[test]
-fn scans_a_table_in_steps() {
+fn hscan_returns_a_large_hash_in_steps() {
     let mut bench = Bench::new();
     for n in 0..2000 {
         bench.run(&format!("HSET h field-{n} {n}"));
     }
-    let (mut seen, mut cursor, mut calls) = (BTreeSet::new(), "0".to_owned(), 0);
+    let mut seen = BTreeSet::new();
+    let mut cursor = "0".to_owned();
+    let mut calls = 0;
     loop {
         let reply = bench.run(&format!("HSCAN h {cursor} COUNT 100 NOVALUES"));
         let mut words =
@@ -282,7 +284,7 @@ fn scans_a_table_in_steps() {
 }
 
 #[test]
-fn expiries_are_set_and_asked() {
+fn field_expiries_are_set_and_read() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2 c 3");
         assert_eq!(bench.run("HEXPIRE h 100 FIELDS 2 a z"), "*2|:1|:-2|");
@@ -307,7 +309,7 @@ fn expiries_are_set_and_asked() {
 }
 
 #[test]
-fn conditions_of_an_expiry() {
+fn hexpire_obeys_its_conditions() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2");
         assert_eq!(bench.run("HEXPIRE h 100 XX FIELDS 1 a"), "*1|:0|");
@@ -332,7 +334,7 @@ fn conditions_of_an_expiry() {
 }
 
 #[test]
-fn times_in_the_past_remove() {
+fn an_expiry_in_the_past_removes_the_field() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2 c 3 d 4");
         assert_eq!(bench.run("HEXPIRE h 0 FIELDS 2 a z"), "*2|:2|:-2|");
@@ -347,7 +349,7 @@ fn times_in_the_past_remove() {
 }
 
 #[test]
-fn bad_times_and_numbers_of_fields() {
+fn bad_times_and_numbers_of_fields_are_refused() {
     let mut bench = Bench::new();
     bench.compat = ochre_base::compat::Compat::Valkey9;
     bench.run("HSET h a 1");
@@ -413,7 +415,7 @@ fn bad_times_and_numbers_of_fields() {
 }
 
 #[test]
-fn hgetex_reads_and_sets() {
+fn hgetex_reads_fields_and_sets_their_expiry() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2");
         assert_eq!(bench.run("HGETEX h FIELDS 2 a z"), "*2|$1|1|$-1|");
@@ -433,7 +435,7 @@ fn hgetex_reads_and_sets() {
 }
 
 #[test]
-fn hsetex_writes_and_sets() {
+fn hsetex_writes_fields_and_sets_their_expiry() {
     in_each_form(|bench| {
         assert_eq!(bench.run("HSETEX h FIELDS 2 a 1 b 2"), ":1|");
         assert_eq!(bench.run("HSETEX h PX 9000 FIELDS 1 a 3"), ":1|");
@@ -452,7 +454,7 @@ fn hsetex_writes_and_sets() {
 }
 
 #[test]
-fn conditions_of_hsetex() {
+fn hsetex_obeys_its_conditions() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2");
         for line in [
@@ -486,7 +488,7 @@ fn conditions_of_hsetex() {
 }
 
 #[test]
-fn hgetdel_takes_fields() {
+fn hgetdel_returns_and_deletes_fields() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2 c 3");
         assert_eq!(bench.run("HGETDEL h FIELDS 4 a a z b"), "*4|$1|1|$-1|$-1|$1|2|");
@@ -529,7 +531,7 @@ fn a_field_whose_time_has_passed_is_absent() {
 }
 
 #[test]
-fn writes_to_a_field_whose_time_has_passed() {
+fn writes_treat_an_expired_field_as_absent() {
     in_each_form(|bench| {
         bench.run("HSET h a 1 b 2 c 3 d 4");
         bench.run("HPEXPIRE h 10 FIELDS 3 a b c");
@@ -549,7 +551,7 @@ fn writes_to_a_field_whose_time_has_passed() {
 }
 
 #[test]
-fn the_last_field_takes_the_key_with_it() {
+fn removing_the_last_field_deletes_the_key() {
     in_each_form(|bench| {
         bench.run("HSETEX h PX 10 FIELDS 2 a 1 b 2");
         bench.now_ms += 11;
@@ -561,7 +563,7 @@ fn the_last_field_takes_the_key_with_it() {
 }
 
 #[test]
-fn a_cursor_may_be_anything() {
+fn hscan_accepts_any_cursor() {
     let mut bench = Bench::new();
     for n in 0..2000 {
         bench.run(&format!("HSET h field-{n} {n}"));
@@ -574,12 +576,13 @@ fn a_cursor_may_be_anything() {
 
 /// Active expiry removes and logs a few fields at a time, and finally the key.
 #[test]
-fn expired_fields_are_dropped_in_portions() {
+fn expired_fields_are_dropped_in_batches() {
     for entries in [512, 0] {
         let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         let shards: &'static Shards = Box::leak(Box::new(Shards::new(64)));
-        let (mut work, mut locked) = (PendingEffects::new(1), shards.lock_all());
+        let mut work = PendingEffects::new(1);
+        let mut locked = shards.lock_all();
         let limits = Limits { hash_max_listpack_entries: entries, ..Limits::default() };
         let env = Env {
             shards,

@@ -74,12 +74,14 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
     if !pairs.len().is_multiple_of(2) {
         return Err(outcome::wrong_arity(ctx.name()));
     }
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let mut expired = Names::new();
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
         hash.expect(limits, pairs.len() / 2);
-        let (mut added, has_ttls) = (0, hash.view().expiring() > 0);
+        let mut added = 0;
+        let has_ttls = hash.view().expiring() > 0;
         for pair in pairs.chunks_exact(2) {
             if has_ttls && hash.view().find_any(pair[0]).is_some_and(|old| old.is_expired(now)) {
                 expired.push(pair[0]);
@@ -97,8 +99,10 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
 }
 
 fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
-    let (field, text) = (ctx.arg(2), ctx.arg(3));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
+    let field = ctx.arg(2);
+    let text = ctx.arg(3);
     let mut had_expired = false;
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
@@ -119,6 +123,7 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.changed(key, Class::Hash, "hset");
         tell_fields(&mut ctx.data, key, "hset", &[field]);
         if had_expired {
+            // A replica still has the expired field, so the log gets an unconditional HSET.
             log_values(&mut ctx.data, key, &[field, text]);
         }
     }
@@ -127,9 +132,11 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hdel(ctx: &mut Ctx<'_>) -> Result {
-    let (key, now) = (ctx.key(1), now_ms(ctx));
+    let key = ctx.key(1);
+    let now = now_ms(ctx);
     let fields = &ctx.args[2..];
-    let (mut deleted, mut expired): (Names<'_>, Names<'_>) = Default::default();
+    let mut deleted = Names::new();
+    let mut expired = Names::new();
     let edited = ctx.data.edit(key, None, |value, _, _| {
         let hash = hash_mut(value)?;
         for field in fields {

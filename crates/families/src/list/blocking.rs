@@ -16,7 +16,7 @@ use ochre_types::value::Type;
 
 use super::ends::{MultiPop, pop_one};
 use super::moves::{Several, move_element, move_several};
-use super::{GROW, INSERTS, TAKES, end, end_word, list_view, pop_names};
+use super::{GROW, INSERTS, TAKES, end, end_word, list_view, pop_command};
 
 const WAITS: Flags = Flags::WRITE.union(Flags::BLOCKING);
 
@@ -127,12 +127,14 @@ fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
     let deadline = args::deadline(ctx.arg(last), ctx.now().steady_ms)?;
     let keys = &ctx.args[1..last];
     for &key in keys {
+        // `pop_one` writes the element directly, so the header comes first and is removed again if
+        // the list is absent.
         let start = ctx.reply.len();
         ctx.reply.array(2);
         ctx.reply.bulk(key);
         let place = ctx.data.key(key);
         if pop_one(&mut ctx.data, &mut ctx.reply, place, end)? {
-            ctx.data.effect([pop_names(end).0, key].iter());
+            ctx.data.effect([pop_command(end), key].iter());
             return Ok(());
         }
         ctx.reply.truncate(start);
@@ -173,10 +175,13 @@ fn blmpop(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn blmove(ctx: &mut Ctx<'_>) -> Result {
-    let (from, to) = (end(ctx.arg(3))?, end(ctx.arg(4))?);
+    let from = end(ctx.arg(3))?;
+    let to = end(ctx.arg(4))?;
     let deadline = args::deadline(ctx.arg(5), ctx.now().steady_ms)?;
-    let (source, target) = (ctx.arg(1), ctx.arg(2));
-    let (from_word, to_word) = (end_word(from), end_word(to));
+    let source = ctx.arg(1);
+    let target = ctx.arg(2);
+    let from_word = end_word(from);
+    let to_word = end_word(to);
     if move_element(ctx, from, to)? {
         ctx.data.effect([b"LMOVE", source, target, from_word, to_word].iter());
         return Ok(());
@@ -201,7 +206,8 @@ fn blmovem(ctx: &mut Ctx<'_>) -> Result {
     if move_several(ctx, several)? {
         return Ok(());
     }
-    let (source, target) = (ctx.arg(1), ctx.arg(2));
+    let source = ctx.arg(1);
+    let target = ctx.arg(2);
     let count = several.count.to_string();
     let mut serve: Vec<&[u8]> =
         vec![b"BLMOVEM", b"", target, end_word(several.from), end_word(several.to), b"0"];
@@ -233,7 +239,8 @@ pub fn is_enough(data: &mut Data<'_>, key: Key<'_>, args: &[Vec<u8>]) -> bool {
 
 fn brpoplpush(ctx: &mut Ctx<'_>) -> Result {
     let deadline = args::deadline(ctx.arg(3), ctx.now().steady_ms)?;
-    let (source, target) = (ctx.arg(1), ctx.arg(2));
+    let source = ctx.arg(1);
+    let target = ctx.arg(2);
     if move_element(ctx, End::Back, End::Front)? {
         ctx.data.effect([b"RPOPLPUSH", source, target].iter());
         return Ok(());
@@ -263,7 +270,7 @@ mod tests {
     const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 
     #[test]
-    fn answers_at_once_when_something_is_there() {
+    fn a_blocking_pop_replies_at_once_if_a_list_has_elements() {
         let mut bench = Bench::new();
         bench.run("RPUSH l a b c d e f");
         assert_eq!(bench.run("BLPOP no l 0"), "*2|$1|l|$1|a|");
@@ -281,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_when_nothing_is_there() {
+    fn a_blocking_pop_waits_if_all_lists_are_empty() {
         let mut bench = Bench::new();
         bench.run("SADD s a");
         for line in [
@@ -299,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn says_how_it_wants_to_wait() {
+    fn a_blocked_command_returns_its_wait_parameters() {
         let mut bench = Bench::new();
         for (line, keys, also, serve, key_at) in [
             ("BLPOP a b 0", "a b", "", "BLPOP * 0", 1),
@@ -343,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_nothing_where_it_may_not_wait() {
+    fn a_pop_that_may_not_block_replies_with_null() {
         let mut bench = Bench::new();
         bench.may_block = false;
         for (line, reply) in [
@@ -363,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_types_and_time_outs() {
+    fn wrong_types_and_bad_timeouts_are_refused() {
         let mut bench = Bench::new();
         bench.run("SADD s a");
         bench.run("RPUSH l a");

@@ -10,8 +10,8 @@ use ochre_types::list::End;
 use ochre_types::value::Value;
 
 use super::{
-    GROW_FAST, INSERTS, TAKES, WRITE_FAST, end, list_mut, list_view, new_list, pop_names,
-    push_event,
+    GROW_FAST, INSERTS, TAKES, WRITE_FAST, end, list_mut, list_view, new_list, pop_command,
+    pop_event, push_event,
 };
 use crate::collection::{self, write_entry};
 
@@ -101,7 +101,8 @@ fn rpushx(ctx: &mut Ctx<'_>) -> Result {
 // HOT PATH: one edit.
 #[inline]
 fn push(ctx: &mut Ctx<'_>, end: End, create: Option<fn() -> Value>) -> Result {
-    let (key, elements) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let elements = &ctx.args[2..];
     let edited = ctx.data.edit(key, create, |value, limits, _| {
         let list = list_mut(value)?;
         let page = limits.list_page();
@@ -174,7 +175,7 @@ pub(super) fn pop_one(
     let Some(((), left)) = edited else {
         return Ok(false);
     };
-    collection::changed(data, key, left, 1, Class::List, pop_names(end).1);
+    collection::changed(data, key, left, 1, Class::List, pop_event(end));
     Ok(true)
 }
 
@@ -200,7 +201,7 @@ pub(super) fn pop_many(
     let Some((popped, left)) = edited else {
         return Ok(None);
     };
-    collection::changed(data, key, left, popped, Class::List, pop_names(end).1);
+    collection::changed(data, key, left, popped, Class::List, pop_event(end));
     Ok(Some(popped))
 }
 
@@ -253,7 +254,7 @@ impl<'a> MultiPop<'a> {
             };
             let mut digits = [0; I64_TEXT_MAX];
             let count = format_i64(popped as i64, &mut digits);
-            ctx.data.effect([pop_names(self.end).0, name, count].iter());
+            ctx.data.effect([pop_command(self.end), name, count].iter());
             return Ok(true);
         }
         Ok(false)
@@ -278,7 +279,7 @@ mod tests {
     const POSITIVE: &str = "-ERR value is out of range, must be positive|";
 
     #[test]
-    fn pushes_at_both_ends() {
+    fn elements_are_pushed_at_both_ends() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("RPUSHX l a"), ":0|");
         assert_eq!(bench.run("LPUSHX l a"), ":0|");
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn pops_with_and_without_a_count() {
+    fn pops_return_one_element_or_up_to_count() {
         for size in [-2, 2] {
             let mut bench = Bench::new();
             bench.limits.list_max_listpack_size = size;
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn pops_check_the_type_and_speak_resp3() {
+    fn pops_check_the_type_and_support_resp3() {
         let mut bench = Bench::new();
         bench.run("SADD s a");
         for line in ["LPOP s", "RPOP s", "LPOP s 0", "LPOP s 1", "LMPOP 1 s LEFT"] {

@@ -80,11 +80,19 @@ const fn end_word(end: End) -> &'static [u8] {
     }
 }
 
-/// The pop command and event names for an end.
-const fn pop_names(end: End) -> (&'static [u8], &'static str) {
+/// The pop command name for an end.
+const fn pop_command(end: End) -> &'static [u8] {
     match end {
-        End::Front => (b"LPOP", "lpop"),
-        End::Back => (b"RPOP", "rpop"),
+        End::Front => b"LPOP",
+        End::Back => b"RPOP",
+    }
+}
+
+/// The pop event name for an end.
+const fn pop_event(end: End) -> &'static str {
+    match end {
+        End::Front => "lpop",
+        End::Back => "rpop",
     }
 }
 

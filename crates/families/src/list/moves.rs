@@ -21,7 +21,8 @@ use ochre_types::list::End;
 use smallvec::SmallVec;
 
 use super::{
-    GROW, INSERTS, TAKES, end, end_word, list_mut, list_view, new_list, pop_names, push_event,
+    GROW, INSERTS, TAKES, end, end_word, list_mut, list_view, new_list, pop_command, pop_event,
+    push_event,
 };
 use crate::collection;
 
@@ -57,7 +58,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn lmove(ctx: &mut Ctx<'_>) -> Result {
-    let (from, to) = (end(ctx.arg(3))?, end(ctx.arg(4))?);
+    let from = end(ctx.arg(3))?;
+    let to = end(ctx.arg(4))?;
     if !move_element(ctx, from, to)? {
         ctx.reply.null();
     }
@@ -74,11 +76,13 @@ fn rpoplpush(ctx: &mut Ctx<'_>) -> Result {
 /// Moves an element from the list at argument 1 to the list at argument 2, and replies with it.
 /// Returns false and writes nothing if the source is absent.
 pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool> {
-    let (source, target) = (ctx.key(1), ctx.key(2));
+    let source = ctx.key(1);
+    let target = ctx.key(2);
     match ctx.data.peek(source) {
         None => return Ok(false),
         Some(stored) => list_view(stored)?,
     };
+    // A target of the wrong type must fail before the source changes.
     ctx.data.peek(target).map(list_view).transpose()?;
 
     let same = source.name == target.name;
@@ -90,6 +94,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
             element.extend_from_slice(entry.text(&mut [0; 20]));
         });
         if same {
+            // Pushing in the same edit keeps a one-element list from being deleted.
             list.push(page, to, &element);
         }
         Ok(())
@@ -105,7 +110,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     }
     // A move counts as one change.
     ctx.data.tell(target, Class::List, push_event(to));
-    collection::changed(&mut ctx.data, source, left, 1, Class::List, pop_names(from).1);
+    collection::changed(&mut ctx.data, source, left, 1, Class::List, pop_event(from));
     ctx.reply.bulk(&element);
     Ok(true)
 }
@@ -125,7 +130,8 @@ pub(super) struct Several {
 impl Several {
     /// Parses the list ends at arguments 3 and 4, and the options starting at index `options`.
     pub(super) fn parse(args: &[&[u8]], options: usize) -> Result<Self> {
-        let (from, to) = (end(args[3])?, end(args[4])?);
+        let from = end(args[3])?;
+        let to = end(args[4])?;
         let mut cursor = Cursor::new(args, options);
         if cursor.left() == 0 {
             return Ok(Self { from, to, count: 1, exactly: false, one_by_one: true });
@@ -193,7 +199,8 @@ fn lmovem(ctx: &mut Ctx<'_>) -> Result {
 /// Moves elements from the list at argument 1 to the list at argument 2, and replies with them.
 /// Returns false and writes nothing if there are too few.
 pub(super) fn move_several(ctx: &mut Ctx<'_>, several: Several) -> Result<bool> {
-    let (source, target) = (ctx.key(1), ctx.key(2));
+    let source = ctx.key(1);
+    let target = ctx.key(2);
     let len = match ctx.data.peek(source) {
         None => 0,
         Some(stored) => list_view(stored)?.len(),
@@ -201,6 +208,7 @@ pub(super) fn move_several(ctx: &mut Ctx<'_>, several: Several) -> Result<bool> 
     if !several.fits(len) {
         return Ok(false);
     }
+    // A target of the wrong type must fail before the source changes.
     ctx.data.peek(target).map(list_view).transpose()?;
     let block = move_block(ctx, source, target, several, several.count.min(len))?;
     ctx.reply.array(block.len());
@@ -230,7 +238,9 @@ fn move_block(
         }
         several.arrange(&mut block);
         if same {
-            several.pushed(&block).for_each(|element| list.push(page, several.to, element));
+            for element in several.pushed(&block) {
+                list.push(page, several.to, element);
+            }
         }
         Ok(())
     })?;
@@ -241,8 +251,11 @@ fn move_block(
         ctx.data.tell(target, Class::List, push_event(several.to));
     } else {
         ctx.data.edit(target, Some(new_list), |value, limits, _| {
-            let (list, page) = (list_mut(value)?, limits.list_page());
-            several.pushed(&block).for_each(|element| list.push(page, several.to, element));
+            let list = list_mut(value)?;
+            let page = limits.list_page();
+            for element in several.pushed(&block) {
+                list.push(page, several.to, element);
+            }
             Ok(())
         })?;
         ctx.data.changed(target, Class::List, push_event(several.to));
@@ -253,7 +266,7 @@ fn move_block(
         left,
         block.len(),
         Class::List,
-        pop_names(several.from).1,
+        pop_event(several.from),
     );
     if same {
         log_within(ctx, source, several, &block);
@@ -272,7 +285,7 @@ fn log_between(
     block: &[Vec<u8>],
 ) {
     let count = block.len().to_string();
-    ctx.data.effect([pop_names(several.from).0, source.name, count.as_bytes()].into_iter());
+    ctx.data.effect([pop_command(several.from), source.name, count.as_bytes()].into_iter());
     let push: &[u8] = if several.to == End::Front { b"LPUSH" } else { b"RPUSH" };
     let mut words = vec![push, target.name];
     words.extend(several.pushed(block));
@@ -283,7 +296,8 @@ fn log_between(
 /// is logged as LMOVEs, an in-place reversal as LSETs, and a no-op not at all.
 fn log_within(ctx: &mut Ctx<'_>, key: Key<'_>, several: Several, block: &[Vec<u8>]) {
     if several.from != several.to {
-        let (from, to) = (end_word(several.from), end_word(several.to));
+        let from = end_word(several.from);
+        let to = end_word(several.to);
         for _ in block {
             ctx.data.effect([b"LMOVE", key.name, key.name, from, to].into_iter());
         }
@@ -311,7 +325,7 @@ mod tests {
     const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 
     #[test]
-    fn moves_between_lists_and_within_one() {
+    fn an_element_moves_between_lists_and_within_one() {
         for size in [-2, 1] {
             let mut bench = Bench::new();
             bench.limits.list_max_listpack_size = size;
@@ -355,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_several() {
+    fn several_elements_move_in_one_command() {
         for (ends, count, order, moved, source, target) in [
             ("LEFT LEFT", "COUNT 2", "OBO", "2 1", "3 4", "2 1 x y"),
             ("LEFT LEFT", "COUNT 2", "BULK", "1 2", "3 4", "1 2 x y"),
@@ -396,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_several_within_a_list() {
+    fn several_elements_move_within_one_list() {
         for (rest, moved, list, logged) in [
             ("LEFT LEFT EXACTLY 2 OBO", "b a", "b a c", "MULTI; LSET k 0 b; LSET k 1 a; EXEC"),
             ("RIGHT RIGHT COUNT 2 OBO", "c b", "a c b", "MULTI; LSET k -2 c; LSET k -1 b; EXEC"),
@@ -432,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn several_with_too_few_or_bad_arguments() {
+    fn a_bulk_move_checks_its_arguments_and_the_source_length() {
         let mut bench = Bench::new();
         bench.run("RPUSH l 1 2");
         bench.run("SADD s a");

@@ -117,13 +117,15 @@ fn position(index: i64, len: usize) -> Option<usize> {
 fn span(start: i64, stop: i64, len: usize) -> (usize, usize) {
     let len = len as i64;
     let from_end = |n: i64| if n < 0 { n.saturating_add(len) } else { n };
-    let (start, stop) = (from_end(start).max(0), from_end(stop).min(len - 1));
+    let start = from_end(start).max(0);
+    let stop = from_end(stop).min(len - 1);
     if start > stop { (0, 0) } else { (start as usize, (stop - start + 1) as usize) }
 }
 
 // HOT PATH: elements go straight from the pages to the reply.
 fn lrange(ctx: &mut Ctx<'_>) -> Result {
-    let (start, stop) = (args::int(ctx.arg(2))?, args::int(ctx.arg(3))?);
+    let start = args::int(ctx.arg(2))?;
+    let stop = args::int(ctx.arg(3))?;
     let Some(stored) = ctx.data.stored(ctx.data.key(ctx.args[1])) else {
         ctx.reply.empty_array();
         return Ok(());
@@ -145,7 +147,7 @@ struct Search {
     /// COUNT: matches to return, 0 for all. `None` returns one, not in an array.
     count: Option<usize>,
     /// MAXLEN: elements to compare, 0 for all.
-    looks: usize,
+    max_len: usize,
 }
 
 impl Search {
@@ -156,7 +158,7 @@ impl Search {
         );
         const COUNT: ReplyError = ReplyError::fixed("ERR COUNT can't be negative");
         const MAXLEN: ReplyError = ReplyError::fixed("ERR MAXLEN can't be negative");
-        let mut search = Self { rank: 1, count: None, looks: 0 };
+        let mut search = Self { rank: 1, count: None, max_len: 0 };
         let natural = |arg: &[u8], error: ReplyError| match args::int_or(arg, error.clone())? {
             n if n >= 0 => Ok(n as usize),
             _ => Err(error),
@@ -171,7 +173,7 @@ impl Search {
             } else if options.take("count") {
                 search.count = Some(natural(options.need()?, COUNT)?);
             } else if options.take("maxlen") {
-                search.looks = natural(options.need()?, MAXLEN)?;
+                search.max_len = natural(options.need()?, MAXLEN)?;
             } else {
                 return Err(outcome::SYNTAX);
             }
@@ -191,10 +193,12 @@ fn lpos(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
     let list = list_view(stored)?;
-    let (element, rank, looks) = (ctx.args[2], search.rank, search.looks);
+    let element = ctx.args[2];
+    let rank = search.rank;
+    let max_len = search.max_len;
     let Some(count) = search.count else {
         let mut first = None;
-        list.positions(element, rank, 1, looks, |at| first = Some(at));
+        list.positions(element, rank, 1, max_len, |at| first = Some(at));
         match first {
             None => reply.null(),
             Some(at) => reply.integer(at as i64),
@@ -203,7 +207,7 @@ fn lpos(ctx: &mut Ctx<'_>) -> Result {
     };
     let mark = reply.deferred();
     let mut found = 0;
-    list.positions(element, rank, count, looks, |at| {
+    list.positions(element, rank, count, max_len, |at| {
         reply.integer(at as i64);
         found += 1;
     });
@@ -213,7 +217,8 @@ fn lpos(ctx: &mut Ctx<'_>) -> Result {
 
 fn lset(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    let (index, element) = (ctx.arg(2), ctx.arg(3));
+    let index = ctx.arg(2);
+    let element = ctx.arg(3);
     let edited = ctx.data.edit(key, None, |value, limits, _| {
         let list = list_mut(value)?;
         let index = args::int(index)?;
@@ -238,7 +243,8 @@ fn linsert(ctx: &mut Ctx<'_>) -> Result {
         return Err(outcome::SYNTAX);
     };
     let key = ctx.key(1);
-    let (pivot, element) = (ctx.arg(3), ctx.arg(4));
+    let pivot = ctx.arg(3);
+    let element = ctx.arg(4);
     let edited = ctx.data.edit(key, None, |value, limits, _| {
         let list = list_mut(value)?;
         let inserted = list.insert(limits.list_page(), side, pivot, element);
@@ -276,7 +282,8 @@ fn lrem(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn ltrim(ctx: &mut Ctx<'_>) -> Result {
-    let (start, stop) = (args::int(ctx.arg(2))?, args::int(ctx.arg(3))?);
+    let start = args::int(ctx.arg(2))?;
+    let stop = args::int(ctx.arg(3))?;
     let key = ctx.key(1);
     let edited = ctx.data.edit(key, None, |value, limits, _| {
         let list = list_mut(value)?;
@@ -321,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_by_position() {
+    fn elements_are_read_by_index_and_range() {
         in_each_form(|bench| {
             assert_eq!(bench.run("LLEN l"), ":0|");
             assert_eq!(bench.run("LINDEX l x"), "$-1|");
@@ -359,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn lpos_and_its_options() {
+    fn lpos_finds_the_matches_that_its_options_select() {
         in_each_form(|bench| {
             assert_eq!(bench.run("LPOS l a"), "$-1|");
             assert_eq!(bench.run("LPOS l a COUNT 1"), "*0|");
@@ -398,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn edits_inside() {
+    fn lset_linsert_lrem_and_ltrim_edit_inside_a_list() {
         in_each_form(|bench| {
             assert_eq!(bench.run("LSET l x y"), "-ERR no such key|");
             assert_eq!(bench.run("LINSERT l BEFORE a b"), ":0|");

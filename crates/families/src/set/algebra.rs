@@ -178,7 +178,7 @@ fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sour
     keys.into_iter().map(|key| data.view(key).map(set_view).transpose()).collect()
 }
 
-/// The members of a set. They end early if a read has stopped.
+/// Iterates over a set's members. Ends early if the command is interrupted.
 fn members(set: SetRef<'_>) -> impl Iterator<Item = Entry<'_>> {
     set.iter().take_while(|_| token::goes_on(1))
 }
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn results_in_each_form() {
+    fn set_operations_work_in_every_encoding() {
         in_each_form(|bench| {
             bench.run("SADD a 1 2 3 x");
             bench.run("SADD b 2 3 4 y");
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_replace_and_delete() {
+    fn a_stored_result_replaces_or_deletes_the_destination() {
         in_each_form(|bench| {
             bench.run("SADD a 1 2 3 x");
             bench.run("SADD b 2 3 4 y");
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_an_intersection() {
+    fn sintercard_counts_an_intersection() {
         in_each_form(|bench| {
             bench.run("SADD a 1 2 3 x");
             bench.run("SADD b 2 3 4 x");
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_a_union_and_a_difference() {
+    fn unions_and_differences_are_counted() {
         in_each_form(|bench| {
             bench.run("SADD a 1 2 3 x");
             bench.run("SADD b 2 3 4 y");
@@ -554,10 +554,11 @@ mod tests {
     }
 
     #[test]
-    fn estimates_a_large_union() {
+    fn sunioncard_estimates_a_large_union() {
         let mut bench = Bench::new();
         for n in 0..20_000 {
-            let (name, member) = (format!("k{}", n % 3), (n / 2).to_string());
+            let name = format!("k{}", n % 3);
+            let member = (n / 2).to_string();
             bench.run_args(&[b"SADD", name.as_bytes(), member.as_bytes()]);
         }
         assert_eq!(bench.run("SUNIONCARD 3 k0 k1 k2"), ":10000|");
@@ -567,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_arguments() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("SADD a 1");
         bench.run("RPUSH l 1");

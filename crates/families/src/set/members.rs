@@ -86,12 +86,16 @@ fn prepare(set: &mut Set, limits: &Limits, members: &[&[u8]]) {
 
 // HOT PATH: one edit.
 fn sadd(ctx: &mut Ctx<'_>) -> Result {
-    let (key, members) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let members = &ctx.args[2..];
     let edited = ctx.data.edit(key, Some(new_set), |value, limits, _| {
         let set = set_mut(value)?;
         prepare(set, limits, members);
-        let added = members.iter().filter(|member| set.add(limits, member));
-        Ok(added.count())
+        let mut added = 0;
+        for member in members {
+            added += usize::from(set.add(limits, member));
+        }
+        Ok(added)
     })?;
     let added = edited.map_or(0, |(added, _)| added);
     if added > 0 {
@@ -102,10 +106,15 @@ fn sadd(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn srem(ctx: &mut Ctx<'_>) -> Result {
-    let (key, members) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let members = &ctx.args[2..];
     let edited = ctx.data.edit(key, None, |value, _, _| {
         let set = set_mut(value)?;
-        Ok(members.iter().filter(|member| set.remove(member)).count())
+        let mut removed = 0;
+        for member in members {
+            removed += usize::from(set.remove(member));
+        }
+        Ok(removed)
     })?;
     let removed = match edited {
         Some((removed, left)) if removed > 0 => {
@@ -119,7 +128,9 @@ fn srem(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn smove(ctx: &mut Ctx<'_>) -> Result {
-    let (source, target, member) = (ctx.key(1), ctx.key(2), ctx.arg(3));
+    let source = ctx.key(1);
+    let target = ctx.key(2);
+    let member = ctx.arg(3);
     let there = match ctx.data.peek(source) {
         None => {
             ctx.reply.integer(0);
@@ -127,6 +138,7 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
         }
         Some(stored) => set_view(stored)?.contains(member),
     };
+    // A target of the wrong type must fail before the source changes.
     ctx.data.peek(target).map(set_view).transpose()?;
     if there && source.name != target.name {
         let edited =
@@ -189,14 +201,16 @@ fn smembers(ctx: &mut Ctx<'_>) -> Result {
         // The packed form stores no length, so a deferred header saves a second pass.
         let mark = reply.deferred();
         let mut count = 0;
-        set.iter().for_each(|entry| {
+        for entry in set.iter() {
             write_entry(reply, entry);
             count += 1;
-        });
+        }
         reply.finish_set(mark, count);
     } else {
         reply.set(set.len());
-        set.iter().for_each(|entry| write_entry(reply, entry));
+        for entry in set.iter() {
+            write_entry(reply, entry);
+        }
     }
     Ok(())
 }
@@ -250,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn adds_removes_and_asks() {
+    fn members_are_added_removed_and_looked_up() {
         in_each_form(|bench| {
             assert_eq!(bench.run("SADD s 1 2 2"), ":2|");
             assert_eq!(bench.run("SADD s 2 3"), ":1|");
@@ -277,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_a_member() {
+    fn smove_moves_a_member() {
         in_each_form(|bench| {
             assert_eq!(bench.run("SMOVE a b 1"), ":0|");
             bench.run("SADD a 1 2");
@@ -320,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn resp3_has_sets() {
+    fn smembers_replies_with_a_set_in_resp3() {
         let mut bench = Bench::new();
         bench.protocol = Protocol::Resp3;
         assert_eq!(bench.run("SMEMBERS s"), "~0|");
@@ -332,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn scans_a_small_set_at_once() {
+    fn sscan_returns_a_small_set_at_once() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("SSCAN s 0 x"), "*2|$1|0|*0|");
         bench.run("SADD s a b 12");
@@ -351,12 +365,14 @@ mod tests {
     }
 
     #[test]
-    fn scans_a_table_in_steps() {
+    fn sscan_returns_a_large_set_in_steps() {
         let mut bench = Bench::new();
         for n in 0..1000 {
             bench.run(&format!("SADD s m{n} {n}"));
         }
-        let (mut seen, mut cursor, mut calls) = (BTreeSet::new(), "0".to_owned(), 0);
+        let mut seen = BTreeSet::new();
+        let mut cursor = "0".to_owned();
+        let mut calls = 0;
         loop {
             let reply = bench.run(&format!("SSCAN s {cursor} COUNT 100"));
             let mut words = reply.split('|').filter(|word| !word.starts_with(['*', '$']));
@@ -372,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_may_be_anything() {
+    fn sscan_accepts_any_cursor() {
         let mut bench = Bench::new();
         for n in 0..2000 {
             bench.run(&format!("SADD s m{n} {n}"));

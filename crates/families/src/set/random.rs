@@ -91,7 +91,9 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
     let len = set.len();
     if count >= len {
         ctx.reply.set(len);
-        set.iter().for_each(|entry| write_entry(&mut ctx.reply, entry));
+        for entry in set.iter() {
+            write_entry(&mut ctx.reply, entry);
+        }
         ctx.data.delete(key);
         collection::changed(&mut ctx.data, key, Left::Nothing, len, Class::Set, "spop");
         ctx.data.effect([ctx.data.env.log.deletion(), key.name].into_iter());
@@ -101,7 +103,8 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
     let logs = ctx.data.env.log.is_on();
     let reply = &mut ctx.reply;
     // The concatenated members and their end offsets.
-    let (mut bytes, mut ends) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut ends = Vec::new();
     reply.set(count);
     ctx.data.edit(key, None, |value, _, work| {
         let set = set_mut(value)?;
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_spop_is_logged_in_portions() {
+    fn a_large_spop_is_logged_in_batches() {
         let mut bench = Bench::new();
         for n in 0..3000 {
             bench.run(&format!("SADD s member-{n}"));
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn srandmember_samples() {
+    fn srandmember_samples_without_removing() {
         in_each_form(|bench| {
             assert_eq!(bench.run("SRANDMEMBER s"), "$-1|");
             assert_eq!(bench.run("SRANDMEMBER s 2"), "*0|");
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_arguments() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("RPUSH l a");
         for line in ["SPOP l", "SPOP l 0", "SPOP l 1", "SRANDMEMBER l", "SRANDMEMBER l 1"] {

@@ -144,7 +144,8 @@ fn make(options: Options) -> Result<Bloom> {
     build(|| Bloom::new(options), NO_MEMORY)
 }
 
-/// The options that the directives give a new filter. The log names them, because a replay may have others.
+/// The configured defaults for a new filter. They are logged explicitly, because a replay may use
+/// another configuration.
 fn defaults(ctx: &Ctx<'_>) -> Options {
     let settings = &ctx.data.env.limits.modules;
     Options {
@@ -155,7 +156,7 @@ fn defaults(ctx: &Ctx<'_>) -> Options {
     }
 }
 
-/// The words that state how a filter grows.
+/// The command arguments that state how a filter grows.
 fn growth(options: Options) -> String {
     match options.expansion {
         0 => "NONSCALING".to_owned(),
@@ -166,7 +167,8 @@ fn growth(options: Options) -> String {
 fn reserve(ctx: &mut Ctx<'_>) -> Result {
     let error = rate(ctx.arg(2))?;
     let capacity = capacity(ctx.arg(3))?;
-    let (mut given, mut scales) = (None, true);
+    let mut given = None;
+    let mut scales = true;
     let mut cursor = Cursor::new(ctx.args, 4);
     while let Some(word) = cursor.take_next() {
         if is(word, "nonscaling") {
@@ -186,10 +188,10 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
     let options = Options { error, capacity, expansion, ..defaults(ctx) };
     put(&mut ctx.data, key, make(options)?, "bf.reserve")?;
     let growth = growth(options);
-    ctx.data.effect(
-        Vec::from_iter(ctx.args[..4].iter().copied().chain(growth.split(' ').map(str::as_bytes)))
-            .iter(),
-    );
+    // The log states the expansion, because a replay may have another default.
+    let mut words = ctx.args[..4].to_vec();
+    words.extend(growth.split(' ').map(str::as_bytes));
+    ctx.data.effect(words.iter());
     ctx.reply.ok();
     Ok(())
 }
@@ -256,7 +258,8 @@ fn reply_added(reply: &mut Reply<'_>, results: Vec<Added>) {
 }
 
 fn add(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     for added in add_to(ctx, key, Some(defaults(ctx)), items)? {
         ctx.reply.boolean(added.map_err(no_room)?);
     }
@@ -264,7 +267,8 @@ fn add(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn madd(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     let added = add_to(ctx, key, Some(defaults(ctx)), items)?;
     reply_added(&mut ctx.reply, added);
     Ok(())
@@ -272,8 +276,11 @@ fn madd(ctx: &mut Ctx<'_>) -> Result {
 
 fn insert(ctx: &mut Ctx<'_>) -> Result {
     let mut options = defaults(ctx);
-    let (mut given, mut scale_to) = (None, None);
-    let (mut scales, mut creates, mut sized) = (true, true, false);
+    let mut given = None;
+    let mut scale_to = None;
+    let mut scales = true;
+    let mut creates = true;
+    let mut sized = false;
     let mut cursor = Cursor::new(ctx.args, 2);
     loop {
         let word = cursor.take_next().ok_or_else(|| wrong_arity(ctx.name()))?;
@@ -281,9 +288,11 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
         if is(word, "items") {
             break;
         } else if is(word, "capacity") {
-            (options.capacity, sized) = (capacity(value()?)?, true);
+            options.capacity = capacity(value()?)?;
+            sized = true;
         } else if is(word, "error") {
-            (options.error, sized) = (rate(value()?)?, true);
+            options.error = rate(value()?)?;
+            sized = true;
         } else if is(word, "expansion") {
             given = Some(expansion(value()?)?);
         } else if is(word, "tightening") {
@@ -325,14 +334,16 @@ fn check_scale(options: Options, items: u64) -> Result {
 }
 
 fn exists(ctx: &mut Ctx<'_>) -> Result {
-    let (key, item) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let item = ctx.arg(2);
     let bloom: Option<&Bloom> = read(&mut ctx.data, key)?;
     ctx.reply.boolean(bloom.is_some_and(|bloom| bloom.contains(item)));
     Ok(())
 }
 
 fn mexists(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     let bloom: Option<&Bloom> = read(&mut ctx.data, key)?;
     ctx.reply.array(items.len());
     for item in items {
@@ -356,22 +367,51 @@ enum Fact {
     Nothing,
 }
 
-/// BF.INFO fields as (selector, display name, value), Redis' fields first.
-fn facts(bloom: &Bloom) -> Vec<(&'static str, &'static str, Fact)> {
+/// One field of BF.INFO.
+struct InfoField {
+    /// The argument that requests only this field.
+    selector: &'static str,
+    /// The field's name in the reply.
+    title: &'static str,
+    value: Fact,
+}
+
+/// The fields of BF.INFO. Redis has only the first five.
+fn facts(bloom: &Bloom) -> Vec<InfoField> {
     let scales = bloom.expansion() > 0;
     let expansion = if scales { Fact::Count(bloom.expansion().into()) } else { Fact::Nothing };
     let mut facts = vec![
-        ("capacity", "Capacity", Fact::Count(bloom.capacity())),
-        ("size", "Size", Fact::Count(bloom.size_bytes() as u64)),
-        ("filters", "Number of filters", Fact::Count(bloom.filters() as u64)),
-        ("items", "Number of items inserted", Fact::Count(bloom.items())),
-        ("expansion", "Expansion rate", expansion),
-        ("error", "Error rate", Fact::Share(bloom.error())),
+        InfoField { selector: "capacity", title: "Capacity", value: Fact::Count(bloom.capacity()) },
+        InfoField {
+            selector: "size",
+            title: "Size",
+            value: Fact::Count(bloom.size_bytes() as u64),
+        },
+        InfoField {
+            selector: "filters",
+            title: "Number of filters",
+            value: Fact::Count(bloom.filters() as u64),
+        },
+        InfoField {
+            selector: "items",
+            title: "Number of items inserted",
+            value: Fact::Count(bloom.items()),
+        },
+        InfoField { selector: "expansion", title: "Expansion rate", value: expansion },
+        InfoField { selector: "error", title: "Error rate", value: Fact::Share(bloom.error()) },
     ];
     if scales {
-        facts.push(("tightening", "Tightening ratio", Fact::Share(bloom.tightening())));
+        facts.push(InfoField {
+            selector: "tightening",
+            title: "Tightening ratio",
+            value: Fact::Share(bloom.tightening()),
+        });
         let most = Fact::Count(bloom.capacity_max());
-        facts.push(("maxscaledcapacity", "Max scaled capacity", most));
+        facts.push(InfoField {
+            selector: "maxscaledcapacity",
+            title: "Max scaled capacity",
+            value: most,
+        });
     }
     facts
 }
@@ -388,7 +428,8 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 3 {
         return Err(wrong_arity(ctx.name()));
     }
-    let (key, is_valkey) = (ctx.key(1), ctx.data.env.compat == Compat::Valkey9);
+    let key = ctx.key(1);
+    let is_valkey = ctx.data.env.compat == Compat::Valkey9;
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
     let mut facts = facts(bloom);
     if is_valkey {
@@ -398,20 +439,20 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         facts.truncate(5);
     }
     if let Some(word) = ctx.args.get(2) {
-        let (_, title, fact) = facts.iter().find(|(name, ..)| is(word, name)).ok_or(BAD_INFO)?;
+        let field = facts.iter().find(|field| is(word, field.selector)).ok_or(BAD_INFO)?;
         if !is_valkey && ctx.reply.is_resp3() {
             ctx.reply.map(1);
-            ctx.reply.status(title);
+            ctx.reply.status(field.title);
         } else if !is_valkey {
             ctx.reply.array(1);
         }
-        reply_fact(&mut ctx.reply, fact);
+        reply_fact(&mut ctx.reply, &field.value);
         return Ok(());
     }
     ctx.reply.map(facts.len());
-    for (_, name, fact) in &facts {
-        ctx.reply.status(name);
-        reply_fact(&mut ctx.reply, fact);
+    for field in &facts {
+        ctx.reply.status(field.title);
+        reply_fact(&mut ctx.reply, &field.value);
     }
     Ok(())
 }
@@ -433,13 +474,17 @@ fn debug(ctx: &mut Ctx<'_>) -> Result {
         )
     }));
     ctx.reply.array(lines.len());
-    lines.iter().for_each(|line| ctx.reply.bulk(line));
+    for line in &lines {
+        ctx.reply.bulk(line);
+    }
     Ok(())
 }
 
 fn scandump(ctx: &mut Ctx<'_>) -> Result {
-    let (key, step) = (ctx.key(1), iterator(ctx)?);
+    let key = ctx.key(1);
+    let step = iterator(ctx)?;
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
+    // Iterator 0 requests the header. Any other is a byte offset plus one.
     let (next, chunk) = match step {
         0 => (1, bloom.header()),
         _ => {
@@ -452,7 +497,9 @@ fn scandump(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn loadchunk(ctx: &mut Ctx<'_>) -> Result {
-    let (key, step, chunk) = (ctx.key(1), iterator(ctx)?, ctx.arg(3));
+    let key = ctx.key(1);
+    let step = iterator(ctx)?;
+    let chunk = ctx.arg(3);
     let there = is_there::<Bloom>(&mut ctx.data, key)?;
     match step {
         0 => return Err(BAD_DATA),

@@ -93,7 +93,8 @@ fn init_by_dim(ctx: &mut Ctx<'_>) -> Result {
         Some(n @ 1..) => Ok(n.unsigned_abs()),
         _ => Err(error),
     };
-    let (width, depth) = (size(ctx.arg(2), BAD_WIDTH)?, size(ctx.arg(3), BAD_DEPTH)?);
+    let width = size(ctx.arg(2), BAD_WIDTH)?;
+    let depth = size(ctx.arg(3), BAD_DEPTH)?;
     make(ctx, width, depth)
 }
 
@@ -131,10 +132,13 @@ fn incrby(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn query(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     let cms: &Cms = read(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     ctx.reply.array(items.len());
-    items.iter().for_each(|item| ctx.reply.integer(cms.count(item).into()));
+    for item in items {
+        ctx.reply.integer(cms.count(item).into());
+    }
     Ok(())
 }
 

@@ -155,7 +155,7 @@ fn make(options: Options) -> Result<Cuckoo> {
     build(|| Cuckoo::new(options), NO_MEMORY)
 }
 
-/// The options that the directives give a new filter.
+/// The configured defaults for a new filter.
 fn defaults(ctx: &Ctx<'_>) -> Options {
     let settings = &ctx.data.env.limits.modules;
     Options {
@@ -176,7 +176,8 @@ fn log_reserve(ctx: &mut Ctx<'_>, key: Key<'_>, options: Options) {
     ctx.data.effect(Vec::from_iter(words).iter());
 }
 
-/// Logs the items that were added. A replay has no limit on tables, so it must not see the others.
+/// Logs only the items that were added. A replay has no limit on tables, so it would accept the
+/// rejected items.
 fn log_added(ctx: &mut Ctx<'_>, key: Key<'_>, items: &[&[u8]], added: &[Added]) {
     let mut words = vec![&b"CF.INSERT"[..], key.name, b"NOCREATE", b"ITEMS"];
     words.extend(
@@ -257,7 +258,8 @@ fn add_to(
 }
 
 fn add_one(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     for added in add_to(ctx, key, Some(defaults(ctx)), items, repeat)? {
         ctx.reply.boolean(added?);
     }
@@ -315,14 +317,16 @@ fn insertnx(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn exists(ctx: &mut Ctx<'_>) -> Result {
-    let (key, item) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let item = ctx.arg(2);
     let cuckoo: Option<&Cuckoo> = read(&mut ctx.data, key)?;
     ctx.reply.boolean(cuckoo.is_some_and(|cuckoo| cuckoo.contains(item)));
     Ok(())
 }
 
 fn mexists(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     let cuckoo: Option<&Cuckoo> = read(&mut ctx.data, key)?;
     ctx.reply.array(items.len());
     for item in items {
@@ -333,7 +337,8 @@ fn mexists(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn del(ctx: &mut Ctx<'_>) -> Result {
-    let (key, item) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let item = ctx.arg(2);
     let removed = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| Ok(cuckoo.remove(item)))?;
     let removed = removed.ok_or(NOTHING_TO_DELETE)?;
     if removed {
@@ -356,7 +361,8 @@ fn compact(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn count(ctx: &mut Ctx<'_>) -> Result {
-    let (key, item) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let item = ctx.arg(2);
     let cuckoo: Option<&Cuckoo> = read(&mut ctx.data, key)?;
     ctx.reply.integer(cuckoo.map_or(0, |cuckoo| cuckoo.count(item) as i64));
     Ok(())
@@ -384,7 +390,8 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn scandump(ctx: &mut Ctx<'_>) -> Result {
-    let (key, step) = (ctx.key(1), iterator(ctx)?);
+    let key = ctx.key(1);
+    let step = iterator(ctx)?;
     let cuckoo: &Cuckoo = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
     let (next, chunk) = match step {
         0 => (1, cuckoo.header()),
@@ -398,7 +405,9 @@ fn scandump(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn loadchunk(ctx: &mut Ctx<'_>) -> Result {
-    let (key, step, chunk) = (ctx.key(1), iterator(ctx)?, ctx.arg(3));
+    let key = ctx.key(1);
+    let step = iterator(ctx)?;
+    let chunk = ctx.arg(3);
     let there = is_there::<Cuckoo>(&mut ctx.data, key)?;
     match step {
         0 => return Err(BAD_DATA),

@@ -171,7 +171,9 @@ fn add(ctx: &mut Ctx<'_>) -> Result {
     let numbers: Vec<f64> = ctx.args[2..].iter().map(finite).collect::<Result<_>>()?;
     let key = ctx.key(1);
     let added = edit(&mut ctx.data, key, |digest: &mut TDigest| {
-        numbers.iter().for_each(|number| digest.add(*number));
+        for number in &numbers {
+            digest.add(*number);
+        }
         Ok(())
     })?;
     added.ok_or(NO_KEY)?;
@@ -197,7 +199,8 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
     let count = usize::try_from(count).ok().filter(|n| *n > 0).ok_or(LOW_NUMKEYS)?;
     let mut cursor = Cursor::new(ctx.args, 3);
     let names = cursor.take_slice(count).map_err(|_| wrong_arity(ctx.name()))?;
-    let (mut given, mut replaces) = (None, false);
+    let mut given = None;
+    let mut replaces = false;
     while cursor.left() > 0 {
         if cursor.take("override") {
             replaces = true;
@@ -228,7 +231,8 @@ fn merged(
     replaces: bool,
 ) -> Result<TDigest> {
     // The destination must be a t-digest even if it is overwritten.
-    let target = view::<TDigest>(data, to)?.filter(|_| !replaces);
+    let target = view::<TDigest>(data, to)?;
+    let target = if replaces { None } else { target };
     let mut all: Vec<&TDigest> = target.into_iter().collect();
     for key in keys {
         all.push(view(data, *key)?.ok_or(NO_KEY)?);
@@ -325,7 +329,8 @@ fn max(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn trimmed_mean(ctx: &mut Ctx<'_>) -> Result {
-    let (low, high) = (number(ctx.arg(2), BAD_LOW)?, number(ctx.arg(3), BAD_HIGH)?);
+    let low = number(ctx.arg(2), BAD_LOW)?;
+    let high = number(ctx.arg(3), BAD_HIGH)?;
     let range = 0.0..=1.0;
     if !range.contains(&low) || !range.contains(&high) {
         return Err(CUT_RANGE);

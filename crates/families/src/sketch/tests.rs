@@ -13,7 +13,7 @@ fn check(bench: &mut Bench, script: &str) {
 }
 
 #[test]
-fn bloom_filters() {
+fn bloom_filters_find_added_items() {
     check(
         &mut Bench::new(),
         "
@@ -91,7 +91,7 @@ fn bloom_filters() {
 }
 
 #[test]
-fn cuckoo_filters() {
+fn cuckoo_filters_find_and_count_added_items() {
     check(
         &mut Bench::new(),
         "
@@ -151,7 +151,7 @@ fn cuckoo_filters() {
 }
 
 #[test]
-fn count_min_sketches() {
+fn count_min_sketches_estimate_counts() {
     check(
         &mut Bench::new(),
         "
@@ -199,7 +199,7 @@ fn count_min_sketches() {
 }
 
 #[test]
-fn most_frequent_items() {
+fn topk_tracks_the_most_frequent_items() {
     check(
         &mut Bench::new(),
         "
@@ -232,7 +232,7 @@ fn most_frequent_items() {
 }
 
 #[test]
-fn digests() {
+fn t_digests_estimate_quantiles_and_ranks() {
     check(
         &mut Bench::new(),
         "
@@ -301,7 +301,8 @@ fn digests() {
 
 /// Adds many items, dumps in steps, and loads into another keyspace.
 fn dump_and_load(add: &str, scan: &str, load: &str) {
-    let (mut from, mut to) = (Bench::new(), Bench::new());
+    let mut from = Bench::new();
+    let mut to = Bench::new();
     for n in 0..3000 {
         from.run(&format!("{add} k item{n}"));
     }
@@ -332,14 +333,14 @@ fn dump_and_load(add: &str, scan: &str, load: &str) {
 }
 
 #[test]
-fn dumps_in_steps() {
+fn loadchunk_restores_a_filter_from_scandump() {
     dump_and_load("BF.ADD", "BF.SCANDUMP", "BF.LOADCHUNK");
     dump_and_load("CF.ADD", "CF.SCANDUMP", "CF.LOADCHUNK");
 }
 
 /// A copy is independent of its source, DUMP and RESTORE round-trip, and a merge preserves the TTL.
 #[test]
-fn copies_stand_alone() {
+fn a_copy_is_independent_of_its_source() {
     let mut bench = Bench::new();
     check(
         &mut bench,
@@ -364,7 +365,7 @@ fn copies_stand_alone() {
 
 /// Failed and no-op commands are not logged.
 #[test]
-fn logs_changes_alone() {
+fn only_commands_that_change_a_sketch_are_logged() {
     let mut bench = Bench::new();
     for line in ["BF.ADD b x", "BF.ADD b x", "BF.EXISTS b x", "CF.DEL none x", "CF.ADD c x"] {
         bench.run(line);

@@ -105,7 +105,8 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
     let k = size(ctx.arg(2), BAD_K)?;
     let (mut width, mut depth, mut decay) = DEFAULTS;
     if let [_, _, _, given_width, given_depth, given_decay] = ctx.args {
-        (width, depth) = (size(given_width, BAD_WIDTH)?, size(given_depth, BAD_DEPTH)?);
+        width = size(given_width, BAD_WIDTH)?;
+        depth = size(given_depth, BAD_DEPTH)?;
         decay = parse_f64(given_decay).filter(|x| *x > 0.0 && *x <= 1.0).ok_or(BAD_DECAY)?;
     }
     let topk = build(|| TopK::new(k, width, depth, decay), NO_MEMORY)?;
@@ -137,7 +138,8 @@ fn raise<'i>(
 }
 
 fn add(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     raise(ctx, key, items.iter().map(|item| (*item, 1)))
 }
 
@@ -159,7 +161,8 @@ fn incrby(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn query(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     let topk: &TopK = read(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     ctx.reply.array(items.len());
     for item in items {
@@ -170,7 +173,8 @@ fn query(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn count(ctx: &mut Ctx<'_>) -> Result {
-    let (key, items) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let items = &ctx.args[2..];
     let topk: &TopK = read(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     ctx.reply.array(items.len());
     for item in items {

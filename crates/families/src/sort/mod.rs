@@ -110,8 +110,10 @@ struct Query<'a> {
     gets: Vec<Pattern<'a>>,
     descending: bool,
     alpha: bool,
-    /// Offset and count, either of which may be negative.
-    limit: (i64, i64),
+    /// The number of elements that LIMIT skips.
+    offset: i64,
+    /// The number of elements that LIMIT selects; negative for all.
+    count: i64,
     target: Option<&'a [u8]>,
 }
 
@@ -123,26 +125,31 @@ impl<'a> Query<'a> {
             gets: Vec::new(),
             descending: false,
             alpha: false,
-            limit: (0, -1),
+            offset: 0,
+            count: -1,
             target: None,
         };
         let mut cursor = Cursor::new(args, 2);
         while let Some(word) = cursor.take_next() {
-            match () {
-                () if is(word, "asc") => query.descending = false,
-                () if is(word, "desc") => query.descending = true,
-                () if is(word, "alpha") => query.alpha = true,
-                () if is(word, "limit") && cursor.left() >= 2 => {
-                    query.limit = (cursor.need_int()?, cursor.need_int()?);
-                }
-                () if is(word, "store") && may_store => query.target = Some(cursor.need()?),
-                () if is(word, "by") => {
-                    let by = Pattern::parse(cursor.need()?);
-                    query.keeps_order |= matches!(by, Pattern::Nothing | Pattern::Element);
-                    query.by = Some(by);
-                }
-                () if is(word, "get") => query.gets.push(Pattern::parse(cursor.need()?)),
-                () => return Err(outcome::SYNTAX),
+            if is(word, "asc") {
+                query.descending = false;
+            } else if is(word, "desc") {
+                query.descending = true;
+            } else if is(word, "alpha") {
+                query.alpha = true;
+            } else if is(word, "limit") && cursor.left() >= 2 {
+                query.offset = cursor.need_int()?;
+                query.count = cursor.need_int()?;
+            } else if is(word, "store") && may_store {
+                query.target = Some(cursor.need()?);
+            } else if is(word, "by") {
+                let by = Pattern::parse(cursor.need()?);
+                query.keeps_order |= matches!(by, Pattern::Nothing | Pattern::Element);
+                query.by = Some(by);
+            } else if is(word, "get") {
+                query.gets.push(Pattern::parse(cursor.need()?));
+            } else {
+                return Err(outcome::SYNTAX);
             }
         }
         // The destination must be the key that was checked and locked. Reject a later pattern
@@ -173,10 +180,12 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     let key = ctx.key(1);
     let (elements, is_set) = load(ctx, key, query.keeps_order && query.descending)?;
     if is_set && query.keeps_order && (query.target.is_some() || !ctx.may_block) {
-        (query.by, query.alpha, query.keeps_order) = (None, true, false);
+        query.by = None;
+        query.alpha = true;
+        query.keeps_order = false;
     }
     token::check()?;
-    let range = part(elements.len(), query.limit);
+    let range = part(elements.len(), query.offset, query.count);
     let chosen = if query.keeps_order {
         range.map(|at| at as u32).collect()
     } else {
@@ -273,7 +282,8 @@ fn store(
     target: &[u8],
 ) -> Result {
     let page = ctx.data.env.limits.list_page();
-    let (mut list, mut value) = (List::new(), Vec::new());
+    let mut list = List::new();
+    let mut value = Vec::new();
     for &at in chosen {
         let element = elements.at(at);
         if query.gets.is_empty() {
@@ -287,7 +297,8 @@ fn store(
         }
     }
     token::check()?;
-    let (target, len) = (Key::new(target), list.len());
+    let target = Key::new(target);
+    let len = list.len();
     let entry_ref = ctx.data.find(target);
     if len > 0 {
         log(ctx, target, entry_ref.is_some(), &list);

@@ -50,7 +50,8 @@ impl Elements {
     /// Returns the element indices at positions `range` when sorted by weight, then bytewise.
     pub(super) fn by_weight(&self, weights: &[f64], range: Range<usize>, order: Order) -> Vec<u32> {
         self.sorted(range, order, |a, b| {
-            let (left, right) = (weights[a as usize], weights[b as usize]);
+            let left = weights[a as usize];
+            let right = weights[b as usize];
             // Weights are never NaN: `weight` refuses it.
             let by_weight = left.partial_cmp(&right).unwrap_or(Ordering::Equal);
             by_weight.then_with(|| self.at(a).cmp(self.at(b)))
@@ -132,7 +133,7 @@ pub(super) fn weight(text: &[u8]) -> Option<f64> {
 
 /// The range that LIMIT selects from `len` elements. A negative offset means 0; a negative count
 /// means all.
-pub(super) fn part(len: usize, (offset, count): (i64, i64)) -> Range<usize> {
+pub(super) fn part(len: usize, offset: i64, count: i64) -> Range<usize> {
     let start = usize::try_from(offset.max(0)).unwrap_or(usize::MAX).min(len);
     let end = match usize::try_from(count) {
         Ok(count) => start.saturating_add(count).min(len),

@@ -40,7 +40,8 @@ impl<'a> Pattern<'a> {
         let Some(star) = text.iter().position(|byte| *byte == b'*') else {
             return Self::Nothing;
         };
-        let (before, behind) = (&text[..star], &text[star + 1..]);
+        let before = &text[..star];
+        let behind = &text[star + 1..];
         let arrow = behind.windows(2).position(|pair| pair == b"->");
         match arrow.filter(|at| at + 2 < behind.len()) {
             None => Self::Key { before, behind, field: None },

@@ -20,7 +20,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn orders() {
+fn sort_obeys_direction_alpha_and_limit() {
     let mut bench = bench();
     for (args, expected) in [
         ("l", "1 2 3 10"),
@@ -48,7 +48,7 @@ fn orders() {
 }
 
 #[test]
-fn values_of_other_keys() {
+fn by_and_get_read_other_keys() {
     let mut bench = bench();
     assert_eq!(words(&bench.run("SORT l GET # GET v_*")), "1 one 2 two 3 three 10 $-1");
     assert_eq!(words(&bench.run("SORT l GET h_*->name LIMIT 0 3")), "b a $-1");
@@ -57,7 +57,7 @@ fn values_of_other_keys() {
 }
 
 #[test]
-fn sets_and_sorted_sets() {
+fn sort_accepts_sets_and_sorted_sets() {
     let mut bench = bench();
     bench.run("SADD ints 3 1 2");
     bench.run("SADD texts b a c");
@@ -74,7 +74,7 @@ fn sets_and_sorted_sets() {
 }
 
 #[test]
-fn stores() {
+fn sort_stores_its_result_as_a_list() {
     let mut bench = bench();
     assert_eq!(bench.run("SORT l STORE d"), ":4|");
     assert_eq!(bench.run("SORT l GET v_* STORE l LIMIT 2 2"), ":2|");
@@ -89,7 +89,7 @@ fn stores() {
 }
 
 #[test]
-fn refusals() {
+fn bad_arguments_are_refused() {
     let mut bench = bench();
     bench.run("RPUSH texts a b");
     let number = "-ERR One or more scores can't be converted into double|";
@@ -106,7 +106,7 @@ fn refusals() {
 }
 
 #[test]
-fn patterns() {
+fn patterns_are_split_into_prefix_suffix_and_field() {
     let key = |before, behind, field| Pattern::Key { before, behind, field };
     assert_eq!(Pattern::parse(b"#"), Pattern::Element);
     assert_eq!(Pattern::parse(b"nosort"), Pattern::Nothing);
@@ -118,7 +118,7 @@ fn patterns() {
 }
 
 #[test]
-fn weights() {
+fn weights_are_parsed_as_c_doubles() {
     for (text, value) in [
         ("", Some(0.0)),
         ("  1.5", Some(1.5)),
@@ -135,10 +135,12 @@ fn weights() {
 }
 
 #[test]
-fn every_part_of_an_order_is_a_part_of_the_whole() {
+fn a_limited_sort_equals_a_slice_of_the_full_sort() {
     let mut elements = Elements::default();
     let numbers: Vec<u32> = (0..40).map(|n| n * 7919 % 23).collect();
-    numbers.iter().for_each(|n| elements.push(n.to_string().as_bytes()));
+    for n in &numbers {
+        elements.push(n.to_string().as_bytes());
+    }
     let weights: Vec<f64> = numbers.iter().map(|n| f64::from(n % 5)).collect();
     for order in [Order::Ascending, Order::Descending] {
         let whole = elements.by_weight(&weights, 0..40, order);
@@ -153,7 +155,7 @@ fn every_part_of_an_order_is_a_part_of_the_whole() {
             }
         }
     }
-    assert_eq!(part(5, (i64::MAX, i64::MAX)), 5..5);
-    assert_eq!(part(5, (2, i64::MAX)), 2..5);
-    assert_eq!(part(5, (i64::MIN, i64::MIN)), 0..5);
+    assert_eq!(part(5, i64::MAX, i64::MAX), 5..5);
+    assert_eq!(part(5, 2, i64::MAX), 2..5);
+    assert_eq!(part(5, i64::MIN, i64::MIN), 0..5);
 }

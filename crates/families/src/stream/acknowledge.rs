@@ -46,7 +46,9 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn xack(ctx: &mut Ctx<'_>) -> Result {
-    let (key, group, args) = (ctx.key(1), ctx.arg(2), &ctx.args[3..]);
+    let key = ctx.key(1);
+    let group = ctx.arg(2);
+    let args = &ctx.args[3..];
     if group == effects::EXTENSION && ctx.data.env.is_replay() {
         return super::add::run_extension(ctx);
     }
@@ -62,7 +64,8 @@ fn xack(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn xackdel(ctx: &mut Ctx<'_>) -> Result {
-    let (key, group) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let group = ctx.arg(2);
     let (references, ids) = references_and_ids(ctx.args, 3)?;
     let mut released = Released::new();
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
@@ -109,7 +112,9 @@ struct GiveBack {
 impl GiveBack {
     fn parse(args: &[&[u8]]) -> Result<Self> {
         const NEGATIVE: ReplyError = ReplyError::fixed("ERR RETRYCOUNT must be >= 0");
-        let (mut ids, mut retries, mut force) = (None, None, false);
+        let mut ids = None;
+        let mut retries = None;
+        let mut force = false;
         let mut cursor = Cursor::new(args, 4);
         while cursor.left() > 0 {
             if ids.is_none() && cursor.take("ids") {
@@ -131,11 +136,14 @@ impl GiveBack {
 
 fn xnack(ctx: &mut Ctx<'_>) -> Result {
     let word = ctx.arg(3);
-    let mode = match () {
-        () if super::is_any(word, &["silent"]) => Mode::Silent,
-        () if super::is_any(word, &["fail"]) => Mode::Fail,
-        () if super::is_any(word, &["fatal"]) => Mode::Fatal,
-        () => return Err(ReplyError::fixed("ERR mode must be SILENT, FAIL, or FATAL")),
+    let mode = if super::is_any(word, &["silent"]) {
+        Mode::Silent
+    } else if super::is_any(word, &["fail"]) {
+        Mode::Fail
+    } else if super::is_any(word, &["fatal"]) {
+        Mode::Fatal
+    } else {
+        return Err(ReplyError::fixed("ERR mode must be SILENT, FAIL, or FATAL"));
     };
     let request = GiveBack::parse(ctx.args)?;
     give_back(ctx, mode, request)
@@ -151,7 +159,8 @@ pub(super) fn give_back_logged(
 }
 
 fn give_back(ctx: &mut Ctx<'_>, mode: Mode, GiveBack { ids, retries, force }: GiveBack) -> Result {
-    let (key, name) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
     let released = edit_group(&mut ctx.data, key, name, |stream| {
         let mut released = Vec::new();
         for id in ids {

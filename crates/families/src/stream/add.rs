@@ -69,7 +69,8 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     if new_id == NewId::Given(StreamId::MIN) {
         return Err(ReplyError::fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    let (key, now_ms) = (ctx.key(1), ctx.now().unix_ms);
+    let key = ctx.key(1);
+    let now_ms = ctx.now().unix_ms;
     match (options.message, new_id) {
         (None, _) => {}
         // Redis logs a duplicate as it was given, and a new message with its ID.
@@ -85,7 +86,8 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     let automatic = message_id(pairs);
     let message = options.message.map(|m| (m.producer, m.id.unwrap_or(&automatic)));
     let done = edit(&mut ctx.data, key, absent, |stream, limits, _| {
-        if let Some((producer, message)) = message.filter(|_| new_id == NewId::Auto)
+        if let Some((producer, message)) = message
+            && new_id == NewId::Auto
             && let Some(id) = known(stream, producer, message, now_ms)
         {
             return Ok((Added::Known(id), stream.len()));
@@ -127,7 +129,8 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
 /// The stream's deduplication state. It gets the configured limits at its first use.
 fn seen<'s>(stream: &'s mut Stream, limits: &Limits) -> &'s mut Idempotence {
     if stream.idempotence().is_none() {
-        let (duration_s, count) = (limits.stream_idmp_duration_s, limits.stream_idmp_max_count);
+        let duration_s = limits.stream_idmp_duration_s;
+        let count = limits.stream_idmp_max_count;
         stream.idempotence_mut().configure(Some(duration_s), Some(count));
     }
     stream.idempotence_mut()
@@ -173,9 +176,11 @@ fn add(
     if stream.append(id, pairs, limits.stream_block()) { Ok(id) } else { Err(NOT_HIGHER) }
 }
 
-/// Logs the entry, whose fields begin at argument `at`, and its trim with the length that is left.
+/// Logs an XADD whose fields begin at argument `at`. A trim is logged with the stream's resulting
+/// length.
 fn log(ctx: &mut Ctx<'_>, id: StreamId, at: usize, trim: Option<(Trimmed, u64)>) {
-    let (key, id) = (ctx.key(1), id.to_vec());
+    let key = ctx.key(1);
+    let id = id.to_vec();
     let is_simple =
         |(trimmed, _): &&(Trimmed, u64)| trimmed.deleted.is_empty() && trimmed.released.is_empty();
     let len = trim.as_ref().filter(is_simple).map(|(_, len)| len.to_string());
@@ -184,12 +189,14 @@ fn log(ctx: &mut Ctx<'_>, id: StreamId, at: usize, trim: Option<(Trimmed, u64)>)
     words.push(&id);
     words.extend_from_slice(&ctx.args[at..]);
     ctx.data.effect(words.iter());
-    if let Some((trimmed, left)) = trim.filter(|_| len.is_none()) {
+    if let Some((trimmed, left)) = trim
+        && len.is_none()
+    {
         effects::trimmed(&mut ctx.data, key, &trimmed, left);
     }
 }
 
-/// Runs the command that a logged XACK carries.
+/// Runs an XCFGSET or XIDMPRECORD that was logged in the form of an XACK.
 pub(super) fn run_extension(ctx: &mut Ctx<'_>) -> Result {
     match ctx.args[3..] {
         [name, ..] if is(name, "xcfgset") => configure(ctx, 4),
@@ -212,7 +219,8 @@ fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
         n if (1..=max).contains(&n) => Ok(n as u32),
         _ => Err(error),
     };
-    let (mut duration, mut count) = (None, None);
+    let mut duration = None;
+    let mut count = None;
     let mut options = Cursor::new(ctx.args, at);
     while options.left() > 0 {
         if options.take("idmp-duration") {
@@ -249,12 +257,15 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
     const NO_ENTRY: ReplyError = ReplyError::fixed("ERR No such message in stream");
     const OTHER: ReplyError =
         ReplyError::fixed("ERR The pid/iid pair already maps to a different stream ID");
-    let (key, producer, message) = (ctx.key(1), ctx.arg(at), ctx.arg(at + 1));
+    let key = ctx.key(1);
+    let producer = ctx.arg(at);
+    let message = ctx.arg(at + 1);
     let entry = id(ctx.arg(at + 2), 0)?;
     if producer.is_empty() || message.is_empty() {
         return Err(EMPTY);
     }
-    let (now_ms, is_replay) = (ctx.now().unix_ms, ctx.data.env.is_replay());
+    let now_ms = ctx.now().unix_ms;
+    let is_replay = ctx.data.env.is_replay();
     let is_new = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
         // A logged message may be one whose entry is trimmed, or one that has expired at its source.
         if !is_replay && !stream.contains(entry) {

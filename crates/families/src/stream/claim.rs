@@ -223,7 +223,9 @@ impl Options {
 
 fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     const BAD_IDLE: ReplyError = ReplyError::fixed("ERR Invalid min-idle-time argument for XCLAIM");
-    let (key, name, consumer) = (ctx.key(1), ctx.arg(2), ctx.arg(3));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
+    let consumer = ctx.arg(3);
     let now_ms = ctx.now().unix_ms;
     if peek(&mut ctx.data, key)?.is_none_or(|stream| stream.group(name).is_none()) {
         return Err(no_group(key.name, name));
@@ -282,11 +284,14 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     const BAD_IDLE: ReplyError =
         ReplyError::fixed("ERR Invalid min-idle-time argument for XAUTOCLAIM");
     const BAD_COUNT: ReplyError = ReplyError::fixed("ERR COUNT must be > 0");
-    let (key, name, consumer) = (ctx.key(1), ctx.arg(2), ctx.arg(3));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
+    let consumer = ctx.arg(3);
     let now_ms = ctx.now().unix_ms;
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let start = interval_start(ctx.arg(5))?;
-    let (mut count, mut just_id) = (100, false);
+    let mut count = 100;
+    let mut just_id = false;
     let mut options = Cursor::new(ctx.args, 6);
     while options.left() > 0 {
         if options.left() > 1 && options.take("count") {
@@ -320,8 +325,10 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
             force: false,
             just_id,
         };
-        let (mut left, mut looks) = (count, count.saturating_mul(LOOKS_PER_ENTRY));
-        let (mut at, mut written) = (Some(start), 0);
+        let mut left = count;
+        let mut looks = count.saturating_mul(LOOKS_PER_ENTRY);
+        let mut at = Some(start);
+        let mut written = 0;
         let mut next = StreamId::MIN;
         while let Some(from) = at {
             let pending =
@@ -350,7 +357,9 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     reply.array(written);
     reply.raw(body.buffer());
     reply.array(claims.dropped.len());
-    claims.dropped.iter().for_each(|id| write_id(reply, *id));
+    for id in &claims.dropped {
+        write_id(reply, *id);
+    }
     claims.log(data, key, name, consumer);
     Ok(())
 }

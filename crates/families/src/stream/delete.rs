@@ -55,7 +55,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn xdel(ctx: &mut Ctx<'_>) -> Result {
-    let (key, args) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let args = &ctx.args[2..];
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
         Ok(ids(args)?.into_iter().filter(|id| stream.delete(*id)).count())
     })?;
@@ -78,7 +79,8 @@ fn code(deleted: Deleted) -> i64 {
 
 /// Reads `[KEEPREF | DELREF | ACKED] IDS numids id [id ...]`, in any order, from argument `at` on.
 pub(super) fn references_and_ids(args: &[&[u8]], at: usize) -> Result<(References, Vec<StreamId>)> {
-    let (mut references, mut ids) = (None, None);
+    let mut references = None;
+    let mut ids = None;
     let mut cursor = Cursor::new(args, at);
     while cursor.left() > 0 {
         if cursor.take("ids") && ids.is_none() {
@@ -122,7 +124,9 @@ pub(super) fn report_deletions(
     }
     effects::removed(&mut ctx.data, key, released, &gone);
     ctx.reply.array(codes.len());
-    codes.iter().for_each(|deleted| ctx.reply.integer(code(*deleted)));
+    for deleted in codes {
+        ctx.reply.integer(code(*deleted));
+    }
 }
 
 fn xtrim(ctx: &mut Ctx<'_>) -> Result {
@@ -160,7 +164,8 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
     );
     let key = ctx.key(1);
     let last_id = id(ctx.args[2], 0)?;
-    let (mut added, mut deleted) = (None, StreamId::MIN);
+    let mut added = None;
+    let mut deleted = StreamId::MIN;
     let mut options = Cursor::new(ctx.args, 3);
     while let Some(word) = options.take_next() {
         if options.left() == 0 {

@@ -19,7 +19,7 @@ use ochre_command::args::is;
 use ochre_command::{Data, Key};
 use ochre_types::stream::{Idempotence, Released, StreamId, Trimmed};
 
-/// The group name that marks an XACK as another command.
+/// The reserved group name of a logged XACK that wraps another command.
 pub(super) const EXTENSION: &[u8] = b"ochre:extension";
 /// The consumer and the idle time that mark an XCLAIM as XNACK.
 pub(super) const NOBODY: [&[u8]; 2] = [b"", b"-1"];
@@ -43,7 +43,7 @@ pub(super) fn claims(
     claims_by(data, key, group, [consumer, b"0"], claimed);
 }
 
-/// Logs XCLAIM commands with this consumer and this least idle time.
+/// Logs XCLAIM commands with this consumer and minimum idle time.
 pub(super) fn claims_by(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -76,9 +76,11 @@ pub(super) fn acknowledged(data: &mut Data<'_>, key: Key<'_>, group: &[u8], ids:
     with_ids(data, &[b"XACK", key.name, group], ids);
 }
 
-/// Logs that references and entries were removed.
+/// Logs XACK for the removed pending entries, and XDEL for the removed stream entries.
 pub(super) fn removed(data: &mut Data<'_>, key: Key<'_>, released: &Released, ids: &[StreamId]) {
-    released.iter().for_each(|(group, ids)| acknowledged(data, key, group, ids));
+    for (group, ids) in released {
+        acknowledged(data, key, group, ids);
+    }
     with_ids(data, &[b"XDEL", key.name], ids);
 }
 
@@ -126,18 +128,20 @@ pub(super) fn position(
     last_id: StreamId,
     entries_read: Option<i64>,
 ) {
-    let (id, read) = (last_id.to_vec(), entries_read.unwrap_or(-1).to_string());
+    let id = last_id.to_vec();
+    let read = entries_read.unwrap_or(-1).to_string();
     let words = [&b"XGROUP"[..], b"SETID", key.name, group, &id, b"ENTRIESREAD", read.as_bytes()];
     with_counters(data, &words, 5);
 }
 
-/// Logs a command whose options begin at `from`. Redis 6 gets it without the counters of streams,
-/// because it would refuse the whole command.
+/// Logs a command whose options begin at `from`. For Redis 6, omits the options that set stream
+/// counters, because it would refuse the command.
 pub(super) fn with_counters(data: &mut Data<'_>, words: &[&[u8]], from: usize) {
     if data.env.readers().predecessor != Predecessor::Redis6 {
         return data.effect(words.iter());
     }
     let (fixed, options) = words.split_at(from);
+    // MKSTREAM is the only one of these options that Redis 6 knows.
     let kept = options.iter().find(|word| is(word, "mkstream"));
     data.effect(Vec::from_iter(fixed.iter().chain(kept)).into_iter());
 }

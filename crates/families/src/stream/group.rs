@@ -108,7 +108,8 @@ impl Options {
         Ok(options)
     }
 
-    /// The counter for a group of `stream`. Redis 8 lets it not exceed the entries that were added.
+    /// The entries-read counter for a group of `stream`. Redis 8 caps it at the number of entries
+    /// added.
     fn entries_read_of(&self, stream: &Stream, compat: Compat) -> Option<i64> {
         let most = if compat == Compat::Redis8 { stream.entries_added as i64 } else { i64::MAX };
         self.entries_read.map(|count| count.min(most))
@@ -125,7 +126,8 @@ fn position(arg: &[u8], stream: &Stream, signs: bool) -> Result<StreamId> {
     }
 }
 
-/// Logs CREATE or SETID with the counter that the group has got, because a replica may not limit it.
+/// Logs XGROUP CREATE or SETID with the stored ENTRIESREAD value, because a replica might not cap
+/// the given one.
 fn log_with_counter(ctx: &mut Ctx<'_>, entries_read: Option<i64>) {
     const OPTIONS: usize = 5;
     let count = entries_read.unwrap_or(-1).to_string();
@@ -139,7 +141,9 @@ fn log_with_counter(ctx: &mut Ctx<'_>, entries_read: Option<i64>) {
 fn create(ctx: &mut Ctx<'_>) -> Result {
     const EXISTS: ReplyError = ReplyError::fixed("BUSYGROUP Consumer Group name already exists");
     let options = Options::parse(ctx.args, true)?;
-    let (key, name, at) = (ctx.key(2), ctx.arg(3), ctx.arg(4));
+    let key = ctx.key(2);
+    let name = ctx.arg(3);
+    let at = ctx.arg(4);
     let absent = if options.create { Absent::Create } else { Absent::Leave };
     let args = ctx.args;
     let compat = ctx.data.env.compat;
@@ -180,7 +184,8 @@ fn change<R>(
 
 fn setid(ctx: &mut Ctx<'_>) -> Result {
     let options = Options::parse(ctx.args, false)?;
-    let (name, at) = (ctx.arg(3), ctx.arg(4));
+    let name = ctx.arg(3);
+    let at = ctx.arg(4);
     let args = ctx.args;
     let compat = ctx.data.env.compat;
     let entries_read = change(ctx, Some(name), |stream| {
@@ -214,7 +219,9 @@ fn destroy(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn create_consumer(ctx: &mut Ctx<'_>) -> Result {
-    let (name, consumer, now) = (ctx.arg(3), ctx.arg(4), ctx.now().unix_ms);
+    let name = ctx.arg(3);
+    let consumer = ctx.arg(4);
+    let now = ctx.now().unix_ms;
     let made = change(ctx, Some(name), |stream| {
         Ok(stream.group_mut(name).is_some_and(|group| group.add_consumer(consumer, now).1))
     })?;
@@ -227,7 +234,8 @@ fn create_consumer(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn delete_consumer(ctx: &mut Ctx<'_>) -> Result {
-    let (name, consumer) = (ctx.arg(3), ctx.arg(4));
+    let name = ctx.arg(3);
+    let consumer = ctx.arg(4);
     let gone = change(ctx, Some(name), |stream| {
         Ok(stream.group_mut(name).and_then(|group| group.remove_consumer(consumer)))
     })?;

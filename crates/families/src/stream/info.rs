@@ -229,7 +229,9 @@ fn groups(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn consumers(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name, now_ms) = (ctx.key(2), ctx.arg(3), ctx.now().unix_ms);
+    let key = ctx.key(2);
+    let name = ctx.arg(3);
+    let now_ms = ctx.now().unix_ms;
     let stream = read(&mut ctx.data, key)?.ok_or(NO_SUCH_KEY)?;
     let group = stream.group(name).ok_or_else(|| no_group_for_key(key.name, name))?;
     let reply = &mut ctx.reply;

@@ -151,13 +151,15 @@ fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
 
 /// The NOGROUP error for a missing key or group.
 fn no_group(key: &[u8], group: &[u8]) -> ReplyError {
-    let (key, group) = (shown(key), shown(group));
+    let key = shown(key);
+    let group = shown(group);
     ReplyError::new(format!("NOGROUP No such key '{key}' or consumer group '{group}'"))
 }
 
 /// The NOGROUP error for a missing group of an existing key.
 fn no_group_for_key(key: &[u8], group: &[u8]) -> ReplyError {
-    let (key, group) = (shown(key), shown(group));
+    let key = shown(key);
+    let group = shown(group);
     ReplyError::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 
@@ -194,7 +196,9 @@ fn owner_name(group: &Group, owner: Option<ConsumerId>) -> &[u8] {
 /// Writes `lines` as a standard HELP reply.
 fn write_help(reply: &mut Reply<'_>, lines: &[&str]) {
     reply.array(lines.len());
-    lines.iter().for_each(|line| reply.status(line));
+    for line in lines {
+        reply.status(line);
+    }
 }
 
 /// Parses the `IDS count id [id ...]` clause, which may appear anywhere among the options.

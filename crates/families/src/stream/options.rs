@@ -97,16 +97,16 @@ impl<'a> Options<'a> {
         if self.trim.is_some() {
             return Err(BOTH);
         }
-        let signed = rest.len() >= 2 && matches!(rest[0], b"~" | b"=");
-        let threshold = rest[usize::from(signed)];
+        let has_operator = rest.len() >= 2 && matches!(rest[0], b"~" | b"=");
+        let threshold = rest[usize::from(has_operator)];
         let bound = if by_count {
             Bound::Count(u64::try_from(int(threshold)?).map_err(|_| NEGATIVE)?)
         } else {
             Bound::From(id(threshold, 0)?)
         };
-        let approximate = signed && rest[0] == b"~";
+        let approximate = has_operator && rest[0] == b"~";
         self.trim = Some(Trim { bound, approximate, limit: 0, references: References::Keep });
-        Ok(1 + usize::from(signed))
+        Ok(1 + usize::from(has_operator))
     }
 
     fn name_message(&mut self, producer: &'a [u8], message: Option<&'a [u8]>) -> Result {

@@ -41,7 +41,8 @@ impl<'a> Filter<'a> {
         if !(6..=9).contains(&args.len()) {
             return Err(SYNTAX);
         }
-        let (mut at, mut min_idle_ms) = (3, 0);
+        let mut at = 3;
+        let mut min_idle_ms = 0;
         if is(args[3], "idle") {
             min_idle_ms = int(args[4])?;
             if args.len() < 8 {
@@ -50,7 +51,8 @@ impl<'a> Filter<'a> {
             at = 5;
         }
         let count = usize::try_from(int(args[at + 2])?.max(0)).unwrap_or(usize::MAX);
-        let (start, end) = (interval_start(args[at])?, interval_end(args[at + 1])?);
+        let start = interval_start(args[at])?;
+        let end = interval_end(args[at + 1])?;
         let consumer = args.get(at + 3).copied();
         Ok(Some(Self { min_idle_ms, start, end, count, consumer }))
     }
@@ -65,7 +67,9 @@ pub(super) fn idle_ms(pending: &Pending, now_ms: i64) -> i64 {
 }
 
 fn xpending(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name, now_ms) = (ctx.key(1), ctx.arg(2), ctx.now().unix_ms);
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
+    let now_ms = ctx.now().unix_ms;
     let filter = Filter::parse(ctx.args)?;
     let missing = || no_group(key.name, name);
     let stream = read(&mut ctx.data, key)?.ok_or_else(missing)?;
@@ -84,7 +88,7 @@ fn summary(reply: &mut ochre_command::Reply<'_>, group: &Group) {
     let last = all.next_back().or(first);
     reply.array(4);
     reply.integer(group.pending_count() as i64);
-    let (Some(first), Some(last)) = (first, last) else {
+    let Some((first, last)) = first.zip(last) else {
         reply.null();
         reply.null();
         reply.null_array();
@@ -122,19 +126,23 @@ fn list(reply: &mut ochre_command::Reply<'_>, group: &Group, filter: &Filter<'_>
         count += 1;
     };
     match filter.consumer {
-        None => group
-            .pending_in(filter.start..=filter.end)
-            .filter(|(_, pending)| long_enough(pending))
-            .take(filter.count)
-            .for_each(|(id, pending)| write(id, pending)),
+        None => {
+            let in_range = group.pending_in(filter.start..=filter.end);
+            let idle = in_range.filter(|(_, pending)| long_enough(pending));
+            for (id, pending) in idle.take(filter.count) {
+                write(id, pending);
+            }
+        }
         Some(name) => {
             let consumer = group.find(name).and_then(|id| group.consumer(id));
             let own = consumer.into_iter().flat_map(|c| c.pending_from(filter.start));
-            own.take_while(|id| *id <= filter.end)
-                .filter_map(|id| Some((id, group.pending(id)?)))
-                .filter(|(_, pending)| long_enough(pending))
-                .take(filter.count)
-                .for_each(|(id, pending)| write(id, pending));
+            let in_range = own
+                .take_while(|id| *id <= filter.end)
+                .filter_map(|id| Some((id, group.pending(id)?)));
+            let idle = in_range.filter(|(_, pending)| long_enough(pending));
+            for (id, pending) in idle.take(filter.count) {
+                write(id, pending);
+            }
         }
     }
     reply.finish_array(mark, count);

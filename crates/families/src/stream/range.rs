@@ -58,7 +58,8 @@ fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
         Order::Ascending => (ctx.args[2], ctx.args[3]),
         Order::Descending => (ctx.args[3], ctx.args[2]),
     };
-    let (start, end) = (interval_start(from)?, interval_end(to)?);
+    let start = interval_start(from)?;
+    let end = interval_end(to)?;
     let mut count = None;
     let mut options = Cursor::new(ctx.args, 4);
     while options.left() > 0 {

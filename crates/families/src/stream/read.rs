@@ -148,8 +148,10 @@ impl<'a> Request<'a> {
                     return Err(CLAIM);
                 }
                 let ms = int_or(cursor.need()?, BAD_CLAIM)?;
-                request.claim_ms =
-                    Some(ms).filter(|ms| *ms >= 0).ok_or(NEGATIVE_CLAIM).map(Some)?;
+                if ms < 0 {
+                    return Err(NEGATIVE_CLAIM);
+                }
+                request.claim_ms = Some(ms);
             } else {
                 return Err(SYNTAX);
             }
@@ -201,7 +203,8 @@ fn block_ms(arg: &[u8]) -> Result<i64> {
 
 /// Blocks the client if requested and allowed; otherwise replies with null.
 fn wait(ctx: &mut Ctx<'_>, request: &Request<'_>, from: &[From]) -> Result {
-    let Some(ms) = request.block_ms.filter(|_| ctx.may_block) else {
+    let block_ms = if ctx.may_block { request.block_ms } else { None };
+    let Some(ms) = block_ms else {
         ctx.reply.null_array();
         return Ok(());
     };
@@ -245,12 +248,16 @@ impl Served {
 
     /// Completes the reply. Returns false and writes nothing if no stream had entries.
     fn finish(self, reply: &mut Reply<'_>) -> bool {
-        match (self.count, reply.is_resp3()) {
-            (0, _) => reply.truncate(self.start),
-            (count, true) => reply.finish_map(self.mark, count),
-            (count, false) => reply.finish_array(self.mark, count),
+        if self.count == 0 {
+            reply.truncate(self.start);
+            return false;
         }
-        self.count > 0
+        if reply.is_resp3() {
+            reply.finish_map(self.mark, self.count);
+        } else {
+            reply.finish_array(self.mark, self.count);
+        }
+        true
     }
 }
 
@@ -374,18 +381,18 @@ fn deliver(
     served: &mut Served,
 ) -> Result {
     let Some((group, consumer)) = request.group else { return Err(SYNTAX) };
-    let (key, now_ms) = (Key::new(name), ctx.now().unix_ms);
+    let key = Key::new(name);
+    let now_ms = ctx.now().unix_ms;
     let Ctx { data, reply, .. } = ctx;
-    let only_readers = data.env.compat == Compat::Redis70;
+    let is_redis_7_0 = data.env.compat == Compat::Redis70;
     let done = edit(data, key, Absent::Leave, |stream, _, _| {
         let mut delivery = Delivery::default();
         let newest = stream.last().map(|last| last.id);
         let Some(readers) = stream.group_mut(group) else { return Ok(delivery) };
-        if only_readers
-            && matches!(from, From::Unread)
+        let has_nothing_to_read = matches!(from, From::Unread)
             && request.claim_ms.is_none()
-            && newest.is_none_or(|newest| newest <= readers.last_id)
-        {
+            && newest.is_none_or(|newest| newest <= readers.last_id);
+        if is_redis_7_0 && has_nothing_to_read {
             // Redis 7.0 creates a consumer on its first delivery; later versions create it
             // immediately.
             return Ok(delivery);
@@ -467,7 +474,8 @@ impl Reader<'_, '_> {
     fn take_over(&mut self, id: StreamId, delivery: &mut Delivery) {
         let Some(group) = self.stream.group_mut(self.group) else { return };
         let before = group.pending(id).map_or(0, |pending| pending.deliveries);
-        let (delivered_ms, deliveries) = (self.now_ms, before.saturating_add(1));
+        let delivered_ms = self.now_ms;
+        let deliveries = before.saturating_add(1);
         group.pend(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
         delivery.claimed.push(Claimed { id, delivered_ms, deliveries });
     }
@@ -476,7 +484,8 @@ impl Reader<'_, '_> {
     fn unread(&mut self, delivery: &mut Delivery) {
         let due = self.due(delivery);
         let Some(group) = self.stream.group(self.group) else { return };
-        let (mut last_id, mut entries_read) = (group.last_id, group.entries_read);
+        let mut last_id = group.last_id;
+        let mut entries_read = group.entries_read;
         let is_new = self.stream.last().is_some_and(|last| last.id > last_id);
         let room = self.request.count.saturating_sub(due.len());
         if due.is_empty() && !is_new {
@@ -491,6 +500,7 @@ impl Reader<'_, '_> {
         let mut fresh = Vec::new();
         let start = last_id.next().unwrap_or(StreamId::MAX);
         for entry in self.stream.range(start, StreamId::MAX, Order::Ascending).take(room) {
+            // With CLAIM, each entry also has an idle time and a delivery count: 0 if new.
             if self.request.claim_ms.is_some() {
                 self.reply.array(4);
                 write_id(self.reply, entry.id);
@@ -523,12 +533,14 @@ impl Reader<'_, '_> {
         if fresh.is_empty() {
             return;
         }
-        (group.last_id, group.entries_read) = (last_id, entries_read);
+        group.last_id = last_id;
+        group.entries_read = entries_read;
         delivery.position = Some((last_id, entries_read));
         if self.request.noack {
             return;
         }
-        let (delivered_ms, deliveries) = (self.now_ms, 1);
+        let delivered_ms = self.now_ms;
+        let deliveries = 1;
         for &id in fresh {
             group.pend(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
             delivery.claimed.push(Claimed { id, delivered_ms, deliveries });
@@ -539,6 +551,7 @@ impl Reader<'_, '_> {
     /// deleted from the stream.
     fn due(&mut self, delivery: &mut Delivery) -> Vec<StreamId> {
         let Some(ms) = self.request.claim_ms else { return Vec::new() };
+        // Deleted entries use up the count, so the search repeats until it finds none.
         let latest_ms = self.now_ms.saturating_sub(ms);
         loop {
             let Some(group) = self.stream.group_mut(self.group) else { return Vec::new() };
@@ -559,7 +572,8 @@ impl Reader<'_, '_> {
 
     fn write_due(&mut self, id: StreamId) {
         let pending = self.stream.group(self.group).and_then(|group| group.pending(id));
-        let (Some(pending), Some(entry)) = (pending, self.stream.entry(id)) else { return };
+        let Some(pending) = pending else { return };
+        let Some(entry) = self.stream.entry(id) else { return };
         self.reply.array(4);
         write_id(self.reply, id);
         write_fields(self.reply, &entry);

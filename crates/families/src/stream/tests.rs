@@ -13,7 +13,7 @@ fn last_logged(bench: &Bench) -> String {
 }
 
 #[test]
-fn ids_are_made_and_logged() {
+fn ids_are_generated_and_logged() {
     let mut bench = Bench::new();
     bench.now_ms = 5;
     assert_eq!(bench.run("XADD s * a 1"), "$3|5-0|");
@@ -55,7 +55,7 @@ fn approximate_trims_are_logged_exactly() {
 }
 
 #[test]
-fn deleting_with_and_without_references() {
+fn deletions_follow_their_policy_for_group_references() {
     let mut bench = Bench::new();
     for n in 1..=6 {
         bench.run(&format!("XADD s {n} a {n}"));
@@ -109,7 +109,7 @@ fn group_reads_are_logged_as_claims() {
 }
 
 #[test]
-fn claiming_reads() {
+fn xreadgroup_can_claim_pending_entries() {
     let mut bench = Bench::new();
     bench.now_ms = 1000;
     for n in 1..=3 {
@@ -133,7 +133,7 @@ fn claiming_reads() {
 }
 
 #[test]
-fn repeated_messages_add_nothing() {
+fn duplicate_messages_add_no_entry() {
     let mut bench = Bench::new();
     bench.now_ms = 1000;
     assert_eq!(bench.run("XADD s IDMP p m * a 1"), "$6|1000-0|");
@@ -160,7 +160,7 @@ fn repeated_messages_add_nothing() {
 }
 
 #[test]
-fn says_how_it_wants_to_wait() {
+fn a_blocked_read_returns_its_wait_parameters() {
     let mut bench = Bench::new();
     bench.run("XADD s 5 a b");
     bench.run("XGROUP CREATE s g $");
@@ -236,7 +236,7 @@ fn other_types_are_refused() {
 }
 
 #[test]
-fn a_limited_read_counter_is_logged_as_it_is_stored() {
+fn a_capped_entries_read_counter_is_logged_as_stored() {
     let mut bench = Bench::new();
     bench.compat = ochre_base::compat::Compat::Redis8;
     bench.run("XADD s 1 a 1");

@@ -15,7 +15,8 @@ pub fn narrow<'a>(args: &[&'a [u8]], chosen: impl Fn(&[u8]) -> bool) -> Option<V
     let from = if args.first()?.eq_ignore_ascii_case(b"XREADGROUP") { 4 } else { 1 };
     let keys = from + args.get(from..)?.iter().position(|word| *word == b"STREAMS")? + 1;
     let count = (args.len() - keys) / 2;
-    let (names, ids) = (&args[keys..keys + count], &args[keys + count..]);
+    let names = &args[keys..keys + count];
+    let ids = &args[keys + count..];
     let of_chosen = |words: &[&'a [u8]]| -> Vec<&'a [u8]> {
         let words = words.iter().zip(names).filter(|(_, name)| chosen(name));
         words.map(|(word, _)| *word).collect()
@@ -31,10 +32,9 @@ pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
     let now_ms = data.env.now.unix_ms;
     let stream = peek(data, key);
     let Some((group, _)) = request.group else {
-        let (Ok(Some(stream)), Some(Ok(after))) = (stream, request.ids.first().map(|i| id(i, 0)))
-        else {
-            return false;
-        };
+        let Ok(Some(stream)) = stream else { return false };
+        let Some(first_id) = request.ids.first() else { return false };
+        let Ok(after) = id(first_id, 0) else { return false };
         return stream.last().is_some_and(|last| last.id > after);
     };
     // A deleted key or a wrong type also ends the wait, with an error.
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_down_to_one_key() {
+    fn a_blocked_read_is_narrowed_to_one_key() {
         let read = words("XREAD COUNT 2 STREAMS a b 1-1 2-2");
         assert_eq!(narrow(&read, |key| key == b"b"), Some(words("XREAD COUNT 2 STREAMS b 2-2")));
         assert_eq!(narrow(&read, |_| true), Some(read.clone()));

@@ -53,7 +53,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn append(ctx: &mut Ctx<'_>) -> Result {
-    let (key, tail) = (ctx.key(1), ctx.args[2]);
+    let key = ctx.key(1);
+    let tail = ctx.args[2];
     let len = match ctx.data.find(key) {
         None => {
             ctx.data.put(key, None, NewValue::Text(tail), None);
@@ -75,7 +76,8 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
     const BAD_OFFSET: ReplyError = ReplyError::fixed("ERR offset is out of range");
     let offset = int(ctx.args[2])?;
     let offset = usize::try_from(offset).map_err(|_| BAD_OFFSET)?;
-    let (key, part) = (ctx.key(1), ctx.args[3]);
+    let key = ctx.key(1);
+    let part = ctx.args[3];
     let entry_ref = ctx.data.find(key);
     let len = match entry_ref {
         None => 0,
@@ -166,7 +168,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn append_grows_every_form() {
+    fn append_works_on_every_string_encoding() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("APPEND k 12"), ":2|");
         assert_eq!(bench.run("OBJECT ENCODING k"), "$3|int|");
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn setrange_of_a_large_string() {
+    fn setrange_edits_a_large_string() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("SETRANGE k 3000 ab"), ":3002|");
         assert_eq!(bench.run("SETRANGE k 1 ab"), ":3002|");
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn limits() {
+    fn oversized_results_and_wrong_types_are_refused() {
         let mut bench = Bench::new();
         let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)|";
         bench.run("SET k v");

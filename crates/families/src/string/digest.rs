@@ -56,7 +56,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn digests_of_known_strings() {
+    fn known_strings_have_the_expected_digests() {
         // The empty string: XXH3's published vector. The others: Redis' documentation and issue
         // redis/redis#14496 (leading zeros).
         let zeros: &[u8] =
@@ -74,7 +74,7 @@ kwlj7626sd";
     }
 
     #[test]
-    fn digests_of_every_form() {
+    fn digest_works_on_every_string_encoding() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("DIGEST none"), "$-1|");
         bench.run("SET n 12345");

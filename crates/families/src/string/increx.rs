@@ -101,7 +101,7 @@ impl<'a> Options<'a> {
             self.low = Some(cursor.need()?);
         } else if is(word, "ubound") && self.high.is_none() {
             self.high = Some(cursor.need()?);
-        } else if self.expiry != Expiry::Unsaid {
+        } else if self.expiry != Expiry::Unspecified {
             return Err(outcome::SYNTAX);
         } else if is(word, "persist") {
             self.expiry = Expiry::Persist;
@@ -141,10 +141,8 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
     let sum = i128::from(old) + i128::from(step);
     let new = sum.clamp(i128::from(low), i128::from(high)) as i64;
     let applies = i128::from(new) == sum || options.saturate;
-    let (new, applied) = match applies {
-        true => (new, new.checked_sub(old).ok_or(outcome::OVERFLOW)?),
-        false => (old, 0),
-    };
+    let (new, applied) =
+        if applies { (new, new.checked_sub(old).ok_or(outcome::OVERFLOW)?) } else { (old, 0) };
     if applies {
         let change = Change { key, entry_ref, event: "incrby", options, expiry };
         change.store(ctx, NewValue::Int(new), format_i64(new, &mut room));
@@ -232,7 +230,8 @@ impl Change<'_, '_> {
     fn store(&self, ctx: &mut Ctx<'_>, value: NewValue<'_>, text: &[u8]) {
         let key = self.key;
         let had = self.entry_ref.and_then(|entry_ref| ctx.data.expiry_at(key, entry_ref));
-        let given = self.expiry.filter(|_| !(self.options.only_new && had.is_some()));
+        let keeps_old_expiry = self.options.only_new && had.is_some();
+        let given = if keeps_old_expiry { None } else { self.expiry };
         if given.is_some_and(|at| at <= ctx.expiry_now()) {
             if ctx.data.delete(key) {
                 note_past(&mut ctx.data, key);
@@ -240,7 +239,7 @@ impl Change<'_, '_> {
             return;
         }
         let persists = self.options.expiry == Expiry::Persist;
-        let kept = had.filter(|_| !persists);
+        let kept = if persists { None } else { had };
         ctx.data.put(key, self.entry_ref, value, given.or(kept));
         ctx.data.changed(key, Class::String, self.event);
         if let Some(at) = given {
@@ -320,7 +319,7 @@ mod tests {
     use ochre_resp::Protocol;
 
     #[test]
-    fn counts_integers() {
+    fn increx_increments_integers() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("INCREX k"), "*2|:1|:1|");
         assert_eq!(bench.run("INCREX k BYINT 41"), "*2|:42|:41|");
@@ -341,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_refuse_or_saturate() {
+    fn increments_beyond_a_bound_are_refused_or_saturate() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("INCREX none BYINT 5 UBOUND 4"), "*2|:0|:0|");
         assert_eq!(bench.run("EXISTS none"), ":0|");
@@ -363,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn expiries() {
+    fn increx_sets_the_ttl_as_its_options_say() {
         let mut bench = Bench::new();
         bench.run("INCREX k EX 60 ENX");
         assert_eq!(bench.run("TTL k"), ":60|");
@@ -385,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals() {
+    fn byfloat_increments_decimals_within_bounds() {
         let mut bench = Bench::new();
         bench.run("SET k 1.5");
         assert_eq!(bench.run("INCREX k BYFLOAT 0.25"), "*2|$4|1.75|$4|0.25|");
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("SET f 1.5");
         bench.run("SET t abc");

@@ -132,7 +132,7 @@ struct Table {
 }
 
 impl Table {
-    /// Builds the LCS table for two strings; `None` when it would take more than `bytes_max` bytes.
+    /// Builds the LCS table for two strings. Fails if it would take more than `bytes_max` bytes.
     fn new(a: &[u8], b: &[u8], bytes_max: usize) -> Result<Self> {
         let width = b.len() + 1;
         let cells = (a.len() + 1).saturating_mul(width);
@@ -164,7 +164,8 @@ impl Table {
     /// The runs of the subsequence, the last one first.
     fn runs(&self, a: &[u8], b: &[u8]) -> Vec<Run> {
         let mut runs: Vec<Run> = Vec::new();
-        let (mut i, mut j) = (a.len(), b.len());
+        let mut i = a.len();
+        let mut j = b.len();
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {
                 match runs.last_mut() {
@@ -173,7 +174,8 @@ impl Table {
                     }
                     _ => runs.push(Run { a: i - 1, b: j - 1, len: 1 }),
                 }
-                (i, j) = (i - 1, j - 1);
+                i -= 1;
+                j -= 1;
             } else if self.at(i - 1, j) > self.at(i, j - 1) {
                 i -= 1;
             } else {
@@ -190,7 +192,7 @@ mod tests {
     use ochre_resp::Protocol;
 
     #[test]
-    fn the_documented_example() {
+    fn lcs_matches_the_documented_example() {
         let mut bench = Bench::new();
         bench.run("MSET k1 ohmytext k2 mynewtext");
         assert_eq!(bench.run("LCS k1 k2"), "$6|mytext|");
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("MSET k1 a k2 12");
         bench.run("ZADD z 1 a");

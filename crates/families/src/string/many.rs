@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn msetex_with_conditions_and_expiry() {
+    fn msetex_applies_its_conditions_and_expiry() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("MSETEX 2 a 1 b 2 EX 10"), ":1|");
         assert_eq!(bench.run("TTL b"), ":10|");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn msetex_errors() {
+    fn msetex_refuses_bad_arguments() {
         let mut bench = Bench::new();
         let count = "-ERR invalid numkeys value|";
         let syntax = "-ERR syntax error|";

@@ -131,7 +131,7 @@ mod tests {
     const OVERFLOW: &str = "-ERR increment or decrement would overflow|";
 
     #[test]
-    fn integers_count_and_keep_their_expiry() {
+    fn integer_increments_keep_the_ttl() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("INCR n"), ":1|");
         assert_eq!(bench.run("INCRBY n 41"), ":42|");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_at_the_ends() {
+    fn increments_that_overflow_are_refused() {
         let mut bench = Bench::new();
         bench.run("SET n 9223372036854775807");
         assert_eq!(bench.run("INCR n"), OVERFLOW);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_integer() {
+    fn values_that_are_not_integers_are_refused() {
         let mut bench = Bench::new();
         for value in ["abc", "1.5", "+1", "01", "''"] {
             bench.run(&format!("SET k {value}"));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals() {
+    fn incrbyfloat_adds_decimals_and_keeps_the_ttl() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("INCRBYFLOAT k 0.1"), "$3|0.1|");
         bench.run("PEXPIREAT k 1700000009000");

@@ -42,6 +42,9 @@ impl Unit {
     /// Converts a time argument to Unix milliseconds. `command` is for the error text.
     pub(super) fn resolve(self, text: &[u8], now: Millis, command: &str) -> Result<Millis> {
         let n = int(text)?;
+        if n <= 0 {
+            return Err(outcome::bad_expiry(command));
+        }
         let ms = match self {
             Self::Seconds | Self::UnixSeconds => n.checked_mul(1000),
             Self::Millis | Self::UnixMillis => Some(n),
@@ -50,7 +53,7 @@ impl Unit {
             Self::Seconds | Self::Millis => ms.and_then(|ms| ms.checked_add(now)),
             Self::UnixSeconds | Self::UnixMillis => ms,
         };
-        at.filter(|_| n > 0).ok_or_else(|| outcome::bad_expiry(command))
+        at.ok_or_else(|| outcome::bad_expiry(command))
     }
 }
 
@@ -59,7 +62,7 @@ impl Unit {
 pub(super) enum Expiry<'a> {
     /// No expiry option.
     #[default]
-    Unsaid,
+    Unspecified,
     /// Keep the existing TTL (KEEPTTL).
     Keep,
     /// Remove the TTL (PERSIST).
@@ -73,7 +76,7 @@ impl Expiry<'_> {
     pub(super) fn resolve(self, now: Millis, command: &str) -> Result<Option<Millis>> {
         match self {
             Self::New(unit, text) => unit.resolve(text, now, command).map(Some),
-            Self::Unsaid | Self::Keep | Self::Persist => Ok(None),
+            Self::Unspecified | Self::Keep | Self::Persist => Ok(None),
         }
     }
 }
@@ -106,12 +109,16 @@ impl<'a> Condition<'a> {
 
     /// Builds a comparison from its keyword and operand; `None` for other keywords.
     pub(super) fn comparison(word: &[u8], wanted: &'a [u8]) -> Option<Self> {
-        Some(match () {
-            () if is(word, "ifeq") => Self::Equals(wanted),
-            () if is(word, "ifne") => Self::Differs(wanted),
-            () if is(word, "ifdeq") => Self::Digests(wanted),
-            () if is(word, "ifdne") => Self::DigestsNot(wanted),
-            () => return None,
+        Some(if is(word, "ifeq") {
+            Self::Equals(wanted)
+        } else if is(word, "ifne") {
+            Self::Differs(wanted)
+        } else if is(word, "ifdeq") {
+            Self::Digests(wanted)
+        } else if is(word, "ifdne") {
+            Self::DigestsNot(wanted)
+        } else {
+            return None;
         })
     }
 
@@ -178,10 +185,10 @@ impl<'a> Options<'a> {
         let mut cursor = Cursor::new(args, at);
         while let Some(word) = cursor.take_next() {
             let known = match syntax {
-                Syntax::GetEx => is(word, "persist") && options.say(Expiry::Persist),
+                Syntax::GetEx => is(word, "persist") && options.choose_expiry(Expiry::Persist),
                 Syntax::Set | Syntax::MsetEx => {
                     options.take_condition(word, &mut cursor, syntax)
-                        || is(word, "keepttl") && options.say(Expiry::Keep)
+                        || is(word, "keepttl") && options.choose_expiry(Expiry::Keep)
                 }
             };
             if !known && !options.take_time(word, &mut cursor) {
@@ -217,7 +224,7 @@ impl<'a> Options<'a> {
         let Some(unit) = Unit::of(word) else { return false };
         // The same unit may be given twice, and the last one counts.
         let fits = match self.expiry {
-            Expiry::Unsaid => true,
+            Expiry::Unspecified => true,
             Expiry::New(given, _) => given == unit,
             Expiry::Keep | Expiry::Persist => false,
         };
@@ -230,8 +237,9 @@ impl<'a> Options<'a> {
         }
     }
 
-    fn say(&mut self, expiry: Expiry<'a>) -> bool {
-        let fits = self.expiry == Expiry::Unsaid || self.expiry == expiry;
+    /// Records KEEPTTL or PERSIST. Returns false if it conflicts with an earlier option.
+    fn choose_expiry(&mut self, expiry: Expiry<'a>) -> bool {
+        let fits = self.expiry == Expiry::Unspecified || self.expiry == expiry;
         self.expiry = expiry;
         fits
     }
@@ -246,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn options_repeat_but_do_not_contradict() {
+    fn options_may_repeat_but_not_conflict() {
         let set = |words| parse(words, Syntax::Set);
         assert_eq!(set(&[]), Some(Options::default()));
         assert!(set(&[b"NX", b"nx", b"GET", b"get", b"EX", b"1", b"ex", b"2"]).is_some());
@@ -270,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn each_syntax_has_its_words() {
+    fn each_command_accepts_only_its_own_options() {
         assert!(parse(&[b"PERSIST", b"persist"], Syntax::GetEx).is_some());
         for words in [[&b"KEEPTTL"[..]], [b"NX"], [b"GET"]] {
             assert_eq!(parse(&words, Syntax::GetEx), None);

@@ -84,7 +84,8 @@ fn reply_value(ctx: &mut Ctx<'_>, key: Key<'_>) -> Result<(bool, Option<super::B
 }
 
 fn getrange(ctx: &mut Ctx<'_>) -> Result {
-    let (start, end) = (int(ctx.args[2])?, int(ctx.args[3])?);
+    let start = int(ctx.args[2])?;
+    let end = int(ctx.args[3])?;
     let key = ctx.key(1);
     let Some(text) = ctx.data.text(key)? else {
         ctx.reply.bulk("");
@@ -99,12 +100,14 @@ fn getrange(ctx: &mut Ctx<'_>) -> Result {
 /// Resolves inclusive `start` and `end` offsets to a byte range. Negative offsets count from the
 /// end.
 fn part(len: usize, start: i64, end: i64) -> Range<usize> {
+    // Reversed negative offsets could both clamp to 0 and select the first byte.
     if start < 0 && end < 0 && start > end {
         return 0..0;
     }
     let len = len as i64;
     let from_end = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    let (start, end) = (from_end(start), from_end(end).min(len - 1));
+    let start = from_end(start);
+    let end = from_end(end).min(len - 1);
     if start > end {
         return 0..0;
     }
@@ -176,7 +179,7 @@ mod tests {
     use ochre_resp::Protocol;
 
     #[test]
-    fn get_of_each_form() {
+    fn get_reads_every_string_encoding() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("GET k"), "$-1|");
         assert_eq!(bench.run("GET"), "-ERR wrong number of arguments for 'get' command|");
@@ -211,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_string() {
+    fn getrange_returns_parts_of_a_string() {
         let mut bench = Bench::new();
         bench.run("MSET k hello n 12345");
         for (range, expected) in [
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths() {
+    fn strlen_measures_strings_and_integers() {
         let mut bench = Bench::new();
         bench.run("MSET k hello n -123");
         assert_eq!(bench.run("STRLEN k"), ":5|");
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn getdel_deletes() {
+    fn getdel_returns_the_value_and_deletes_the_key() {
         let mut bench = Bench::new();
         bench.run("SET k v");
         assert_eq!(bench.run("GETDEL k"), "$1|v|");

@@ -74,7 +74,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// SET reads its key only with the option GET.
+/// Finds SET's key, which counts as read only with the option GET.
 fn key_of_set(args: &[&[u8]]) -> FoundKeys {
     let reads = args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"get"));
     FoundKeys::new(1..2, if reads { EXCHANGES } else { KeyFlags::OW | KeyFlags::UPDATE })
@@ -97,6 +97,7 @@ fn set_with_options(ctx: &mut Ctx<'_>) -> Result {
     let options = Options::parse(ctx.args, 3, Syntax::Set)?;
     let expiry = options.expiry.resolve(ctx.now().unix_ms, ctx.name())?;
     let key = ctx.key(1);
+    // With GET, the reply is the old value even if the condition fails.
     if options.get {
         reply_old(ctx, key)?;
     }
@@ -110,7 +111,7 @@ fn set_with_options(ctx: &mut Ctx<'_>) -> Result {
     let keep = options.expiry == Expiry::Keep;
     store(ctx, key, ctx.args[2], expiry, keep);
     if expiry.is_none() && (options.get || options.condition.compares()) {
-        log_without_questions(ctx);
+        log_without_reads(ctx);
     }
     if !options.get {
         ctx.reply.ok();
@@ -159,7 +160,10 @@ pub(crate) fn store(
         return;
     }
     let entry_ref = ctx.data.find(key);
-    let kept = entry_ref.filter(|_| keep).and_then(|entry_ref| ctx.data.expiry_at(key, entry_ref));
+    let kept = match entry_ref {
+        Some(entry_ref) if keep => ctx.data.expiry_at(key, entry_ref),
+        _ => None,
+    };
     ctx.data.put(key, entry_ref, NewValue::Text(value), expiry.or(kept));
     ctx.data.changed(key, Class::String, "set");
     if let Some(at) = expiry {
@@ -171,7 +175,7 @@ pub(crate) fn store(
 }
 
 /// Logs the current SET without its GET and comparison options, which replay does not need.
-fn log_without_questions(ctx: &mut Ctx<'_>) {
+fn log_without_reads(ctx: &mut Ctx<'_>) {
     let mut kept: Vec<&[u8]> = ctx.args[..3].to_vec();
     let mut options = ctx.args[3..].iter();
     while let Some(word) = options.next() {

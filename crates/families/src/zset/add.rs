@@ -56,14 +56,20 @@ impl Options {
     fn take(cursor: &mut Cursor<'_>) -> Self {
         let mut options = Self::default();
         loop {
-            match () {
-                () if cursor.take("nx") => options.nx = true,
-                () if cursor.take("xx") => options.xx = true,
-                () if cursor.take("gt") => options.gt = true,
-                () if cursor.take("lt") => options.lt = true,
-                () if cursor.take("ch") => options.ch = true,
-                () if cursor.take("incr") => options.incr = true,
-                () => return options,
+            if cursor.take("nx") {
+                options.nx = true;
+            } else if cursor.take("xx") {
+                options.xx = true;
+            } else if cursor.take("gt") {
+                options.gt = true;
+            } else if cursor.take("lt") {
+                options.lt = true;
+            } else if cursor.take("ch") {
+                options.ch = true;
+            } else if cursor.take("incr") {
+                options.incr = true;
+            } else {
+                return options;
             }
         }
     }
@@ -93,7 +99,7 @@ impl Options {
     }
 }
 
-/// ZADD returns a score with the option INCR.
+/// Finds ZADD's key, which counts as read with INCR, because that option returns a score.
 fn key_of_zadd(args: &[&[u8]]) -> FoundKeys {
     let reveals = args.len() > 4 && Options::take(&mut Cursor::new(args, 2)).incr;
     let flags = KeyFlags::RW | KeyFlags::UPDATE;
@@ -196,7 +202,7 @@ mod tests {
     use ochre_resp::Protocol;
 
     #[test]
-    fn zadd_counts_what_is_new() {
+    fn zadd_counts_new_members() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("ZADD z 1 a 2 b"), ":2|");
         assert_eq!(bench.run("ZADD z 1 a 3 b 4 c"), ":1|");
@@ -211,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions() {
+    fn zadd_obeys_its_conditions() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("ZADD z XX 1 a"), ":0|");
         assert_eq!(bench.run("EXISTS z"), ":0|");
@@ -234,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn increments() {
+    fn increments_reply_with_the_new_score_or_null() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("ZINCRBY z 1.5 a"), "$3|1.5|");
         assert_eq!(bench.run("ZADD z INCR 1 a"), "$3|2.5|");

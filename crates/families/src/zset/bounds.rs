@@ -70,7 +70,8 @@ impl Ranks {
         if first > last {
             return 0..0;
         }
-        let (first, end) = (first as usize, last as usize + 1);
+        let first = first as usize;
+        let end = last as usize + 1;
         match order {
             Order::Ascending => first..end,
             Order::Descending => len - end..len - first,
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn score_texts() {
+    fn score_bounds_are_parsed() {
         for (text, value, exclusive) in [
             ("1.5", 1.5, false),
             ("(1.5", 1.5, true),
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn member_texts() {
+    fn lex_bounds_are_parsed() {
         assert_eq!(lex_bound(b"-"), Ok(LexBound::NegInf));
         assert_eq!(lex_bound(b"+"), Ok(LexBound::PosInf));
         assert_eq!(lex_bound(b"["), Ok(LexBound::Incl(b"")));
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks_from_either_end() {
+    fn ranks_count_from_either_end() {
         let span = |first, last, order| Ranks { first, last }.span(5, order);
         assert_eq!(span(0, -1, Order::Ascending), 0..5);
         assert_eq!(span(1, 2, Order::Ascending), 1..3);

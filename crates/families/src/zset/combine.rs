@@ -135,30 +135,30 @@ impl Aggregate {
 }
 
 fn zunion(ctx: &mut Ctx<'_>) -> Result {
-    answer(ctx, Operation::Union)
+    reply_result(ctx, Operation::Union)
 }
 
 fn zinter(ctx: &mut Ctx<'_>) -> Result {
-    answer(ctx, Operation::Inter)
+    reply_result(ctx, Operation::Inter)
 }
 
 fn zdiff(ctx: &mut Ctx<'_>) -> Result {
-    answer(ctx, Operation::Diff)
+    reply_result(ctx, Operation::Diff)
 }
 
 fn zunionstore(ctx: &mut Ctx<'_>) -> Result {
-    keep(ctx, Operation::Union, "zunionstore")
+    store_result(ctx, Operation::Union, "zunionstore")
 }
 
 fn zinterstore(ctx: &mut Ctx<'_>) -> Result {
-    keep(ctx, Operation::Inter, "zinterstore")
+    store_result(ctx, Operation::Inter, "zinterstore")
 }
 
 fn zdiffstore(ctx: &mut Ctx<'_>) -> Result {
-    keep(ctx, Operation::Diff, "zdiffstore")
+    store_result(ctx, Operation::Diff, "zdiffstore")
 }
 
-fn answer(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
+fn reply_result(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     let names = inputs(ctx, 1)?;
     let options = Options::parse(ctx.args, 2, names.len(), Syntax::Read(operation))?;
     let sources = sources(&ctx.data, names, &options, operation);
@@ -168,7 +168,7 @@ fn answer(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     Ok(())
 }
 
-fn keep(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result {
+fn store_result(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result {
     let names = inputs(ctx, 2)?;
     let options = Options::parse(ctx.args, 3, names.len(), Syntax::Store(operation))?;
     let sources = sources(&ctx.data, names, &options, operation);
@@ -179,6 +179,7 @@ fn keep(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result 
     let result = Zset::from_sorted(result, longest, ctx.data.env.limits);
     drop(sources);
     let target = ctx.key(1);
+    // Older servers do not know AGGREGATE COUNT, so the log gets the resulting members.
     let logged =
         if options.aggregate == Aggregate::Count { Logged::Members } else { Logged::Command };
     store(ctx, target, result, event, logged)?;
@@ -268,12 +269,16 @@ fn weights(texts: &[&[u8]]) -> Result<SmallVec<[f64; 8]>> {
 }
 
 fn aggregate(word: &[u8]) -> Result<Aggregate> {
-    match () {
-        () if is(word, "sum") => Ok(Aggregate::Sum),
-        () if is(word, "min") => Ok(Aggregate::Min),
-        () if is(word, "max") => Ok(Aggregate::Max),
-        () if is(word, "count") => Ok(Aggregate::Count),
-        () => Err(outcome::SYNTAX),
+    if is(word, "sum") {
+        Ok(Aggregate::Sum)
+    } else if is(word, "min") {
+        Ok(Aggregate::Min)
+    } else if is(word, "max") {
+        Ok(Aggregate::Max)
+    } else if is(word, "count") {
+        Ok(Aggregate::Count)
+    } else {
+        Err(outcome::SYNTAX)
     }
 }
 
@@ -492,6 +497,8 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
     let Some((first, others)) = sources.split_first() else { return Ok(Vec::new()) };
     let mut texts = texts.iter();
     let entries = first.entries(&mut texts);
+    // Choose the cheaper method: look up each member of the first input in all others, or walk
+    // the others once and remove their members.
     let lookups = first.len.saturating_mul(others.len());
     let walk: usize = others.iter().map(|other| other.len).sum();
     if lookups <= first.len + walk {

@@ -219,6 +219,7 @@ fn bzpop(ctx: &mut Ctx<'_>, end: End) -> Result {
     let deadline = deadline(ctx.args[last], ctx.now().steady_ms)?;
     let names = &ctx.args[1..last];
     let Some((key, _)) = first_set(ctx, names)? else {
+        // The empty argument is the placeholder for the key that becomes ready.
         let serve = vec![ctx.args[0].to_vec(), Vec::new(), b"0".to_vec()];
         wait(ctx, names, serve, 1, deadline);
         return Ok(());
@@ -336,7 +337,7 @@ mod tests {
     use ochre_resp::Protocol;
 
     #[test]
-    fn pops_from_either_end() {
+    fn members_are_popped_from_either_end() {
         for entries in [128, 0] {
             let mut bench = Bench::new();
             bench.limits.zset_max_listpack_entries = entries;
@@ -376,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn the_waiting_forms_answer_at_once_when_they_can() {
+    fn blocking_pops_reply_at_once_if_a_set_has_members() {
         let mut bench = Bench::new();
         bench.run("ZADD z 1 a 2 b 3 c");
         assert_eq!(bench.run("BZPOPMIN none z 0"), "*3|$1|z|$1|a|$1|1|");
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn and_wait_when_they_cannot() {
+    fn blocking_pops_wait_if_all_sets_are_empty() {
         let mut bench = Bench::new();
         assert_eq!(bench.run("BZPOPMIN k1 k2 0"), "");
         let block = bench.block.take().expect("it waits");
@@ -413,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("ZADD z 1 a");
         bench.run("SET s v");

@@ -129,7 +129,8 @@ fn zscan(ctx: &mut Ctx<'_>) -> Result {
     let scan = Scan::parse(ctx.args)?;
     let mut items = Vec::new();
     let mut writer = Reply::new(&mut items, ctx.reply.protocol());
-    let (mut seen, mut written) = (0usize, 0);
+    let mut seen = 0usize;
+    let mut written = 0;
     loop {
         position = set.scan(position, |entry| {
             seen += 1;
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn random_members() {
+    fn zrandmember_samples_existing_members() {
         for members in [20, 300] {
             let mut bench = bench(members);
             assert!(bench.run("ZRANDMEMBER z").starts_with('$'));
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn random_of_nothing_and_errors() {
+    fn zrandmember_handles_absent_keys_and_refuses_bad_arguments() {
         let mut bench = bench(1);
         bench.run("SET s v");
         assert_eq!(bench.run("ZRANDMEMBER none"), "$-1|");
@@ -224,7 +225,8 @@ mod tests {
     fn a_scan_finds_every_member() {
         for members in [20, 500] {
             let mut bench = bench(members);
-            let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+            let mut cursor = "0".to_owned();
+            let mut found = BTreeSet::new();
             loop {
                 let reply = bench.run(&format!("ZSCAN z {cursor} COUNT 50"));
                 found.extend(items(&reply).into_iter().map(str::to_owned));
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn scan_options() {
+    fn zscan_validates_and_applies_its_options() {
         let mut bench = Bench::new();
         bench.run("ZADD z 1 ma 2.5 mb");
         assert_eq!(bench.run("ZSCAN z 0"), "*2|$1|0|*4|$2|ma|$1|1|$2|mb|$3|2.5|");

@@ -156,7 +156,8 @@ fn answer(ctx: &mut Ctx<'_>, by: Option<By>, order: Option<Order>) -> Result {
 fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
     let form = Form { by: None, order: None, scores: false };
     let query = Query::parse(ctx.args, 3, form)?;
-    let (target, source) = (ctx.key(1), ctx.key(2));
+    let target = ctx.key(1);
+    let source = ctx.key(2);
     let limits = ctx.data.env.limits;
     let result = match read(&mut ctx.data, source)? {
         None => Zset::new(),
@@ -179,8 +180,10 @@ struct Query<'a> {
 impl<'a> Query<'a> {
     /// Reads the bounds at `at` and the options after them.
     fn parse(args: &'a [&'a [u8]], at: usize, form: Form) -> Result<Self> {
-        let (mut by, mut order) = (form.by, form.order);
-        let (mut limit, mut scores) = (None, Scores::Without);
+        let mut by = form.by;
+        let mut order = form.order;
+        let mut limit = None;
+        let mut scores = Scores::Without;
         let mut cursor = Cursor::new(args, at + 2);
         while cursor.left() > 0 {
             if form.scores && cursor.take("withscores") {
@@ -197,9 +200,10 @@ impl<'a> Query<'a> {
                 return Err(outcome::SYNTAX);
             }
         }
-        let (by, order) = (by.unwrap_or(By::Rank), order.unwrap_or(Order::Ascending));
+        let by = by.unwrap_or(By::Rank);
+        let order = order.unwrap_or(Order::Ascending);
         check(by, limit, scores)?;
-        let limit = limit.filter(|_| by != By::Rank);
+        let limit = if by == By::Rank { None } else { limit };
         let (low, high) = match order {
             Order::Descending if by != By::Rank => (args[at + 1], args[at]),
             _ => (args[at], args[at + 1]),
@@ -268,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_range() {
+    fn ranges_select_by_rank_score_or_member() {
         for mut bench in benches() {
             for (line, expected) in [
                 ("ZRANGE z 0 -1", "abcde"),
@@ -299,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn scores_in_both_protocols() {
+    fn scores_are_returned_in_resp2_and_resp3() {
         for mut bench in benches() {
             assert_eq!(bench.run("ZRANGE z 0 1 WITHSCORES"), "*4|$1|a|$1|1|$1|b|$1|2|");
             let line = "ZREVRANGEBYSCORE z 2 1 WITHSCORES";
@@ -312,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_ranges() {
+    fn zrangestore_replaces_or_deletes_the_destination() {
         for mut bench in benches() {
             assert_eq!(bench.run("ZRANGESTORE d z 1 2 REV"), ":2|");
             assert_eq!(bench.run("ZRANGE d 0 -1 WITHSCORES"), "*4|$1|c|$1|3|$1|d|$1|4|");
@@ -332,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("SET s v");
         let limit =

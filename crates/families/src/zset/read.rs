@@ -70,7 +70,8 @@ fn zcard(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn zscore(ctx: &mut Ctx<'_>) -> Result {
-    let (key, member) = (ctx.key(1), ctx.args[2]);
+    let key = ctx.key(1);
+    let member = ctx.args[2];
     match read(&mut ctx.data, key)?.and_then(|set| set.score(member)) {
         Some(score) => ctx.reply.double(score),
         None => ctx.reply.null(),
@@ -79,7 +80,8 @@ fn zscore(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn zmscore(ctx: &mut Ctx<'_>) -> Result {
-    let (key, members) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let members = &ctx.args[2..];
     let set = read(&mut ctx.data, key)?;
     ctx.reply.array(members.len());
     for member in members {
@@ -106,7 +108,8 @@ fn rank(ctx: &mut Ctx<'_>, order: Order) -> Result {
         Some([_]) => return Err(outcome::SYNTAX),
         Some(_) => return Err(outcome::wrong_arity(ctx.name())),
     };
-    let (key, member) = (ctx.key(1), ctx.args[2]);
+    let key = ctx.key(1);
+    let member = ctx.args[2];
     let found = read(&mut ctx.data, key)?.and_then(|set| set.rank(member, order));
     match found {
         Some((rank, score)) if with_score => {
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn by_member() {
+    fn scores_are_looked_up_by_member() {
         both(|bench| {
             assert_eq!(bench.run("ZCARD z"), ":4|");
             assert_eq!(bench.run("ZCARD none"), ":0|");
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks() {
+    fn ranks_count_from_either_end() {
         both(|bench| {
             assert_eq!(bench.run("ZRANK z d"), ":0|");
             assert_eq!(bench.run("ZRANK z c"), ":3|");
@@ -195,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn counts() {
+    fn zcount_and_zlexcount_count_the_members_in_a_range() {
         both(|bench| {
             for (range, count) in [("-inf +inf", 4), ("1 2", 2), ("(1 2", 1), ("2 1", 0)] {
                 assert_eq!(bench.run(&format!("ZCOUNT z {range}")), format!(":{count}|"));

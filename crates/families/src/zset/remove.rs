@@ -45,7 +45,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn zrem(ctx: &mut Ctx<'_>) -> Result {
-    let (key, members) = (ctx.key(1), &ctx.args[2..]);
+    let key = ctx.key(1);
+    let members = &ctx.args[2..];
     let done = edit(&mut ctx.data, key, false, |zset, _, _| {
         Ok(members.iter().filter(|member| zset.remove(member).is_some()).count())
     })?;
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_in_both_encodings() {
+    fn ranges_are_removed_in_both_encodings() {
         for entries in [128, 0] {
             let mut bench = Bench::new();
             bench.limits.zset_max_listpack_entries = entries;
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn wrong_types_and_bad_arguments_are_refused() {
         let mut bench = Bench::new();
         bench.run("SET s v");
         for (line, error) in [

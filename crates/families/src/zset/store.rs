@@ -9,7 +9,7 @@ use ochre_keyspace::db::NewValue;
 use ochre_types::value::Value;
 use ochre_types::zset::Zset;
 
-/// The form in which the log gets a command that stores its result.
+/// The way in which a command that stores its result is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Logged {
     /// The command as it was given.

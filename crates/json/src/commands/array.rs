@@ -56,7 +56,7 @@ fn offset(array: Node<'_>, len: usize, index: usize) -> usize {
     element.map_or(array.end(), Node::at)
 }
 
-/// An index from the start. A negative one counts from the end, and stops at the start.
+/// Resolves an array index. A negative index counts from the end, and is clamped to 0.
 fn from_start(index: i64, len: usize) -> usize {
     if index < 0 { len.saturating_sub(index.unsigned_abs() as usize) } else { index as usize }
 }
@@ -64,39 +64,40 @@ fn from_start(index: i64, len: usize) -> usize {
 fn append(ctx: &mut Ctx<'_>) -> Result {
     let text = ctx.arg(2);
     let (path, results) = add(ctx, "json.arrappend", 3, Ok)?;
-    reply_changes(&mut ctx.reply, (&path, results), write_count, || {
-        missing_as_given(text, NO_ARRAY)
-    })
+    reply_changes(&mut ctx.reply, &path, results, write_count, || missing_as_given(text, NO_ARRAY))
 }
 
 fn insert(ctx: &mut Ctx<'_>) -> Result {
-    let (text, index) = (ctx.arg(2), integer(ctx.arg(3))?);
+    let text = ctx.arg(2);
+    let index = integer(ctx.arg(3))?;
     let (path, results) = add(ctx, "json.arrinsert", 4, |len| match index.unsigned_abs() {
         distance if distance > len as u64 => Err(ReplyError::fixed("ERR index out of bounds")),
         _ => Ok(from_start(index, len)),
     })?;
-    reply_changes(&mut ctx.reply, (&path, results), write_count, || missing(text, NO_ARRAY))
+    reply_changes(&mut ctx.reply, &path, results, write_count, || missing(text, NO_ARRAY))
 }
 
-/// Inserts the arguments from `first` on. `place` gives the index for an array of some length.
+/// Inserts the arguments from `first` on. `position` gives the index for an array of some length.
 fn add(
     ctx: &mut Ctx<'_>,
     event: &'static str,
     first: usize,
-    place: impl Fn(usize) -> Result<usize>,
+    position: impl Fn(usize) -> Result<usize>,
 ) -> Result<(Path, Vec<Option<usize>>)> {
-    let (path, count) = (Path::parse(ctx.arg(2))?, ctx.args.len() - first);
-    let (mut packed, mut height) = (Vec::new(), 0);
+    let path = Path::parse(ctx.arg(2))?;
+    let count = ctx.args.len() - first;
+    let mut packed = Vec::new();
+    let mut height = 0;
     for arg in &ctx.args[first..] {
         let json = value(arg)?;
         height = height.max(json.root().height());
         packed.extend_from_slice(json.root().bytes());
     }
-    let results = change_each(ctx, (&path, event), |array, edits| {
+    let results = change_each(ctx, &path, event, |array, edits| {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         Edits::check_depth(array.depth() + 1, height)?;
-        let at = offset(array, len, place(len)?);
-        edits.splice(array.at(), at..at, (&packed[..], count as isize))?;
+        let at = offset(array, len, position(len)?);
+        edits.splice(array.at(), at..at, &packed[..], count as isize)?;
         Ok(Some(len + count))
     })?;
     Ok((path, results))
@@ -106,44 +107,51 @@ fn pop(ctx: &mut Ctx<'_>) -> Result {
     let text = path_text(ctx, 2);
     let path = Path::parse(text)?;
     let index = ctx.args.get(3).and_then(|arg| parse_i64(arg)).unwrap_or(-1);
-    let results = change_each(ctx, (&path, "json.arrpop"), |array, edits| {
+    let results = change_each(ctx, &path, "json.arrpop", |array, edits| {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         let index = from_start(index, len).min(len.saturating_sub(1));
+        // An empty array has the right type, so it gives null and not an error.
         let Some(element) = array.children().nth(index) else { return Ok(Some(None)) };
-        edits.remove(element).map(|()| Some(Some(print::text(element))))
+        edits.remove(element)?;
+        Ok(Some(Some(print::text(element))))
     })?;
     let write = |reply: &mut Reply<'_>, popped: Option<Vec<u8>>| match popped {
         Some(text) => reply.bulk(text),
         None => reply.null(),
     };
-    reply_changes(&mut ctx.reply, (&path, results), write, || missing(text, NO_ARRAY))
+    reply_changes(&mut ctx.reply, &path, results, write, || missing(text, NO_ARRAY))
 }
 
 fn trim(ctx: &mut Ctx<'_>) -> Result {
-    let (text, start, stop) = (ctx.arg(2), integer(ctx.arg(3))?, integer(ctx.arg(4))?);
+    let text = ctx.arg(2);
+    let start = integer(ctx.arg(3))?;
+    let stop = integer(ctx.arg(4))?;
     let path = Path::parse(text)?;
-    let results = change_each(ctx, (&path, "json.arrtrim"), |array, edits| {
+    let results = change_each(ctx, &path, "json.arrtrim", |array, edits| {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         let end = from_start(stop, len).saturating_add(1).min(len);
         let start = from_start(start, len).min(end);
         let head = (array.at() + HEADER..offset(array, len, start), start);
         let tail = (offset(array, len, end)..array.end(), len - end);
         for (range, count) in [head, tail].into_iter().filter(|(_, count)| *count > 0) {
-            edits.splice(array.at(), range, (&[][..], -(count as isize)))?;
+            edits.splice(array.at(), range, &[][..], -(count as isize))?;
         }
         Ok(Some(end - start))
     })?;
-    reply_changes(&mut ctx.reply, (&path, results), write_count, || missing(text, NO_ARRAY))
+    reply_changes(&mut ctx.reply, &path, results, write_count, || missing(text, NO_ARRAY))
 }
 
 fn index(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 6 {
         return Err(wrong_arity("json.arrindex"));
     }
-    let (key, text) = (ctx.key(1), ctx.arg(2));
-    let (path, wanted) = (Path::parse(text)?, operand(ctx.arg(3))?);
+    let key = ctx.key(1);
+    let text = ctx.arg(2);
+    let path = Path::parse(text)?;
+    let wanted = operand(ctx.arg(3))?;
     let bound = |at: usize| ctx.args.get(at).map_or(Ok(0), |arg| integer(arg));
-    let (start, stop) = (bound(4)?, bound(5)?);
+    let start = bound(4)?;
+    let stop = bound(5)?;
     let json = read(&mut ctx.data, key)?.ok_or_else(|| missing_as_given(text, ""))?;
     let find = |array: &Node<'_>| {
         let Kind::Array(len) = array.kind() else { return None };

@@ -32,21 +32,21 @@ const OTHER_TYPE: ReplyError = ReplyError::fixed("Existing key has wrong Redis t
 const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 const UPDATE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
 
-/// The row of a command that reads the key in argument 1.
+/// The spec of a command that reads the key in argument 1.
 const fn reads(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, Flags::READONLY, Group::Module, run)
         .keys(&const { [KeySpec::one(1, READ)] })
         .extent(Extent::Whole)
 }
 
-/// The row of a command that changes the key in argument 1 without adding to it.
+/// The spec of a command that changes the key in argument 1 without adding to it.
 const fn changes(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, Flags::WRITE, Group::Module, run)
         .keys(&const { [KeySpec::one(1, UPDATE)] })
         .extent(Extent::Whole)
 }
 
-/// The row of a command that may make the key in argument 1 larger.
+/// The spec of a command that may make the key in argument 1 larger.
 const fn grows(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     changes(name, arity, run).with(Flags::DENYOOM)
 }
@@ -110,10 +110,12 @@ fn commit(data: &mut Data<'_>, key: Key<'_>, edits: Edits<'_>, event: &'static s
 /// Returns its results. `None` stands for a match of the wrong type.
 fn change_each<'e, T>(
     ctx: &mut Ctx<'_>,
-    (path, event): (&Path, &'static str),
+    path: &Path,
+    event: &'static str,
     mut change: impl FnMut(Node<'_>, &mut Edits<'e>) -> Result<Option<T>>,
 ) -> Result<Vec<Option<T>>> {
-    let (key, max) = (ctx.key(1), ctx.data.env.string_max);
+    let key = ctx.key(1);
+    let max = ctx.data.env.string_max;
     let json = peek(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     let mut edits = Edits::new(json, max);
     let nodes = path.select(json.root())?;
@@ -126,16 +128,18 @@ fn change_each<'e, T>(
     Ok(results)
 }
 
-/// Replies with the results of [`change_each`]. Without one, a legacy path gets `error`.
+/// Replies with the results of [`change_each`]. A legacy path without a result fails with `error`.
 fn reply_changes<T>(
     reply: &mut Reply<'_>,
-    (path, results): (&Path, Vec<Option<T>>),
+    path: &Path,
+    results: Vec<Option<T>>,
     write: impl Fn(&mut Reply<'_>, T),
     error: impl FnOnce() -> ReplyError,
 ) -> Result {
-    match path.is_legacy() {
-        true => write(reply, results.into_iter().flatten().next_back().ok_or_else(error)?),
-        false => reply_all(reply, results.into_iter(), write),
+    if path.is_legacy() {
+        write(reply, results.into_iter().flatten().next_back().ok_or_else(error)?);
+    } else {
+        reply_all(reply, results.into_iter(), write);
     }
     Ok(())
 }

@@ -65,7 +65,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn get(ctx: &mut Ctx<'_>) -> Result {
-    let (mut style, mut texts) = (Style::default(), Vec::new());
+    let mut style = Style::default();
+    let mut texts = Vec::new();
     let mut args = Cursor::new(ctx.args, 2);
     while let Some(arg) = args.take_next() {
         let mut value = || args.need().map_err(|_| wrong_arity("json.get"));
@@ -77,7 +78,9 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
             _ => texts.push(arg),
         }
     }
-    texts.extend(texts.is_empty().then_some(&b"."[..]));
+    if texts.is_empty() {
+        texts.push(b".");
+    }
     let key = ctx.key(1);
     let Some(json) = read(&mut ctx.data, key)? else {
         ctx.reply.null();
@@ -97,17 +100,24 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
         }
         print(&mut printer, &nodes);
     } else {
-        let (mut seen, mut failure) = (std::collections::BTreeSet::new(), None);
+        let mut seen = std::collections::BTreeSet::new();
+        let mut failure = None;
         let distinct = texts.iter().zip(&paths).filter(|(text, _)| seen.insert(**text));
+        // Each path is selected as it is printed, so only one list of matches is in memory.
         let members = distinct.map_while(|(text, path)| {
-            let found = path.select(json.root()).and_then(|nodes| match nodes.is_empty() {
-                true if is_legacy => Err(missing_as_given(text, "")),
-                _ => Ok((*text, nodes)),
-            });
-            found.map_err(|error| failure = Some(error)).ok()
+            match path.select(json.root()) {
+                Ok(nodes) if is_legacy && nodes.is_empty() => {
+                    failure = Some(missing_as_given(text, ""));
+                }
+                Ok(nodes) => return Some((*text, nodes)),
+                Err(error) => failure = Some(error),
+            }
+            None
         });
         printer.object(members, |printer, nodes| print(printer, &nodes));
-        failure.map_or(Ok(()), Err)?;
+        if let Some(error) = failure {
+            return Err(error);
+        }
     }
     ctx.reply.bulk(printer.finish());
     Ok(())
@@ -140,7 +150,8 @@ fn mget(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn kind(ctx: &mut Ctx<'_>) -> Result {
-    let (key, path) = (ctx.key(1), Path::parse(path_text(ctx, 2))?);
+    let key = ctx.key(1);
+    let path = Path::parse(path_text(ctx, 2))?;
     let json = read(&mut ctx.data, key)?;
     let nodes = json.map(|json| path.select(json.root())).transpose()?;
     let write = |reply: &mut Reply<'_>, node: &Node<'_>| reply.bulk(node.kind().name());
@@ -157,17 +168,17 @@ fn kind(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The ways in which a command that looks at one type fails. RedisJSON has no two alike.
+/// The errors of a command that reads one JSON type. In RedisJSON, they differ for each command.
 struct Failures {
-    /// For a `$` path, if the key is absent.
+    /// The error for a `$` path if the key is absent.
     no_key: fn(&[u8]) -> ReplyError,
-    /// For a legacy path without a match; `None` replies with null.
+    /// The error for a legacy path without a match; `None` replies with null.
     no_match: fn(&[u8]) -> Option<ReplyError>,
-    /// For a legacy path whose first match has this other type.
+    /// The error for a legacy path whose first match has the wrong type.
     other_type: fn(&[u8], &str) -> ReplyError,
 }
 
-/// Replies about the matches of argument 2 for which `accepts` holds.
+/// Writes a reply for the matches of the path in argument 2 that pass `accepts`.
 fn look(
     ctx: &mut Ctx<'_>,
     accepts: fn(Kind<'_>) -> bool,
@@ -187,10 +198,10 @@ fn look(
         }
         Some([first, ..]) if accepts(first.kind()) => write(&mut ctx.reply, *first),
         Some([first, ..]) => return Err((failures.other_type)(text, first.kind().name())),
-        Some([]) => {
-            (failures.no_match)(text).map_or(Ok(()), Err)?;
-            ctx.reply.null();
-        }
+        Some([]) => match (failures.no_match)(text) {
+            Some(error) => return Err(error),
+            None => ctx.reply.null(),
+        },
     }
     Ok(())
 }
@@ -243,8 +254,8 @@ fn objkeys(ctx: &mut Ctx<'_>) -> Result {
     look(ctx, |kind| matches!(kind, Kind::Object(_)), write, &failures)
 }
 
-/// Replies about the matches of argument `at + 1`, whatever their type. Returns false without a
-/// reply if the key is absent.
+/// Writes a reply for the matches of the path in argument `at + 1`, whatever their type. Returns
+/// false without a reply if the key is absent.
 fn show(ctx: &mut Ctx<'_>, at: usize, write: fn(&mut Reply<'_>, Node<'_>)) -> Result<bool> {
     let key = ctx.key(at);
     let text = path_text(ctx, at + 1);
@@ -302,9 +313,10 @@ fn debug(ctx: &mut Ctx<'_>) -> Result {
     } else if ctx.args.len() < 3 {
         return Err(wrong_arity("json.debug"));
     } else if !show(ctx, 2, |reply, node| write_count(reply, node.bytes().len()))? {
-        match Path::parse(path_text(ctx, 3))?.is_legacy() {
-            true => ctx.reply.integer(0),
-            false => ctx.reply.empty_array(),
+        if Path::parse(path_text(ctx, 3))?.is_legacy() {
+            ctx.reply.integer(0);
+        } else {
+            ctx.reply.empty_array();
         }
     }
     Ok(())

@@ -47,15 +47,19 @@ fn power(base: i64, exponent: i64) -> Option<i64> {
     base.checked_pow(exponent.try_into().ok()?)
 }
 
-/// Two integers give an integer, unless it would overflow. Everything else gives a float.
+/// Applies an arithmetic operation. Two integers give an integer unless it would overflow; all
+/// other cases give a float.
 fn calculate(
     ctx: &mut Ctx<'_>,
     event: &'static str,
     exact: fn(i64, i64) -> Option<i64>,
     rounded: fn(f64, f64) -> f64,
 ) -> Result {
-    let (text, path, given) = (ctx.arg(2), Path::parse(ctx.arg(2))?, operand(ctx.arg(3)));
-    let results = change_each(ctx, (&path, event), |node, edits| {
+    let text = ctx.arg(2);
+    let path = Path::parse(ctx.arg(2))?;
+    // A bad operand is an error only if the path finds a number.
+    let given = operand(ctx.arg(3));
+    let results = change_each(ctx, &path, event, |node, edits| {
         let Kind::Number(old) = node.kind() else { return Ok(None) };
         let Kind::Number(by) = given.as_ref().map_err(Clone::clone)?.root().kind() else {
             return Err(ReplyError::fixed("bad input number"));
@@ -69,7 +73,8 @@ fn calculate(
         }
         let mut packed = Vec::new();
         new.put(&mut packed);
-        edits.replace(node, packed).map(|()| Some(new))
+        edits.replace(node, packed)?;
+        Ok(Some(new))
     })?;
     let mut out = Vec::new();
     if ctx.reply.is_resp3() {
@@ -87,7 +92,9 @@ fn calculate(
     } else {
         out.push(b'[');
         for (at, result) in results.into_iter().enumerate() {
-            out.extend((at > 0).then_some(b','));
+            if at > 0 {
+                out.push(b',');
+            }
             match result {
                 Some(number) => print::put_number(&mut out, number),
                 None => out.extend_from_slice(b"null"),
@@ -104,9 +111,10 @@ fn strappend(ctx: &mut Ctx<'_>) -> Result {
         [text, given, ..] => (text, given),
         _ => (&b"."[..], ctx.arg(2)),
     };
-    let (path, given) = (Path::parse(text)?, operand(given));
+    let path = Path::parse(text)?;
+    let given = operand(given);
     let mut seen = std::collections::BTreeSet::new();
-    let results = change_each(ctx, (&path, "json.strappend"), |node, edits| {
+    let results = change_each(ctx, &path, "json.strappend", |node, edits| {
         let Kind::String(old) = node.kind() else { return Ok(None) };
         let given = given.as_ref().map(Json::root).map_err(Clone::clone)?;
         let Kind::String(more) = given.kind() else {
@@ -120,21 +128,23 @@ fn strappend(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(Some(old.len() + more.len()))
     })?;
-    reply_changes(&mut ctx.reply, (&path, results), write_count, || {
-        missing(text, " or not a string")
-    })
+    reply_changes(&mut ctx.reply, &path, results, write_count, || missing(text, " or not a string"))
 }
 
 fn toggle(ctx: &mut Ctx<'_>) -> Result {
-    let (text, path) = (ctx.arg(2), Path::parse(ctx.arg(2))?);
-    let results = change_each(ctx, (&path, "json.toggle"), |node, edits| {
+    let text = ctx.arg(2);
+    let path = Path::parse(ctx.arg(2))?;
+    let results = change_each(ctx, &path, "json.toggle", |node, edits| {
         let Kind::Bool(old) = node.kind() else { return Ok(None) };
         edits.replace(node, vec![if old { node::FALSE } else { node::TRUE }])?;
         Ok(Some(!old))
     })?;
-    let write = |reply: &mut Reply<'_>, new: bool| match path.is_legacy() {
-        true => reply.bulk(if new { "true" } else { "false" }),
-        false => reply.integer(new.into()),
+    let write = |reply: &mut Reply<'_>, new: bool| {
+        if path.is_legacy() {
+            reply.bulk(if new { "true" } else { "false" });
+        } else {
+            reply.integer(new.into());
+        }
     };
-    reply_changes(&mut ctx.reply, (&path, results), write, || missing(text, " or not a bool"))
+    reply_changes(&mut ctx.reply, &path, results, write, || missing(text, " or not a bool"))
 }

@@ -51,13 +51,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 const NOT_AT_ROOT: ReplyError = ReplyError::fixed("ERR new objects must be created at the root");
 
-/// The values that a command may store.
+/// The NX or XX condition for storing a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Any,
-    /// NX.
+    /// NX: store only if the path does not exist.
     New,
-    /// XX.
+    /// XX: store only if the path exists.
     Existing,
 }
 
@@ -76,7 +76,8 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
             return Err(SYNTAX);
         }
     }
-    let (key, max) = (ctx.key(1), ctx.data.env.string_max);
+    let key = ctx.key(1);
+    let max = ctx.data.env.string_max;
     let old = peek(&mut ctx.data, key)?;
     let mut new = value(ctx.args[3])?;
     if let Some(precision) = precision {
@@ -89,7 +90,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
         (None, _) if !path.is_root() => return Err(NOT_AT_ROOT),
         (Some(_), Condition::New) if path.is_root() => false,
         (Some(old), _) if !path.is_root() => {
-            let edits = plan(old, (&path, condition), &new, max)?;
+            let edits = plan(old, &path, condition, &new, max)?;
             let has_edits = !edits.is_empty();
             commit(&mut ctx.data, key, edits, "json.set")?;
             has_edits
@@ -115,11 +116,13 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
 /// The edits that store `new` at a path.
 fn plan<'a>(
     old: &Json,
-    (path, condition): (&Path, Condition),
+    path: &Path,
+    condition: Condition,
     new: &'a Json,
     max: usize,
 ) -> Result<Edits<'a>> {
-    let (mut edits, height) = (Edits::new(old, max), new.root().height());
+    let mut edits = Edits::new(old, max);
+    let height = new.root().height();
     let nodes = path.select(old.root())?;
     if nodes.is_empty() && condition != Condition::Existing {
         add_member(old, path, new.root(), &mut edits)?;
@@ -129,12 +132,13 @@ fn plan<'a>(
             edits.replace(node, new.root().bytes())?;
         }
     } else {
+        // NX changes nothing here, but still refuses a path that could not add a value.
         path.addition()?;
     }
     Ok(edits)
 }
 
-/// Adds the member that a path without a match names, if its object exists.
+/// Creates the missing object member that `path` names, if its parent object exists.
 fn add_member(old: &Json, path: &Path, new: Node<'_>, edits: &mut Edits<'_>) -> Result {
     let Addition::Member(parent, name) = path.addition()? else {
         return Err(ReplyError::fixed("ERR array index out of range"));
@@ -148,34 +152,40 @@ fn add_member(old: &Json, path: &Path, new: Node<'_>, edits: &mut Edits<'_>) -> 
         let mut member = Vec::new();
         node::put_string(&mut member, name);
         member.extend_from_slice(new.bytes());
-        edits.splice(object.at(), object.end()..object.end(), (member, 1))?;
+        edits.splice(object.at(), object.end()..object.end(), member, 1)?;
     }
     Ok(())
 }
 
-/// The paths are judged by the documents as they were before the command, as in RedisJSON. It is
-/// logged as one JSON.SET for each value, so that a slot migration can follow a large document.
+/// Implements JSON.MSET. As in RedisJSON, paths are checked against the documents before the
+/// command. Logs one JSON.SET per value, so that a slot migration can forward changes to a large
+/// document.
 fn mset(ctx: &mut Ctx<'_>) -> Result {
     let (triples, []) = ctx.args[1..].as_chunks::<3>() else {
         return Err(wrong_arity("json.mset"));
     };
     let max = ctx.data.env.string_max;
-    let (mut documents, mut stored) = (BTreeMap::<&[u8], Json>::new(), Vec::new());
+    // The changes go to copies first, so that an error stores nothing.
+    let mut documents = BTreeMap::<&[u8], Json>::new();
+    let mut stored = Vec::new();
     for triple @ [name, path, text] in triples {
         let old = peek(&mut ctx.data, Key::new(name))?;
-        let (path, new) = (Path::parse(path)?, value(text)?);
+        let path = Path::parse(path)?;
+        let new = value(text)?;
         if path.is_root() {
             documents.insert(name, new);
             stored.push(triple);
             continue;
         }
         let old = old.ok_or(NOT_AT_ROOT)?;
-        if plan(old, (&path, Condition::Any), &new, max)?.is_empty() {
+        if plan(old, &path, Condition::Any, &new, max)?.is_empty() {
             continue;
         }
         let document = documents.entry(name).or_insert_with(|| old.clone());
-        let edits = plan(document, (&path, Condition::Any), &new, max)?;
-        stored.extend((!edits.is_empty()).then_some(triple));
+        let edits = plan(document, &path, Condition::Any, &new, max)?;
+        if !edits.is_empty() {
+            stored.push(triple);
+        }
         document.apply(edits);
     }
     for (name, document) in documents {
@@ -193,17 +203,22 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 4 {
         return Err(SYNTAX);
     }
-    let (key, max) = (ctx.key(1), ctx.data.env.string_max);
+    let key = ctx.key(1);
+    let max = ctx.data.env.string_max;
     let old = peek(&mut ctx.data, key)?;
-    let (patch, path) = (value(ctx.args[3])?, Path::parse(ctx.args[2])?);
+    let patch = value(ctx.args[3])?;
+    let path = Path::parse(ctx.args[2])?;
     let Some(old) = old else {
-        path.is_root().then_some(()).ok_or(NOT_AT_ROOT)?;
+        if !path.is_root() {
+            return Err(NOT_AT_ROOT);
+        }
         ctx.data.put_module(key, patch);
         ctx.data.changed(key, Class::Module, "json.merge");
         ctx.reply.ok();
         return Ok(());
     };
-    let (mut edits, height) = (Edits::new(old, max), patch.root().height());
+    let mut edits = Edits::new(old, max);
+    let height = patch.root().height();
     let mut nodes = path.select(old.root())?;
     if nodes.is_empty() {
         add_member(old, &path, patch.root(), &mut edits)?;
@@ -226,7 +241,8 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn del(ctx: &mut Ctx<'_>) -> Result {
-    let (key, path) = (ctx.key(1), Path::parse(path_text(ctx, 2))?);
+    let key = ctx.key(1);
+    let path = Path::parse(path_text(ctx, 2))?;
     let Some(json) = peek(&mut ctx.data, key)? else {
         ctx.reply.integer(0);
         return Ok(());
@@ -238,14 +254,16 @@ fn del(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
     let mut edits = Edits::new(json, 0);
-    path.select(json.root())?.into_iter().try_for_each(|node| edits.remove(node))?;
+    for node in path.select(json.root())? {
+        edits.remove(node)?;
+    }
     write_count(&mut ctx.reply, edits.count());
     commit(&mut ctx.data, key, edits, "json.del")
 }
 
 fn clear(ctx: &mut Ctx<'_>) -> Result {
     let path = Path::parse(path_text(ctx, 2))?;
-    let mut cleared = change_each(ctx, (&path, "json.clear"), |node, edits| {
+    let results = change_each(ctx, &path, "json.clear", |node, edits| {
         let mut empty = Vec::new();
         match node.kind() {
             Kind::Array(1..) => drop(node::open(&mut empty, node::ARRAY)),
@@ -256,10 +274,10 @@ fn clear(ctx: &mut Ctx<'_>) -> Result {
         edits.replace(node, empty)?;
         Ok(Some((node.at(), node.end())))
     })?;
-    cleared.retain(Option::is_some);
+    let mut cleared = Vec::from_iter(results.into_iter().flatten());
     cleared.sort_unstable();
-    cleared
-        .dedup_by(|inner, outer| inner.zip(*outer).is_some_and(|(inner, outer)| inner.0 < outer.1));
+    // A value inside another cleared value does not count.
+    cleared.dedup_by(|(inner_start, _), (_, outer_end)| inner_start < outer_end);
     write_count(&mut ctx.reply, cleared.len());
     Ok(())
 }

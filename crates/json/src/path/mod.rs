@@ -13,16 +13,9 @@ use std::cmp::Ordering;
 
 use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::regex_limit::{self, PROGRAM_MAX};
 
 use crate::node::Node;
-
-/// Largest compiled regular expression, in bytes.
-const PROGRAM_MAX: usize = 256 << 10;
-/// Largest product of the bytes of a text and of the program that a read matches against it.
-/// A match cannot be interrupted, so this bounds the wait for a kill or a shutdown.
-const WORK_MAX: u64 = 1 << 34;
-const TOO_SLOW: ReplyError =
-    ReplyError::fixed("ERR the regular expression is too complex for a text of this length");
 
 /// A parsed path.
 #[derive(Debug, Clone)]
@@ -52,7 +45,7 @@ enum Test {
     Any(Vec<Test>),
     All(Vec<Test>),
     Exists(Term),
-    /// The terms are in one of these orders.
+    /// A comparison, which passes if the ordering of the two terms is among those listed.
     Compare(Term, &'static [Ordering], Term),
     Differ(Term, Term),
     /// A string matches a regular expression. A literal one is compiled once; an invalid one is `None`.
@@ -79,19 +72,18 @@ pub(crate) enum Addition<'a> {
 }
 
 impl Path {
-    /// Parses a path of either kind.
+    /// Parses a `$` path or a legacy path.
     pub fn parse(text: &[u8]) -> Result<Self> {
         if matches!(text, b"$" | b".") {
             return Ok(Self { steps: Vec::new(), is_legacy: is_legacy(text) });
         }
-        let full = match is_legacy(text) {
-            true => std::borrow::Cow::Owned(modern(text)),
-            false => text.into(),
-        };
+        let full =
+            if is_legacy(text) { std::borrow::Cow::Owned(modern(text)) } else { text.into() };
         Ok(Self { steps: parse::steps(&full)?, is_legacy: is_legacy(text) })
     }
 
-    /// Whether commands reply with one value instead of an array.
+    /// Whether the path has the legacy syntax, for which commands reply with one value instead of
+    /// an array.
     pub fn is_legacy(&self) -> bool {
         self.is_legacy
     }
@@ -151,14 +143,13 @@ fn compile(pattern: &[u8]) -> Result<Option<regex::bytes::Regex>> {
     Ok(builder.size_limit(PROGRAM_MAX).dfa_size_limit(PROGRAM_MAX).build().ok())
 }
 
-/// Whether a regular expression matches a text. Fails if a read must stop, or exceeds [`WORK_MAX`].
+/// Whether a regular expression matches a text. Fails if a read must stop, or is too costly.
 fn is_match(regex: &regex::bytes::Regex, text: &[u8]) -> Result<bool> {
     token::spend(text.len())?;
-    let program_max = WORK_MAX / text.len().max(1) as u64;
-    if program_max < PROGRAM_MAX as u64 && token::is_stoppable() {
-        // Only the compiler knows the size of a program.
-        let mut builder = regex::bytes::RegexBuilder::new(regex.as_str());
-        builder.size_limit(program_max as usize).build().map_err(|_| TOO_SLOW)?;
+    if token::is_stoppable() {
+        let fits =
+            |size| regex::bytes::RegexBuilder::new(regex.as_str()).size_limit(size).build().is_ok();
+        regex_limit::check_work(text.len(), fits)?;
     }
     Ok(regex.is_match(text))
 }

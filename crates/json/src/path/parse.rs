@@ -20,7 +20,7 @@ use crate::node::{self, Kind, Node};
 const TEXT_MAX: usize = 64 << 10;
 /// Deepest nesting of filters and parentheses.
 const NESTING_MAX: usize = 64;
-/// Most `..` in a path, and most regular expressions.
+/// Maximum number of `..` steps in a path. The same limit applies to regular expressions.
 const COSTLY_MAX: usize = 8;
 
 const ORDERS: [(&str, &[Ordering]); 5] = [
@@ -53,10 +53,12 @@ struct Parser<'a> {
 impl<'a> Parser<'a> {
     fn expected(&self, what: &str) -> ReplyError {
         let (before, after) = self.text.split_at(self.at);
-        let (before, after) = (String::from_utf8_lossy(before), String::from_utf8_lossy(after));
-        let place = match after.is_empty() {
-            true => format!("{before} <<<<----"),
-            false => format!("{before} ---->>>> {after}"),
+        let before = String::from_utf8_lossy(before);
+        let after = String::from_utf8_lossy(after);
+        let place = if after.is_empty() {
+            format!("{before} <<<<----")
+        } else {
+            format!("{before} ---->>>> {after}")
         };
         let at = self.at;
         ReplyError::new(format!(
@@ -78,7 +80,9 @@ impl<'a> Parser<'a> {
     fn take(&mut self, word: &str) -> bool {
         self.blanks();
         let is_next = self.text[self.at..].starts_with(word.as_bytes());
-        self.at += if is_next { word.len() } else { 0 };
+        if is_next {
+            self.at += word.len();
+        }
         is_next
     }
 
@@ -128,7 +132,8 @@ impl<'a> Parser<'a> {
         }
         let first = self.index();
         if self.take(":") {
-            let (start, end) = (first.unwrap_or(0), self.index().unwrap_or(i64::MAX));
+            let start = first.unwrap_or(0);
+            let end = self.index().unwrap_or(i64::MAX);
             let step = if self.take(":") { self.index().unwrap_or(1) } else { 1 };
             let step = usize::try_from(step).ok().filter(|step| *step > 0);
             return Ok(Step::Slice {
@@ -145,7 +150,7 @@ impl<'a> Parser<'a> {
         Ok(Step::Indices(indices))
     }
 
-    /// Takes an integer. One that is too large is as good as the largest.
+    /// Consumes an integer, saturating on overflow.
     fn index(&mut self) -> Option<i64> {
         let from = self.at;
         let sign = if self.take("-") { -1 } else { 1 };
@@ -163,7 +168,8 @@ impl<'a> Parser<'a> {
         if !self.take("\"") && !self.take("'") {
             return Ok(None);
         }
-        let (quote, mut out) = (self.text[self.at - 1], Vec::new());
+        let quote = self.text[self.at - 1];
+        let mut out = Vec::new();
         loop {
             match self.text[self.at..] {
                 [] => return Err(self.expected("the closing quote")),
@@ -198,7 +204,8 @@ impl<'a> Parser<'a> {
     fn test(&mut self) -> Result<Test> {
         if self.take("(") {
             let inner = self.any()?;
-            return self.need(")").map(|()| inner);
+            self.need(")")?;
+            return Ok(inner);
         }
         let left = self.term()?;
         if self.take("!=") {

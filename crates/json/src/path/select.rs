@@ -11,9 +11,9 @@ use ochre_command::outcome::{ReplyError, Result};
 use super::{Step, Term, Test, compile, is_match};
 use crate::node::{Kind, Node};
 
-/// The budget for the smallest document, in nodes.
+/// Number of nodes that a path may visit, even in the smallest document.
 const VISITS_MIN: usize = 1_000_000;
-/// The further budget for each byte of the document.
+/// Additional nodes that a path may visit per byte of the document.
 const VISITS_PER_BYTE: usize = 4;
 /// The cost of compiling a regular expression that comes from the document.
 const PATTERN_VISITS: usize = 200;
@@ -37,10 +37,13 @@ impl<'a> Selection<'a> {
     }
 
     fn run(&mut self, steps: &[Step], from: Node<'a>) -> Result<Vec<Node<'a>>> {
-        let (mut nodes, mut next) = (vec![from], Vec::new());
+        let mut nodes = vec![from];
+        let mut next = Vec::new();
         for step in steps {
             self.spend(1 + nodes.len())?;
-            nodes.drain(..).try_for_each(|node| self.step(step, node, &mut next))?;
+            for node in nodes.drain(..) {
+                self.step(step, node, &mut next)?;
+            }
             std::mem::swap(&mut nodes, &mut next);
         }
         Ok(nodes)
@@ -54,9 +57,13 @@ impl<'a> Selection<'a> {
         match (step, node.kind()) {
             (Step::Names(names), Kind::Object(_)) => {
                 for name in names {
-                    let mut members =
-                        node.children().inspect(|_| self.budget = self.budget.saturating_sub(1));
-                    out.extend(members.find(|member| member.name() == name));
+                    for member in node.children() {
+                        self.budget = self.budget.saturating_sub(1);
+                        if member.name() == name {
+                            out.push(member);
+                            break;
+                        }
+                    }
                     self.spend(1)?;
                 }
             }
@@ -82,7 +89,9 @@ impl<'a> Selection<'a> {
             (Step::Descendants, _) => self.descend(node, out)?,
             (Step::Filter(test), Kind::Array(_) | Kind::Object(_)) => {
                 for child in node.children() {
-                    out.extend(self.passes(test, child)?.then_some(child));
+                    if self.passes(test, child)? {
+                        out.push(child);
+                    }
                 }
             }
             (Step::Filter(test), _) => out.extend(self.passes(test, node)?.then_some(node)),
@@ -91,7 +100,8 @@ impl<'a> Selection<'a> {
         Ok(())
     }
 
-    /// Collects the containers at and below a node. No step selects anything in another value.
+    /// Collects the containers at and below a node. Scalars are skipped, because no path step
+    /// selects anything in them.
     fn descend(&mut self, node: Node<'a>, out: &mut Vec<Node<'a>>) -> Result {
         let (Kind::Array(len) | Kind::Object(len)) = node.kind() else { return Ok(()) };
         self.spend(len)?;
@@ -100,12 +110,13 @@ impl<'a> Selection<'a> {
     }
 
     fn passes(&mut self, test: &Test, node: Node<'a>) -> Result<bool> {
-        let text = |node: Option<Node<'a>>| match node?.kind() {
+        let text_of = |node: Option<Node<'a>>| match node?.kind() {
             Kind::String(text) => Some(text),
             _ => None,
         };
         Ok(match test {
             Test::Any(tests) | Test::All(tests) => {
+                // The first true test decides `||`, and the first false one `&&`.
                 let decisive = matches!(test, Test::Any(_));
                 for test in tests {
                     if self.passes(test, node)? == decisive {
@@ -121,7 +132,7 @@ impl<'a> Selection<'a> {
             }
             Test::Differ(a, b) => self.order(a, b, node)? != Some(Ordering::Equal),
             Test::Matches(term, pattern) => {
-                let text = text(self.one(term, node)?);
+                let text = text_of(self.one(term, node)?);
                 self.spend(text.map_or(0, |text| text.len() / 16))?;
                 // A match may build a part of its automaton.
                 token::spend(PATTERN_VISITS)?;
@@ -129,7 +140,8 @@ impl<'a> Selection<'a> {
                 pattern.as_ref().map_or(Ok(false), |pattern| is_match(pattern, text))?
             }
             Test::MatchesTerm(term, pattern) => {
-                let (text, pattern) = (text(self.one(term, node)?), text(self.one(pattern, node)?));
+                let text = text_of(self.one(term, node)?);
+                let pattern = text_of(self.one(pattern, node)?);
                 let Some((text, pattern)) = text.zip(pattern) else { return Ok(false) };
                 self.spend(PATTERN_VISITS + text.len() / 16 + pattern.len())?;
                 compile(pattern)?.map_or(Ok(false), |pattern| is_match(&pattern, text))?

@@ -22,10 +22,11 @@ use crate::lock::Shards;
 use crate::sync::Ordering::SeqCst;
 use crate::sync::{AtomicUsize, Mutex, lock};
 
-/// Most keys that are compared one by one. A command with more needs everything.
+/// Maximum number of keys that are compared individually. A command with more counts as needing all
+/// keys.
 const KEYS_MAX: usize = 256;
 
-/// The data that a waiting command needs. Later slow commands on it yield.
+/// The data that a waiting command needs. Later slow commands on that data wait behind it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Need {
     /// The command keeps no other command back.
@@ -53,13 +54,13 @@ impl Need {
 pub struct Wait {
     /// The data that the command needs.
     pub need: Need,
-    /// The obstacle that has just refused it.
+    /// The reason why the command has just been refused.
     pub obstacle: Obstacle,
     /// Called under the queue's lock when the obstacle has gone.
     pub waker: Waker,
 }
 
-/// A place in the queue. Dropping it gives the place up.
+/// A command's place in the admission queue. Dropping it gives the place up.
 #[derive(Debug)]
 pub struct Ticket {
     queue: Arc<Queue>,
@@ -72,7 +73,7 @@ impl Drop for Ticket {
     }
 }
 
-/// All tickets.
+/// The tickets of all commands that wait for admission.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     /// Numbers of all tickets and of the urgent ones, readable without the lock.
@@ -104,9 +105,16 @@ impl Queue {
         let mut state = lock(&self.state);
         let number = ticket.as_ref().map_or(state.last_number + 1, |ticket| ticket.number);
         let obstacle = wait.obstacle;
+        if let Obstacle::Ticket(other) = obstacle {
+            debug_assert!(
+                other < number || !state.tickets.contains_key(&other),
+                "waiting for a newer ticket could close a cycle"
+            );
+        }
         match state.tickets.insert(number, wait) {
             Some(before) => {
                 state.asleep.remove(&(before.obstacle, number));
+                // The ticket waits a second time, so scripts must yield to it too.
                 state.urgent.insert(number);
             }
             None => {
@@ -142,7 +150,9 @@ impl Queue {
     pub(super) fn wake_all(&self) {
         let mut state = lock(&self.state);
         state.asleep.clear();
-        state.tickets.values().for_each(|wait| wait.waker.wake_by_ref());
+        for wait in state.tickets.values() {
+            wait.waker.wake_by_ref();
+        }
     }
 
     pub(super) fn has(&self, number: u64) -> bool {
@@ -153,14 +163,16 @@ impl Queue {
         self.count.load(SeqCst)
     }
 
-    /// Whether there is no ticket to yield to. `to_all` is false if only urgent ones count.
+    /// Whether no waiting command takes precedence. If `to_all` is false, only urgent commands
+    /// count.
     #[inline]
     pub(super) fn is_clear(&self, to_all: bool) -> bool {
-        (if to_all { &self.count } else { &self.urgent_count }).load(SeqCst) == 0
+        let count = if to_all { &self.count } else { &self.urgent_count };
+        count.load(SeqCst) == 0
     }
 
-    /// Fails with the newest ticket before `own` that a command on `keys` would keep waiting. `None`
-    /// stands for all keys.
+    /// Checks that a command on `keys` delays no waiting command older than `own`. The error is the
+    /// newest such command. `None` stands for all keys.
     #[cold]
     pub(super) fn first(
         &self,
@@ -182,9 +194,10 @@ impl Queue {
             }
         };
         let older = ..own.map_or(u64::MAX, |own| own.number);
-        let found = match to_all {
-            true => state.tickets.range(older).map(|(number, _)| number).rfind(is_in_the_way),
-            false => state.urgent.range(older).rfind(is_in_the_way),
+        let found = if to_all {
+            state.tickets.range(older).map(|(number, _)| number).rfind(is_in_the_way)
+        } else {
+            state.urgent.range(older).rfind(is_in_the_way)
         };
         found.map_or(Ok(()), |number| Err(Obstacle::Ticket(*number)))
     }

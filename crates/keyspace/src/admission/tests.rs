@@ -43,9 +43,11 @@ fn entered(shards: &Shards) -> Runner<'_> {
 }
 
 #[test]
-fn the_release_of_a_shard_wakes_its_tickets() {
+fn unlocking_a_shard_wakes_the_commands_that_wait_for_it() {
     let shards = Shards::new(64);
-    let (holder, other, keys) = (entered(&shards), entered(&shards), [Key::new(b"a")]);
+    let holder = entered(&shards);
+    let other = entered(&shards);
+    let keys = [Key::new(b"a")];
     let locked = holder.lock_keys(&keys).unwrap();
     let mut get = Waiting::default();
     get.wait(&shards, Need::of(&keys), other.lock_keys(&keys));
@@ -56,7 +58,7 @@ fn the_release_of_a_shard_wakes_its_tickets() {
 }
 
 #[test]
-fn a_ticket_for_an_obstacle_that_has_gone_is_woken_at_once() {
+fn a_wait_for_an_obstacle_that_is_already_gone_ends_at_once() {
     let shards = Shards::new(64);
     let runner = entered(&shards);
     let ended = runner.announce_slow(false);
@@ -69,10 +71,12 @@ fn a_ticket_for_an_obstacle_that_has_gone_is_woken_at_once() {
 }
 
 #[test]
-fn an_exclusive_command_waits_for_the_slow_ones_that_run_and_for_no_others() {
+fn an_exclusive_command_waits_only_for_running_slow_commands() {
     let shards = Shards::new(64);
-    let (slow, other) = (entered(&shards), entered(&shards));
-    let (a, b) = ([Key::new(b"a")], [Key::new(b"b")]);
+    let slow = entered(&shards);
+    let other = entered(&shards);
+    let a = [Key::new(b"a")];
+    let b = [Key::new(b"b")];
     let detached = slow.lock_keys(&a).unwrap().detach(&a, &slow, None).unwrap();
     let mut flush = Waiting::default();
     flush.wait(&shards, Need::Everything, other.lock_exclusive());
@@ -92,10 +96,12 @@ fn an_exclusive_command_waits_for_the_slow_ones_that_run_and_for_no_others() {
 }
 
 #[test]
-fn scripts_yield_to_a_ticket_that_has_waited_twice() {
+fn scripts_yield_to_a_command_that_has_waited_twice() {
     let shards = Shards::new(64);
-    let (script, other) = (entered(&shards), entered(&shards));
-    let (a, b) = ([Key::new(b"a")], [Key::new(b"b")]);
+    let script = entered(&shards);
+    let other = entered(&shards);
+    let a = [Key::new(b"a")];
+    let b = [Key::new(b"b")];
     let mut get = Waiting::default();
     for wakes in 1..=2 {
         assert!(script.yield_to(None, None, false).is_ok());
@@ -124,9 +130,10 @@ fn the_barrier_waits_for_older_commands_only() {
 }
 
 #[test]
-fn a_walk_waits_only_for_a_command_that_keeps_its_locks() {
+fn a_keyspace_scan_waits_only_for_a_command_that_keeps_its_locks() {
     let shards = Shards::new(64);
-    let (slow, info) = (entered(&shards), entered(&shards));
+    let slow = entered(&shards);
+    let info = entered(&shards);
     slow.announce_slow(false);
     assert!(info.lock_for_walk().is_ok());
     slow.announce_slow(true);
@@ -134,7 +141,7 @@ fn a_walk_waits_only_for_a_command_that_keeps_its_locks() {
 }
 
 #[test]
-fn nothing_is_admitted_after_the_close() {
+fn no_command_is_admitted_after_the_shards_are_closed() {
     let shards = Shards::new(64);
     let runner = entered(&shards);
     shards.close();

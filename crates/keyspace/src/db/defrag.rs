@@ -89,7 +89,8 @@ impl Db {
                     step.counts.key_hits += u64::from(*value_moved);
                     step.counts.key_misses += u64::from(!*value_moved);
                 }
-                (*within, *value_moved) = Default::default();
+                *within = Cursor::default();
+                *value_moved = false;
                 *next += 1;
                 step.check_time()?;
             }
@@ -99,8 +100,8 @@ impl Db {
         Ok(())
     }
 
-    /// Moves large values to the lowest indices. Only its entry knows a value's index, so this
-    /// walks the arena; `next` is the reference of the next page.
+    /// Moves large values to the lowest indices. Scans the arena, because only a value's entry
+    /// stores its index. `next` is the next page to scan.
     fn lower_objects(&mut self, next: &mut usize, step: &Defrag<'_>) -> Progress {
         while self.objects.spare_bytes() > 0
             && let Some((page, following)) = self.arena.page(Ref::from_raw(*next as u32))

@@ -36,9 +36,12 @@ impl Labels {
 
     #[inline]
     pub(super) fn remove(&mut self, name: &[u8], value: Option<&Value>) {
-        let (Some(pairs), Some(value @ Value::Module(_))) = (&mut self.0, value) else { return };
+        let Some(pairs) = &mut self.0 else { return };
+        let Some(value @ Value::Module(_)) = value else { return };
         let name = Arc::from(name);
-        of(value).into_iter().for_each(|label| _ = pairs.remove(&(label, Arc::clone(&name))));
+        for label in of(value) {
+            pairs.remove(&(label, Arc::clone(&name)));
+        }
         if pairs.is_empty() {
             self.0 = None;
         }

@@ -49,13 +49,14 @@ impl Db {
 
     /// Number of keys outside the `hidden` cluster slots. O(slots of the shard) if any are hidden.
     pub fn len_without(&self, hidden: Option<&SlotSet>) -> usize {
-        let counts = self.slots.keys.iter().enumerate().filter(|(_, count)| **count > 0);
-        let is_hidden = |place| {
-            hidden.is_some_and(|hidden| hidden.contains(slot::slot_at(place, self.slots.hash)))
-        };
-        let hidden =
-            counts.filter(|(place, _)| is_hidden(*place)).map(|(_, count)| *count as usize);
-        self.len() - hidden.sum::<usize>()
+        let mut len = self.len();
+        let Some(hidden) = hidden else { return len };
+        for (index, &count) in self.slots.keys.iter().enumerate() {
+            if count > 0 && hidden.contains(slot::slot_at(index, self.slots.hash)) {
+                len -= count as usize;
+            }
+        }
+        len
     }
 
     /// The entries of a cluster slot of this shard. O(keys of the slot).

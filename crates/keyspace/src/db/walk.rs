@@ -11,17 +11,17 @@ use ochre_types::value::Value;
 use super::Db;
 use crate::entry::{Entry, Kind, mark_of, set_mark};
 use crate::shard::DbIndex;
-use crate::snapshot::{By, Next, Place, Shared, Ticket, Walk};
+use crate::snapshot::{By, Next, Shared, Ticket, ValueLocation, Walk};
 
 /// Page bytes that the scan copies per lock acquisition.
 const WALK_BYTES: usize = 16 << 10;
 const WALK_PAGES: usize = 64;
-/// Large values captured per lock acquisition. Each costs one page copy or starts a capture in
-/// parts.
+/// Large values that a snapshot handles per lock acquisition. Each costs one page copy or starts an
+/// incremental copy.
 const WALK_OBJECTS: usize = 8;
 
-/// Marks a page's uncaptured inline entries and filters the page down to them. Collects entries of
-/// large values in `objects`; returns false if not all of them fit.
+/// Filters a page down to the inline entries that the snapshot still needs, and marks them as
+/// copied. Collects entries of large values in `objects`; returns false if not all of them fit.
 fn mark_page(page: &mut Page<'_>, mark: bool, objects: &mut Vec<Ref>) -> bool {
     let mut is_all = true;
     for number in page.live.iter() {
@@ -50,16 +50,17 @@ impl Db {
         prefetch(&self.mark);
     }
 
-    /// Takes the snapshot cut: every current entry will be captured in its current state. Does
-    /// nothing for an empty database.
+    /// Starts a snapshot, which will contain every current entry in its current state. Does nothing
+    /// for an empty database.
     pub(crate) fn begin_walk(&mut self, index: DbIndex, shared: &Arc<Shared>) {
         if !self.is_empty() {
+            // Flipping the mark makes every entry count as not captured, in O(1).
             self.mark = !self.mark;
             self.walk = Some(Walk::new(index, Arc::clone(shared)));
         }
     }
 
-    /// Whether entries of the cut are still to be captured.
+    /// Whether the running snapshot still has entries of this database to copy.
     pub fn is_walked(&self) -> bool {
         self.walk.is_some()
     }
@@ -69,12 +70,13 @@ impl Db {
         self.walk.is_some() || self.opens.is_some()
     }
 
-    /// The database's index at the snapshot cut; `None` unless entries remain to be captured.
+    /// The database's index when the snapshot began; `None` unless entries remain to be copied.
     pub(crate) fn walked_as(&self) -> Option<DbIndex> {
         self.walk.as_ref().map(|walk| walk.db)
     }
 
-    /// Captures the entry at `slot` before it changes, if that has not been done.
+    /// Copies the entry at `slot` into the running snapshot before it changes, unless it is already
+    /// copied.
     #[inline]
     pub(super) fn capture(&mut self, slot: EntryRef) {
         if self.walk.is_some() {
@@ -82,7 +84,7 @@ impl Db {
         }
     }
 
-    /// Captures the entry of a block, if that has not been done.
+    /// Copies the entry of a block into the running snapshot, unless it is already copied.
     #[cold]
     fn capture_block(&mut self, block: Ref, by: By) {
         let bytes = self.arena.bytes(block);
@@ -102,14 +104,16 @@ impl Db {
                 walk.shared.capture.take(walk.db, &entry, self.stored(&entry), by);
             }
         }
+        // An aborted snapshot marks its entries too: the next cut needs all marks to agree.
         set_mark(self.arena.bytes_mut(block), self.mark);
     }
 
-    /// Captures a few more pages or large values. Returns the next memory range, or `None` when the
-    /// scan is done.
+    /// Copies a few more pages or large values into the snapshot. Returns the next memory range, or
+    /// `None` when the scan is done.
     pub fn walk(&mut self) -> Option<Stretch> {
         let walk = self.walk.as_mut()?;
-        let (mut bytes, mut objects) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut objects = Vec::new();
         for _ in 0..WALK_PAGES {
             let Some((mut page, next)) = self.arena.page(walk.next) else {
                 self.walk = None;
@@ -120,6 +124,7 @@ impl Db {
             if !page.live.is_empty() && walk.shared.capture.is_wanted() {
                 walk.shared.capture.take_page(walk.db, &page);
             }
+            // A page with large values left over is scanned again by the next call.
             if is_all {
                 walk.next = next;
             }
@@ -134,45 +139,50 @@ impl Db {
         Some(next)
     }
 
-    /// Returns any key that is being captured in parts. `db` is this database's index in its shard.
+    /// Returns any key that the snapshot is copying incrementally. `db` is this database's index in
+    /// its shard.
     pub(crate) fn next_open(&mut self, db: DbIndex) -> Option<Next> {
         let next = self.opens.as_mut()?.next(db);
         self.forget_opens();
         next
     }
 
-    /// Finds the open key with this ticket in the database.
+    /// Finds the partly snapshotted key that `ticket` identifies in this database.
     pub(crate) fn find_open(&mut self, db: DbIndex, ticket: &Arc<Ticket>) -> Option<Next> {
         let found = self.opens.as_mut()?.find(db, ticket);
         self.forget_opens();
         found
     }
 
-    /// The open value at `place`, if it still has this ticket.
-    fn open_value(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<&mut Value> {
-        let is_open = self.opens.as_ref().is_some_and(|opens| opens.has(place.object, ticket));
-        self.objects.get_mut(place.object).filter(|_| is_open)
+    /// The partly snapshotted value that `ticket` identifies, if it is still at `location`.
+    fn open_value(&mut self, location: ValueLocation, ticket: &Arc<Ticket>) -> Option<&mut Value> {
+        let is_open = self.opens.as_ref().is_some_and(|opens| opens.has(location.object, ticket));
+        self.objects.get_mut(location.object).filter(|_| is_open)
     }
 
-    /// Captures the next part of an open value, if it is still at `place`.
-    pub(crate) fn step(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Step> {
-        let step = self.open_value(place, ticket)?.capture_step();
+    /// Copies the next part of a large value for the snapshot, if the value is still at `location`.
+    pub(crate) fn step(&mut self, location: ValueLocation, ticket: &Arc<Ticket>) -> Option<Step> {
+        let step = self.open_value(location, ticket)?.capture_step();
         if step.is_last {
-            self.opens.as_mut()?.remove(place.object);
+            self.opens.as_mut()?.remove(location.object);
             self.forget_opens();
         }
         Some(step)
     }
 
-    /// Aborts the capture of an open value, if it is still at `place`.
-    pub(crate) fn end_open(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Vec<Remains>> {
-        let remains = self.open_value(place, ticket)?.end_capture();
-        self.opens.as_mut()?.remove(place.object);
+    /// Aborts the snapshot's incremental copy of a value, if the value is still at `location`.
+    pub(crate) fn end_open(
+        &mut self,
+        location: ValueLocation,
+        ticket: &Arc<Ticket>,
+    ) -> Option<Vec<Remains>> {
+        let remains = self.open_value(location, ticket)?.end_capture();
+        self.opens.as_mut()?.remove(location.object);
         self.forget_opens();
         Some(remains)
     }
 
-    /// Removes all open values from a flushed database.
+    /// Removes all partly snapshotted values from a flushed database.
     pub(crate) fn take_open_values(&mut self) -> Vec<(Arc<Ticket>, Value)> {
         let Some(mut opens) = self.opens.take() else { return Vec::new() };
         for object in opens.objects() {
@@ -206,7 +216,8 @@ impl Db {
         }
     }
 
-    /// Removes a large value for freeing. An open value is kept for the snapshot thread instead.
+    /// Removes a large value for freeing. A partly snapshotted value is kept for the snapshot
+    /// thread instead.
     #[inline]
     pub(super) fn take_object(&mut self, index: u32) -> Option<Value> {
         let value = self.objects.take(index);

@@ -29,11 +29,12 @@ use ochre_types::value::Value;
 use super::Shared;
 use crate::shard::DbIndex;
 
-/// The state at the snapshot cut of a key that is captured in parts.
+/// Identifies a key that a snapshot copies incrementally, and holds its metadata as of the
+/// snapshot's start.
 pub struct Ticket {
-    /// The key's database at the cut.
+    /// The key's database when the snapshot began.
     pub db: DbIndex,
-    /// The key's name at the cut.
+    /// The key's name when the snapshot began.
     pub key: Box<[u8]>,
     /// The key's expiry in Unix milliseconds.
     pub expiry: Option<Millis>,
@@ -73,7 +74,7 @@ impl Ticket {
         })
     }
 
-    /// Marks the value as fully captured.
+    /// Marks the value as fully copied into the snapshot.
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }
@@ -88,23 +89,23 @@ impl Drop for Ticket {
     }
 }
 
-/// Location of an open value: database and object index.
+/// Location of a partly snapshotted value: database and object index.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct ValueLocation {
     pub(crate) db: DbIndex,
     pub(crate) object: u32,
 }
 
-/// An open key for the snapshot thread to close.
+/// A partly copied key that the snapshot thread must finish.
 #[derive(Debug)]
 pub(crate) enum Next {
     /// The value was deleted and now belongs to the snapshot.
     Taken(Arc<Ticket>, Value),
     /// The value is still in the keyspace.
-    Live(Arc<Ticket>, Place),
+    Live(Arc<Ticket>, ValueLocation),
 }
 
-/// The keys of a database that are being captured in parts.
+/// The keys of a database that a snapshot is copying incrementally.
 #[derive(Debug, Default)]
 pub(crate) struct Opens {
     live: BTreeMap<u32, Arc<Ticket>>,
@@ -127,7 +128,8 @@ impl Opens {
         self.taken.push((ticket, value));
     }
 
-    /// Removes and returns the ticket of an object that is leaving, if it has one.
+    /// Removes and returns the snapshot state of a large value that leaves the database, if it has
+    /// any.
     pub(crate) fn remove(&mut self, object: u32) -> Option<Arc<Ticket>> {
         self.live.remove(&object)
     }
@@ -136,16 +138,16 @@ impl Opens {
         self.live.get(&object).is_some_and(|known| Arc::ptr_eq(known, ticket))
     }
 
-    /// Returns any key that is still being captured in parts.
+    /// Returns any key that the snapshot is still copying incrementally.
     pub(crate) fn next(&mut self, db: DbIndex) -> Option<Next> {
         if let Some((ticket, value)) = self.taken.pop() {
             return Some(Next::Taken(ticket, value));
         }
         let (object, ticket) = self.live.first_key_value()?;
-        Some(Next::Live(Arc::clone(ticket), Place { db, object: *object }))
+        Some(Next::Live(Arc::clone(ticket), ValueLocation { db, object: *object }))
     }
 
-    /// Finds the open key with this ticket.
+    /// Finds the partly snapshotted key that `ticket` identifies.
     pub(crate) fn find(&mut self, db: DbIndex, ticket: &Arc<Ticket>) -> Option<Next> {
         let is_it = |(known, _): &(Arc<Ticket>, Value)| Arc::ptr_eq(known, ticket);
         if let Some(at) = self.taken.iter().position(is_it) {
@@ -153,10 +155,10 @@ impl Opens {
             return Some(Next::Taken(ticket, value));
         }
         let (object, ticket) = self.live.iter().find(|(_, known)| Arc::ptr_eq(known, ticket))?;
-        Some(Next::Live(Arc::clone(ticket), Place { db, object: *object }))
+        Some(Next::Live(Arc::clone(ticket), ValueLocation { db, object: *object }))
     }
 
-    /// The object indices of all values being captured in parts.
+    /// The object indices of all values that the snapshot is copying incrementally.
     pub(crate) fn objects(&self) -> Vec<u32> {
         self.live.keys().copied().collect()
     }

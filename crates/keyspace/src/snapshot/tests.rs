@@ -17,7 +17,7 @@ use ochre_types::zset::Zset;
 use proptest::prelude::*;
 
 use super::*;
-use crate::db::{Key, NewValue, Text};
+use crate::db::{Key, NewValue, TakenValue, Text};
 
 type Id = (DbIndex, Vec<u8>);
 /// A value as lines in canonical order, and its expiry.
@@ -170,14 +170,14 @@ fn state(shards: &Shards) -> State {
 }
 
 /// Applies a generated change to a key, a value, an expiry or a whole database.
-fn change(shards: &Shards, (what, n, size): (u8, u16, u16)) {
+fn change(shards: &Shards, what: u8, n: u16, size: u16) {
     let name = format!("key:{}", n % 400).into_bytes();
     let key = Key::new(&name);
     let index = n % 3;
-    if what == 9 && n % 16 == 0 {
+    if what == 9 && n.is_multiple_of(16) {
         return flush(shards, index);
     }
-    if what == 8 && n % 16 == 0 {
+    if what == 8 && n.is_multiple_of(16) {
         shards.lock_all().each_mut().for_each(|shard| shard.swap_dbs(index, (index + 1) % 3));
         return;
     }
@@ -187,7 +187,7 @@ fn change(shards: &Shards, (what, n, size): (u8, u16, u16)) {
     let text = vec![b'x'; usize::from(size) % 3000];
     match (what, slot) {
         (0..=3, _) => {
-            let expiry = (n % 2 == 0).then_some(2_000_000_000_000 + i64::from(size));
+            let expiry = (n.is_multiple_of(2)).then_some(2_000_000_000_000 + i64::from(size));
             db.put(key, slot, NewValue::Raw(&text), expiry, 0);
         }
         (4, Some(slot)) => db.set_expiry(slot, Some(i64::from(size) + 2_000_000_000_000)),
@@ -235,7 +235,9 @@ fn collection(kind: u64, size: u64, rng: &mut Rng) -> Value {
         3 => Value::List(List::new()),
         _ => Value::Stream(Box::default()),
     };
-    (0..size).for_each(|_| grow(&mut value, rng));
+    for _ in 0..size {
+        grow(&mut value, rng);
+    }
     value
 }
 
@@ -283,7 +285,9 @@ fn shrink(value: &mut Value, rng: &mut Rng) {
         Value::List(list) => drop(list.pop(limits.list_page(), End::Front, |_| ())),
         Value::Stream(stream) => {
             let bound = Bound::Count(stream.len().saturating_sub(rng.below(30)));
-            let (approximate, limit, references) = (false, 0, References::Keep);
+            let approximate = false;
+            let limit = 0;
+            let references = References::Keep;
             stream.trim(&Trim { bound, approximate, limit, references });
         }
         Value::Str(_) | Value::Module(_) => {}
@@ -316,7 +320,7 @@ fn change_large(shards: &Shards, rng: &mut Rng) {
         }
         5..=9 => {
             // RENAME or MOVE.
-            let (value, expiry, access) = db.detach(slot);
+            let TakenValue { value, expiry, access } = db.detach(slot);
             let to = locked.db_mut(indexes[1], keys[1]);
             let slot = to.find(keys[1]);
             to.put(keys[1], slot, NewValue::Detached(value), expiry, access);
@@ -360,19 +364,19 @@ proptest! {
 
     /// Consecutive snapshots of small values each contain exactly their cut.
     #[test]
-    fn holds_exactly_the_cut(
+    fn a_snapshot_holds_exactly_the_entries_present_at_its_start(
         before in proptest::collection::vec((0u8..10, any::<u16>(), any::<u16>()), 0..800),
         during in proptest::collection::vec((0u8..10, any::<u16>(), any::<u16>()), 0..800),
         pace in 1usize..40,
     ) {
         let shards = Shards::new(64);
         for round in 0..3 {
-            before.iter().for_each(|&what| change(&shards, what));
+            for &(what, n, size) in &before { change(&shards, what, n, size); }
             let expected = state(&shards);
             let (taken, walker) = begin(&shards);
             let mut rest = during.iter();
             walker.walk(&shards, &|| 0, || {
-                rest.by_ref().take(pace).for_each(|&what| change(&shards, what));
+                for &(what, n, size) in rest.by_ref().take(pace) { change(&shards, what, n, size); }
             });
             assert_holds(&taken, &expected, round);
         }
@@ -383,19 +387,25 @@ proptest! {
 /// between the snapshot thread's steps; some snapshots are aborted, and the next one must be
 /// complete.
 #[test]
-fn holds_large_collections_of_the_cut() {
+fn a_snapshot_holds_large_collections_as_they_were_at_its_start() {
     for seed in 0..150 {
         let mut rng = Rng::new(seed);
         let shards = Shards::new(64);
-        (0..40).for_each(|_| change_large(&shards, &mut rng));
+        for _ in 0..40 {
+            change_large(&shards, &mut rng);
+        }
         for round in 0..4 {
-            (0..40).for_each(|_| change_large(&shards, &mut rng));
+            for _ in 0..40 {
+                change_large(&shards, &mut rng);
+            }
             let expected = state(&shards);
             let (taken, walker) = begin(&shards);
             let pace = rng.below(4);
             let gives_up_after = if round == 1 { rng.below(200) } else { u64::MAX };
             // Changes before the scan starts leave open keys in many shards.
-            (0..rng.below(40)).for_each(|_| change_large(&shards, &mut rng));
+            for _ in 0..rng.below(40) {
+                change_large(&shards, &mut rng);
+            }
             let mut steps = 0;
             walker.walk(&shards, &|| 0, || {
                 steps += 1;
@@ -425,13 +435,14 @@ fn holds_large_collections_of_the_cut() {
 /// A snapshot stays complete when compaction is requested on a sparse shard of small and large
 /// values.
 #[test]
-fn holds_what_a_compaction_would_move() {
+fn a_snapshot_misses_no_entry_that_compaction_would_move() {
     let shards = Shards::new(64);
     let names = (0_u32..).map(|n| format!("key:{n}").into_bytes());
     let names = names.filter(|name| shards.of(Key::new(name).hash) == 0);
     let names: Vec<Vec<u8>> = names.take(12_000).collect();
     let put = |name: &[u8], size: usize| {
-        let (key, value) = (Key::new(name), vec![b'v'; size]);
+        let key = Key::new(name);
+        let value = vec![b'v'; size];
         shards.visit(0, |shard| {
             let db = shard.db_mut(0);
             let slot = db.find(key);
@@ -450,7 +461,9 @@ fn holds_what_a_compaction_would_move() {
         put(name, if n % 8 == 0 { 2000 } else { 60 });
     }
     // Free space in the first pages last, so that they are refilled first, behind the scan.
-    names.iter().enumerate().rev().filter(|(n, _)| n % 4 != 0).for_each(|(_, name)| remove(name));
+    for (_, name) in names.iter().enumerate().rev().filter(|(n, _)| n % 4 != 0) {
+        remove(name);
+    }
     let mut cursor = crate::db::DbCursor::default();
     let mut defrag = || {
         let mut step = ochre_types::defrag::Defrag::new(None, &|| true);
@@ -477,7 +490,7 @@ fn holds_what_a_compaction_would_move() {
 
 /// Dropping a value with its ticket would make the file incomplete, so the snapshot is aborted.
 #[test]
-fn a_lost_value_ends_the_snapshot() {
+fn a_lost_value_aborts_the_snapshot() {
     let shards = Shards::new(64);
     let key = Key::new(b"large");
     let value = collection(0, 500, &mut Rng::new(1));

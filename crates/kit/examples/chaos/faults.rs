@@ -46,13 +46,14 @@ impl Fault {
         faults
     }
 
-    /// Returns false if the servers were in no state for this fault.
+    /// Injects the fault. Returns false if the servers' state does not allow it.
     pub(crate) async fn cause(
         self,
         servers: &mut Servers,
         workers: &mut [Player],
     ) -> Result<bool, BoxError> {
-        let (ports, worker) = (&servers.data_ports, &mut workers[fastrand::usize(..workers.len())]);
+        let ports = &servers.data_ports;
+        let worker = &mut workers[fastrand::usize(..workers.len())];
         let sentinel = fastrand::usize(..servers.sentinel_ports.len().max(1));
         match self {
             Fault::KillWorker => worker.restart()?,
@@ -143,14 +144,16 @@ async fn move_slot(ports: &[u16]) -> Result<(), BoxError> {
     settled_replica(ports).await.ok_or("the cluster has not settled")?;
     let name = if fastrand::bool() { "counter" } else { "jobs" };
     let slot: u16 = ask(&url(ports[0]), &format!("CLUSTER KEYSLOT {name}")).await?;
-    let (mut from, mut to) = (None, None);
+    let mut from = None;
+    let mut to = None;
     for port in having(ports, "role:master").await.into_iter().map(|index| ports[index]) {
         let is_owner = once(port, &format!("EXISTS {name}")).await.is_ok();
         *if is_owner { &mut from } else { &mut to } = Some(port);
     }
     let (from, to) = from.zip(to).ok_or("the slot has no owner")?;
     let id = async |port| ask::<String>(&url(port), "CLUSTER MYID").await;
-    let (from_id, to_id) = (id(from).await?, id(to).await?);
+    let from_id = id(from).await?;
+    let to_id = id(to).await?;
     once(to, &format!("CLUSTER SETSLOT {slot} IMPORTING {from_id}")).await?;
     ask::<()>(&url(from), &format!("CLUSTER SETSLOT {slot} MIGRATING {to_id}")).await?;
     let next_key = format!("CLUSTER GETKEYSINSLOT {slot} 1");

@@ -84,13 +84,15 @@ fn serve(file: &str) -> Result<(), BoxError> {
 }
 
 async fn conduct(seconds: u64, program: &Path, topology: &str) -> Result<(), BoxError> {
-    let (database, folder) = (Ochre::start()?, Folder::new("chaos"));
+    let database = Ochre::start()?;
+    let folder = Folder::new("chaos");
     let mut servers = Servers::start(program, topology, folder.path()).await?;
     let args = ["worker", topology, &servers.entry_ports(), database.url()];
     let start = |_| Player::start(&std::env::current_exe()?, &args);
     let mut workers = (0..PROCESSES).map(start).collect::<Result<Vec<_>, _>>()?;
     for servers_die in [false, true] {
-        let (faults, mut counts) = (Fault::all(topology, servers_die), BTreeMap::new());
+        let faults = Fault::all(topology, servers_die);
+        let mut counts = BTreeMap::new();
         let end = Instant::now() + Duration::from_secs(seconds) / 2;
         // Every kind of fault comes once before any comes again.
         for fault in faults.iter().cycle().take_while(|_| Instant::now() < end) {
@@ -110,7 +112,7 @@ async fn conduct(seconds: u64, program: &Path, topology: &str) -> Result<(), Box
     check_locks(&worker::open(topology, &servers.entry_ports()).await?, &servers.data_ports).await
 }
 
-/// Once the faults end, every task gets the lock again.
+/// Checks that every task gets the lock again once the faults end.
 async fn check_waiters(database: &str) -> Result<(), BoxError> {
     let started = Instant::now();
     ask::<()>(database, "DEL served").await?;
@@ -123,7 +125,7 @@ async fn check_waiters(database: &str) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Every job that was accepted so far is done. That of a killed worker comes again after 30 s.
+/// Checks that every accepted job is done. A killed worker's job is redelivered after 30 s.
 async fn check_jobs(kit: &Kit, database: &str, may_lose: bool) -> Result<(), BoxError> {
     let accepted: u64 = ask(database, "SUNIONSTORE expected accepted").await?;
     let missing = async || ask::<u64>(database, "SDIFFSTORE missing expected done").await;
@@ -131,7 +133,8 @@ async fn check_jobs(kit: &Kit, database: &str, may_lose: bool) -> Result<(), Box
     while missing().await? > 0 && Instant::now() < end {
         sleep(Duration::from_millis(200)).await;
     }
-    let (lost, counts) = (missing().await?, kit.queue::<u32>("jobs").counts().await?);
+    let lost = missing().await?;
+    let counts = kit.queue::<u32>("jobs").counts().await?;
     let repeated: Option<u64> = ask(database, "GET repeated").await?;
     println!(
         "{accepted} jobs accepted, {lost} lost, {} repeats known by their ids",
@@ -154,7 +157,7 @@ async fn check_writes(database: &str) -> Result<(), BoxError> {
     if number == accepted && accepted > 0 { Ok(()) } else { Err("a write was lost".into()) }
 }
 
-/// The lock is free after its holders died, and each of its keys has a TTL.
+/// Checks that the lock is free after its holders have died, and that each of its keys has a TTL.
 async fn check_locks(kit: &Kit, ports: &[u16]) -> Result<(), BoxError> {
     let free = kit.fair_lock("counter").wait(LEASE + Duration::from_secs(5)).acquire().await;
     free.map_err(|error| format!("the lock is not free: {error}"))?.release().await?;

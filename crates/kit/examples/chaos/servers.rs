@@ -84,9 +84,11 @@ impl Servers {
             "sentinel" => (2, 3),
             _ => (1, 0),
         };
-        let (mut players, mut ports) = (Vec::new(), Vec::new());
+        let mut players = Vec::new();
+        let mut ports = Vec::new();
         for index in 0..servers + sentinels {
-            let (port, bus) = (free_port(), free_port());
+            let port = free_port();
+            let bus = free_port();
             ports.push(port);
             let first = ports[0];
             let data = "appendonly yes\nrepl-diskless-sync-delay 0\nuser app on >secret ~app:* &app:* +@all -@dangerous -function -script +info +role";
@@ -126,9 +128,11 @@ impl Servers {
     }
 }
 
-/// Makes the last of `ports` a primary, or from the fourth on a replica.
+/// Adds the node at the last of `ports` to the cluster. The first three nodes become primaries, and
+/// later ones replicas.
 async fn join_cluster(ports: &[u16], bus: u16) -> Result<(), BoxError> {
-    let (index, port) = (ports.len() - 1, ports[ports.len() - 1]);
+    let index = ports.len() - 1;
+    let port = ports[ports.len() - 1];
     ask::<()>(&url(ports[0]), &format!("CLUSTER MEET 127.0.0.1 {port} {bus}")).await?;
     let command = match ["0 5460", "5461 10922", "10923 16383"].get(index) {
         Some(slots) => format!("CLUSTER ADDSLOTSRANGE {slots}"),

@@ -36,7 +36,7 @@ return 1";
 const DO_JOB: &str =
     "if redis.call('SADD', 'done', ARGV[1]) == 0 then redis.call('INCR', 'repeated') end";
 
-/// `ports` are separated by commas.
+/// Connects to the servers at the comma-separated `ports`.
 pub(crate) async fn open(topology: &str, ports: &str) -> Result<Kit, BoxError> {
     let ports = ports.split(',').map(str::parse).collect::<Result<Vec<u16>, _>>()?;
     let url = |port: &u16| format!("redis://app:secret@127.0.0.1:{port}");
@@ -57,12 +57,14 @@ pub(crate) async fn open(topology: &str, ports: &str) -> Result<Kit, BoxError> {
 }
 
 pub(crate) async fn run(topology: &str, ports: &str, database: &str) -> Result<(), BoxError> {
-    let (kit, database) = (open(topology, ports).await?, connect(database).await?);
+    let kit = open(topology, ports).await?;
+    let database = connect(database).await?;
     let mut tasks = JoinSet::new();
     tasks.spawn(send_jobs(kit.clone(), database.clone()));
     tasks.spawn(do_jobs(kit.clone(), database.clone()));
     for task in 0..TASKS {
-        let (kit, database) = (kit.clone(), database.clone());
+        let kit = kit.clone();
+        let database = database.clone();
         let name = format!("{}:{task}", std::process::id());
         tasks.spawn(async move {
             loop {

@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn an_open_breaker_admits_one_probe_per_pause() {
         let second = Duration::from_secs(1);
-        let (breaker, start) = (Breaker::new(2, second), Instant::now());
+        let breaker = Breaker::new(2, second);
+        let start = Instant::now();
         let failure: Failure = Arc::new(std::fmt::Error);
         assert!(!breaker.fail(&failure, start) && !breaker.succeed());
         assert!(!breaker.fail(&failure, start), "a success has reset the count");

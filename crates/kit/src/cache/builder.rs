@@ -213,7 +213,8 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
 
 impl<K: Key, V: Value> Settings<K, V> {
     pub(super) fn names(&self, of: &K) -> Names {
-        let (name, names) = (format!("{}:{of}", self.name), self.kit.names());
+        let name = format!("{}:{of}", self.name);
+        let names = self.kit.names();
         Names {
             value: names.key("value", &name),
             load: names.key("load", &name),

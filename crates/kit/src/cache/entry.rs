@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_come_back() {
+    fn values_survive_encoding() {
         let stale = Duration::from_secs(7);
         let mut codecs = vec![Codec::default()];
         if cfg!(feature = "lz4") {

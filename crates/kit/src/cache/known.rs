@@ -29,7 +29,8 @@ use crate::script::{self, Call};
 const RENEWED: Duration = Duration::from_secs(3600);
 const KEPT: Duration = Duration::from_secs(2 * 3600);
 
-/// Reply timeouts that a command of a build may take, including retries.
+/// Time limit of a command that builds the Bloom filter, including retries, as a multiple of the
+/// reply timeout.
 const PATIENCE: u32 = 5;
 
 /// Time after the start of a cache for which readers wait for the first filter.
@@ -136,8 +137,8 @@ impl<K: Key> Builder<K> {
         }
     }
 
-    /// Builds the filter if it is due and no other process does. Returns the time until it is due again,
-    /// zero if another process builds the first one.
+    /// Rebuilds the Bloom filter if it is due and no other process is building it. Returns the time
+    /// until the next rebuild; zero while another process builds the first filter.
     async fn renew(&self) -> Result<Duration> {
         let reply = self.send(&[redis::cmd("PTTL").arg(self.key("known")).take()]).await?;
         let left_ms = if let Reply::Int(ms) = reply { u64::try_from(ms).unwrap_or(0) } else { 0 };
@@ -172,7 +173,8 @@ impl<K: Key> Builder<K> {
         let present =
             self.send(&[redis::cmd("HGET").arg(self.key("known")).arg("filter").take()]).await?;
         let next = usize::from(present == Reply::BulkString(b"0".to_vec()));
-        let (filter, new) = (self.key(FILTERS[next]), self.key("known:new"));
+        let filter = self.key(FILTERS[next]);
+        let new = self.key("known:new");
         // Start recording added keys. The empty entry marks that a build is in progress.
         self.send(&[
             redis::cmd("DEL").arg(&filter).arg(&new).take(),

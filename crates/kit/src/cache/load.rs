@@ -26,7 +26,7 @@ use crate::script::{self, Call, parse};
 /// The lease of a load, renewed while it runs. After it expires, another process may load too.
 const LEASE: Duration = Duration::from_secs(5);
 
-/// Interval at which a reader checks on another process's load without a message.
+/// Interval at which a reader polls for another process's load if no wake-up message arrives.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Maximum number of keys whose failed load is remembered.
@@ -39,7 +39,7 @@ type Readers<V> = Vec<oneshot::Sender<Answer<V>>>;
 /// Waiting readers by key. A key stays in the map while its task runs.
 pub(super) struct Flights<K, V> {
     waiting: Mutex<HashMap<K, Readers<V>>>,
-    /// Keys whose load has failed, with the time until which they are left alone.
+    /// Keys whose load has failed, with the earliest time of a retry.
     pub(super) failures: quick_cache::sync::Cache<K, (Instant, Failure)>,
 }
 
@@ -107,7 +107,8 @@ impl<K: Key, V: Value> Inner<K, V> {
             readers.push(reader);
         } else {
             waiting.insert(key.clone(), vec![reader]);
-            let (inner, key) = (self.clone(), key.clone());
+            let inner = self.clone();
+            let key = key.clone();
             self.settings.kit.spawn(async move { inner.fly(&key).await });
         }
         answer
@@ -135,7 +136,8 @@ impl<K: Key, V: Value> Inner<K, V> {
 
     /// Serves the readers that arrived before this round.
     async fn round(self: &Arc<Self>, key: &K, names: &Names, readers: Readers<V>) {
-        let (hub, mut listener) = (&self.settings.kit.shared.hub, None);
+        let hub = &self.settings.kit.shared.hub;
+        let mut listener = None;
         loop {
             let lives = match self.ask_server(key, names).await {
                 Found::Fresh(value) => {
@@ -173,7 +175,8 @@ impl<K: Key, V: Value> Inner<K, V> {
         }
     }
 
-    /// The patience of a reader, who has the source to turn to.
+    /// The retry policy for reads: one attempt within one reply timeout, because a read can fall
+    /// back to the source.
     fn patience(&self) -> Patience {
         self.settings.kit.patience(1).once()
     }
@@ -216,7 +219,7 @@ impl<K: Key, V: Value> Inner<K, V> {
             return Found::Ageing(value, left_ms);
         }
         if let (Some(near), Some(trust)) = (&self.near, found.trust) {
-            near.insert(key.clone(), value.clone(), (seen, trust), fresh - ahead, stale + ahead);
+            near.insert(key.clone(), value.clone(), seen, trust, fresh - ahead, stale + ahead);
         }
         Found::Fresh(value)
     }
@@ -258,7 +261,8 @@ impl<K: Key, V: Value> Inner<K, V> {
     async fn refresh(self: &Arc<Self>, key: &K, lives: Lives) {
         let names = self.settings.names(key);
         let Turn::Mine(grant) = self.turn(&names, lives).await else { return };
-        let (inner, key) = (self.clone(), key.clone());
+        let inner = self.clone();
+        let key = key.clone();
         self.settings.kit.spawn(async move {
             let loaded = inner.ask_source_renewing(&key, &names, &grant).await;
             inner.fill(&names, &grant, &loaded, false).await;

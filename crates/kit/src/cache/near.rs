@@ -124,7 +124,8 @@ impl<K: Key, V> Near<K, V> {
         &self,
         key: K,
         value: Option<Arc<V>>,
-        (seen, trust): (Seen, Trust),
+        seen: Seen,
+        trust: Trust,
         fresh: Duration,
         stale: Duration,
     ) {
@@ -149,26 +150,29 @@ mod tests {
 
     #[test]
     fn an_invalidation_between_reply_and_entry_is_not_missed() {
-        let (near, stripes) = (Near::<u32, u32>::new(10), Stripes::default());
+        let near = Near::<u32, u32>::new(10);
+        let stripes = Stripes::default();
         let hour = Duration::from_secs(3600);
         let seen = stripes.look(b"key");
-        near.insert(7, Some(Arc::new(1)), (seen, Trust::lasting()), hour, hour);
+        near.insert(7, Some(Arc::new(1)), seen, Trust::lasting(), hour, hour);
         assert_eq!(near.valid(&7, &stripes), Some(Some(Arc::new(1))));
         let seen = stripes.look(b"key");
         let keys = vec![Reply::Array(vec![Reply::BulkString(b"key".to_vec())])];
         stripes.receive(&PushInfo { kind: PushKind::Invalidate, data: keys });
-        near.insert(7, Some(Arc::new(2)), (seen, Trust::lasting()), hour, hour);
+        near.insert(7, Some(Arc::new(2)), seen, Trust::lasting(), hour, hour);
         assert_eq!(near.valid(&7, &stripes), None);
         assert_eq!(near.last(&7), Some(Some(Arc::new(2))));
     }
 
     #[test]
-    fn a_flush_ends_all_entries() {
-        let (near, stripes) = (Near::<u32, u32>::new(10), Stripes::default());
+    fn a_flush_invalidates_all_entries() {
+        let near = Near::<u32, u32>::new(10);
+        let stripes = Stripes::default();
         near.insert(
             7,
             None,
-            (stripes.look(b"key"), Trust::lasting()),
+            stripes.look(b"key"),
+            Trust::lasting(),
             Duration::from_secs(9),
             Duration::ZERO,
         );

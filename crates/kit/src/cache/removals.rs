@@ -16,7 +16,8 @@ use crate::error::Result;
 use crate::kit::Kit;
 use crate::link::Patience;
 
-/// Time for which a removal is remembered, and for which its repetition is tried.
+/// Time for which an invalidation is remembered, so that it can be repeated after a failover or
+/// restart. Also limits the retries of that repetition.
 const REMEMBERED: Duration = Duration::from_secs(300);
 
 /// Maximum number of remembered removals.
@@ -46,13 +47,15 @@ impl Removals {
 
     /// Starts the task that repeats removals. It ends with the kit.
     pub(crate) fn watch(kit: &Kit) {
-        let (shared, mut changes) = (Arc::downgrade(&kit.shared), kit.shared.values.changes());
+        let shared = Arc::downgrade(&kit.shared);
+        let mut changes = kit.shared.values.changes();
         kit.spawn(async move {
             while changes.changed().await.is_ok()
                 && let Some(shared) = shared.upgrade()
             {
                 let all: HashSet<Keys> = shared.removals.recent().iter().map(|(_, keys)| keys.clone()).collect();
-                let (kit, patience) = (&Kit { shared }, Patience::in_background(REMEMBERED));
+                let kit = &Kit { shared };
+                let patience = Patience::in_background(REMEMBERED);
                 let repeat = async |keys: Keys| {
                     if let Err(error) = remove(kit, &keys, patience).await {
                         tracing::warn!(%error, "failed to repeat an invalidation; an old value may be back");

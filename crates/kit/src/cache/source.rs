@@ -19,7 +19,7 @@ use crate::error::BoxError;
 const REST: Duration = Duration::from_secs(1);
 
 impl<K: Key, V: Value> Inner<K, V> {
-    /// Loads from the source, unless the key rests after a failure.
+    /// Loads from the source, unless the key is in back-off after a failure.
     pub(super) async fn ask_source(&self, key: &K) -> Answer<V> {
         match self.flights.failures.get(key) {
             Some((until, failure)) if steady_now() < until => Err(failure),
@@ -45,7 +45,8 @@ impl<K: Key, V: Value> Inner<K, V> {
     }
 
     async fn call_loader(&self, key: &K) -> Answer<V> {
-        let (name, limit) = (&self.settings.name, self.settings.load_timeout);
+        let name = &self.settings.name;
+        let limit = self.settings.load_timeout;
         let _permit = self.loads.acquire().await;
         let refusal =
             |last| BoxError::from(format!("the circuit breaker of {name:?} is open after: {last}"));

@@ -19,14 +19,15 @@ use crate::link::Patience;
 use crate::random::request_id;
 use crate::script::{self, Call};
 
-/// TTL of a writer's mark, which keeps others from storing values. Renewed every third of this
+/// TTL of the marker that blocks caching of a key during a write. Renewed every third of this
 /// duration.
 const MARK: Duration = Duration::from_secs(30);
 
 /// Maximum delay at which a late `put` can still be recognized as stale.
 const LATE: Duration = Duration::from_secs(10);
 
-/// Reply timeouts for which a failing server delays a write before it, and its return after it.
+/// Maximum time for which a failing server delays the start of a write, as a multiple of the reply
+/// timeout.
 const PATIENCE_BEFORE: u32 = 2;
 const PATIENCE_AFTER: u32 = 5;
 
@@ -100,7 +101,8 @@ impl<K: Key, V: Value> Cache<K, V> {
         if inner.settings.version.is_none() {
             return Err(Error::Misuse("put needs a cache that was built with a version"));
         }
-        let (kit, names) = (&inner.settings.kit, inner.settings.names(key));
+        let kit = &inner.settings.kit;
+        let names = inner.settings.names(key);
         let stored = async {
             inner.add_known(key, kit.patience(PATIENCE_BEFORE)).await?;
             let (bytes, keep_ms) = inner.settings.encode(Some(&value))?;
@@ -149,14 +151,24 @@ impl<K: Key, V: Value> Inner<K, V> {
         self.unconfirmed().contains_key(key)
     }
 
+    /// Counts an update whose removal has failed. Returns the number of such updates of the key.
+    fn count_unconfirmed(&self, key: &K) -> usize {
+        let mut unconfirmed = self.unconfirmed();
+        let updates = unconfirmed.entry(key.clone()).or_default();
+        *updates += 1;
+        *updates
+    }
+
     fn unconfirmed(&self) -> MutexGuard<'_, HashMap<K, usize>> {
         // Poisoning is harmless: the map is always consistent.
         self.unconfirmed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes the value and the mark `id`. `caller` gets the result of the first attempt.
+    /// Removes the cached value and the write-in-progress marker `id`. `caller` gets the result of
+    /// the first attempt.
     async fn remove_for_good(&self, key: &K, id: &str, caller: oneshot::Sender<Result<()>>) {
-        let (kit, names) = (&self.settings.kit, self.settings.names(key));
+        let kit = &self.settings.kit;
+        let names = self.settings.names(key);
         // A server that only refuses writes still serves the old value, so it is awaited longer.
         let is_down = kit.shared.values.is_down(&names.value);
         let patience = kit.patience(if is_down { PATIENCE_BEFORE } else { PATIENCE_AFTER });
@@ -164,10 +176,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         kit.shared.removals.remember(&names);
         let mut must_retry = false;
         if let Err(error) = &first {
-            *self.unconfirmed().entry(key.clone()).or_insert_with(|| {
-                must_retry = true;
-                0
-            }) += 1;
+            must_retry = self.count_unconfirmed(key) == 1;
             // A slot that moves key by key refuses scripts with several keys.
             if matches!(error, Error::Server(error) if error.code() == Some("TRYAGAIN"))
                 && let Err(error) = removals::remove(kit, &names.removed(), kit.patience(1)).await
@@ -196,8 +205,8 @@ impl<K: Key, V: Value> Inner<K, V> {
     }
 }
 
-/// A server-side mark that blocks caching during a write. Dropping it removes it, and the cached
-/// value, in the background.
+/// A server-side marker that blocks caching during a write. On drop, the marker and the cached
+/// value are removed in the background.
 struct Mark<K: Key, V: Value> {
     inner: Arc<Inner<K, V>>,
     key: K,
@@ -210,9 +219,10 @@ impl<K: Key, V: Value> Mark<K, V> {
         Mark { inner: inner.clone(), key: key.clone(), id: request_id(), is_open: true }
     }
 
-    /// Sets or renews the mark, and removes the cached value.
+    /// Sets or renews the write-in-progress marker, and removes the cached value.
     async fn set(&self) -> Result<()> {
-        let (kit, names) = (&self.inner.settings.kit, self.inner.settings.names(&self.key));
+        let kit = &self.inner.settings.kit;
+        let names = self.inner.settings.names(&self.key);
         let patience = kit.patience(PATIENCE_BEFORE);
         self.inner.add_known(&self.key, patience).await?;
         let call = Call::new(&script::CACHE_MARK).key(names.value).key(names.load).key(names.write);
@@ -234,16 +244,20 @@ impl<K: Key, V: Value> Mark<K, V> {
         }
     }
 
-    /// Returns when the mark is removed, or when the removal has to go on in the background.
+    /// Removes the write-in-progress marker. Returns early if the removal must continue in the
+    /// background.
     async fn remove(mut self) -> Result<()> {
         self.start_removal().await.unwrap_or_else(|_| Err(Error::runtime_ended()))
     }
 
-    /// Spawns the removal, so that a cancelled writer leaves no mark.
+    /// Removes the write-in-progress marker in a separate task, so that a cancelled writer does not
+    /// leave it behind.
     fn start_removal(&mut self) -> oneshot::Receiver<Result<()>> {
         self.is_open = false;
         let (caller, first) = oneshot::channel();
-        let (inner, key, id) = (self.inner.clone(), self.key.clone(), self.id.clone());
+        let inner = self.inner.clone();
+        let key = self.key.clone();
+        let id = self.id.clone();
         self.inner
             .settings
             .kit

@@ -22,7 +22,7 @@ use crate::metrics::count;
 use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
-/// Reply timeouts that a limiter command may take, including retries.
+/// Time limit of a limiter command, including retries, as a multiple of the reply timeout.
 const PATIENCE: u32 = 2;
 
 /// A distributed rate limiter with separate state per key.

@@ -19,7 +19,7 @@ use super::topology::{Map, Publisher, Range};
 use crate::error::{no_reply, unavailable};
 use crate::random;
 
-/// Number of nodes that are asked at once for a new informant.
+/// Number of nodes that are queried concurrently to find a new source of the slot map.
 const CANDIDATES: usize = 3;
 
 struct Informant {
@@ -34,9 +34,10 @@ struct View {
     nodes: Vec<Arc<Server>>,
 }
 
-/// Runs as long as the kit.
+/// Keeps the cluster's slot map up to date, for as long as the kit lives.
 pub(super) async fn follow(directory: Arc<Directory>, publisher: Publisher) {
-    let (mut informant, mut nodes) = (None, Vec::new());
+    let mut informant = None;
+    let mut nodes = Vec::new();
     loop {
         let lookup = Lookup {
             directory: &directory,
@@ -45,7 +46,8 @@ pub(super) async fn follow(directory: Arc<Directory>, publisher: Publisher) {
         };
         match lookup.run(informant.take(), &nodes).await {
             Ok((answering, view)) => {
-                (informant, nodes) = (Some(answering), view.nodes);
+                informant = Some(answering);
+                nodes = view.nodes;
                 directory.forget_unused();
                 if publisher.publish(Map::Known(view.ranges)) {
                     tracing::debug!("the cluster's slot map has changed");
@@ -60,7 +62,8 @@ pub(super) async fn follow(directory: Arc<Directory>, publisher: Publisher) {
 struct Lookup<'a> {
     directory: &'a Directory,
     reply_timeout: Duration,
-    /// Whether a node that calls the cluster down is ignored. Any map is better than none.
+    /// Whether to ignore nodes that report the cluster as down. False while no slot map is known,
+    /// because any map is better than none.
     needs_health: bool,
 }
 

@@ -45,7 +45,8 @@ impl Directory {
         &self.seeds
     }
 
-    /// The node that `informant` has announced. Without a host, it is on the informant's.
+    /// The server at an address that `informant` has announced. A missing host means the host of
+    /// `informant`.
     pub(super) fn server(
         &self,
         host: &str,

@@ -84,17 +84,17 @@ impl Patience {
         Patience { awaits: Some(Recovery::Later), ..Patience::of(time) }
     }
 
-    /// Gives up at the first failure, and at once if the server is known to be down.
+    /// Disables retries. The request also fails at once if the server is known to be down.
     pub(crate) fn once(self) -> Patience {
         Patience { awaits: None, ..self }
     }
 
-    /// Awaits `future` while the time lasts.
+    /// Awaits `future` until the request's deadline.
     pub(crate) async fn bound<T>(self, future: impl Future<Output = T>) -> Option<T> {
         timeout_at(self.end, future).await.ok()
     }
 
-    /// Ends after `time` at the latest.
+    /// Limits the request's remaining time to `time`.
     pub(crate) fn at_most(self, time: Duration) -> Patience {
         Patience { end: self.end.min(Instant::now() + time), ..self }
     }
@@ -114,7 +114,7 @@ pub(crate) struct Request<'a> {
 
 /// The result of a request.
 pub(crate) struct Answer {
-    /// One reply for the script and for each command. None is an error.
+    /// One reply for the script and for each command. There are no error replies among them.
     pub(crate) replies: Vec<Value>,
     /// The time before the successful attempt was sent.
     pub(crate) since: Moment,
@@ -198,7 +198,8 @@ impl Link {
     /// Sends a request, and repeats it after transient errors as `patience` allows.
     pub(crate) async fn send(&self, request: &Request<'_>, patience: Patience) -> Result<Answer> {
         let mut progress = Progress::default();
-        let (mut backoff, mut redirects) = (Backoff::up_to(PAUSE_MAX), 0);
+        let mut backoff = Backoff::up_to(PAUSE_MAX);
+        let mut redirects = 0;
         let mut last = None;
         let error = loop {
             let error = match timeout_at(patience.end, self.attempt(request, &mut progress)).await {
@@ -264,6 +265,7 @@ impl Link {
         let replies = timeout(self.topology.reply_timeout, sent).await.map_err(|_| no_reply())?;
         let mut replies = replies.inspect_err(|_| live.cut())?.into_iter();
         let trust = (is_tracked && replies.next() == Some(Value::Okay)).then_some(trust);
+        // With ASKING before each command, every other reply is its OK.
         let skipped = usize::from(is_asking);
         let mut kept = Vec::with_capacity(replies.len());
         for reply in replies.skip(skipped).step_by(1 + skipped) {

@@ -24,13 +24,13 @@ use crate::random::Backoff;
 /// Interval of keepalive PINGs.
 const PING_EVERY: Duration = Duration::from_secs(1);
 
-/// Maximum age of the last proof that invalidations arrive.
+/// Time for which a server's reply counts as proof that its invalidations still arrive.
 const TRUSTED_FOR: Duration = Duration::from_secs(2);
 
 /// Maximum delay between two attempts to connect.
 const REDIAL_MAX: Duration = Duration::from_millis(500);
 
-/// The use of a link's connections.
+/// The push handler and client tracking setting of a set of connections.
 #[derive(Clone)]
 pub(crate) struct Role {
     /// Receives every push message, in order, on the task that reads the connection.
@@ -40,7 +40,7 @@ pub(crate) struct Role {
 }
 
 impl Role {
-    /// Requests and replies only.
+    /// A role for requests and replies only, without pushes or tracking.
     pub(crate) fn plain() -> Role {
         Role { pushes: Arc::new(|_| ()), tracks: false }
     }
@@ -74,11 +74,11 @@ struct Pulse {
     /// Incremented when the connection ends or the map changes.
     generation: AtomicU64,
     start: Instant,
-    /// Milliseconds after `start` until which the last proof is recent enough.
+    /// Time until which invalidations are assumed to arrive, in milliseconds after `start`.
     trusted_ms: AtomicU64,
 }
 
-/// Tells whether the server's invalidations for a tracked read still arrive.
+/// A handle for checking that the server's invalidations for a tracked read still arrive.
 #[derive(Clone)]
 pub(crate) struct Trust {
     pulse: Arc<Pulse>,
@@ -88,7 +88,8 @@ pub(crate) struct Trust {
 impl Trust {
     #[cfg(test)]
     pub(crate) fn lasting() -> Trust {
-        let (generation, trusted_ms) = (AtomicU64::new(0), AtomicU64::new(1 << 40));
+        let generation = AtomicU64::new(0);
+        let trusted_ms = AtomicU64::new(1 << 40);
         Trust {
             pulse: Arc::new(Pulse { generation, start: Instant::now(), trusted_ms }),
             generation: 0,
@@ -128,7 +129,8 @@ impl Node {
         changes: &watch::Sender<()>,
     ) -> Node {
         let (sender, state) = watch::channel(State::Connecting);
-        let (generation, trusted_ms) = (AtomicU64::new(0), AtomicU64::new(0));
+        let generation = AtomicU64::new(0);
+        let trusted_ms = AtomicU64::new(0);
         let pulse = Arc::new(Pulse { generation, start: Instant::now(), trusted_ms });
         let keeper = Keeper {
             server: server.clone(),
@@ -150,8 +152,8 @@ impl Node {
         matches!(*self.state.borrow(), State::Closed)
     }
 
-    /// The trust for a read. Call this before [`Node::connection`], so that it cannot belong to a
-    /// later connection than the read.
+    /// Returns a handle for checking that a read's invalidations still arrive. Call this before
+    /// [`Node::connection`], so that the handle cannot belong to a later connection than the read.
     pub(super) fn trust(&self) -> Trust {
         let generation = self.pulse.generation.load(Ordering::SeqCst);
         Trust { pulse: self.pulse.clone(), generation }
@@ -205,7 +207,8 @@ impl Keeper {
 
     async fn keep_connected(&self) {
         let address = self.server.address();
-        let (mut backoff, mut is_first) = (Backoff::up_to(REDIAL_MAX), true);
+        let mut backoff = Backoff::up_to(REDIAL_MAX);
+        let mut is_first = true;
         loop {
             let next = match self.dial().await {
                 Ok(live) => {
@@ -237,7 +240,8 @@ impl Keeper {
 
     async fn dial(&self) -> RedisResult<Live> {
         let cut = Arc::new(Notify::new());
-        let (pushes, on_disconnection) = (self.role.pushes.clone(), cut.clone());
+        let pushes = self.role.pushes.clone();
+        let on_disconnection = cut.clone();
         let receive = move |push: PushInfo| match push.kind {
             PushKind::Disconnection => on_disconnection.notify_one(),
             _ => pushes(&push),

@@ -23,17 +23,18 @@ use super::Server;
 use super::topology::{Map, Publisher};
 use crate::error::{no_reply, unavailable};
 
-/// Interval at which each sentinel is asked without an event.
+/// Interval at which each sentinel is polled if it sends no event.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// Time for which a silent sentinel's last view counts, beside two reply timeouts.
+/// Time for which an unresponsive sentinel's last report stays valid, in addition to two reply
+/// timeouts.
 const VIEW_LIVES: Duration = Duration::from_secs(3);
 
 /// Time for which a lower epoch than the last one is ignored. Only sentinels that were set up anew
 /// stay behind for so long.
 const EPOCH_LIVES: Duration = Duration::from_secs(120);
 
-/// Time for which the first map waits for the views of all sentinels.
+/// Maximum wait for the reports of all sentinels before the first primary is chosen.
 const FIRST_VIEWS: Duration = Duration::from_millis(300);
 
 /// Values of `failover-state` in which a replica may have been promoted, but is not named yet.
@@ -44,7 +45,7 @@ type Fields = HashMap<String, String>;
 
 type Address = (String, u16);
 
-/// A monitored primary, with models for the connection settings of servers and sentinels.
+/// A monitored primary, with templates for the connection settings of servers and sentinels.
 struct Group {
     name: String,
     primary: Server,
@@ -61,9 +62,10 @@ struct View {
     at: Instant,
 }
 
-/// Runs as long as the kit.
+/// Tracks the primary that the sentinels name, for as long as the kit lives.
 pub(super) async fn follow(mut client: SentinelClient, publisher: Publisher) {
-    let (mut sentinel, mut newest) = (None, (0, Instant::now()));
+    let mut sentinel = None;
+    let mut newest = (0, Instant::now());
     loop {
         let error = match discover(&mut client, &mut sentinel, publisher.reply_timeout).await {
             Ok(group) => {
@@ -114,7 +116,8 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
     start(&mut tasks, group.sentinel.clone());
     let mut watched: HashMap<Address, AbortHandle> = HashMap::new();
     let mut views: HashMap<String, View> = HashMap::new();
-    let (started, lives) = (Instant::now(), VIEW_LIVES + 2 * publisher.reply_timeout);
+    let started = Instant::now();
+    let lives = VIEW_LIVES + 2 * publisher.reply_timeout;
     while !views.is_empty() || started.elapsed() < lives {
         if let Ok(Some((sentinel, view))) = timeout(FIRST_VIEWS, reports.recv()).await {
             views.insert(sentinel, view);
@@ -133,7 +136,9 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
         let best = views.values().max_by_key(|view| (view.epoch, view.is_promoting, &view.primary));
         let has_heard_all = views.len() > watched.len() || started.elapsed() > FIRST_VIEWS;
         let is_current = |view: &&View| view.epoch >= newest.0 || newest.1.elapsed() > EPOCH_LIVES;
-        if let Some(view) = best.filter(is_current).filter(|_| has_heard_all) {
+        if let Some(view) = best.filter(is_current)
+            && has_heard_all
+        {
             *newest = (view.epoch, Instant::now());
             publish(group, view, publisher);
         }
@@ -141,7 +146,8 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
 }
 
 fn publish(group: &Group, view: &View, publisher: &Publisher) {
-    let (name, (host, port)) = (&group.name, &view.primary);
+    let name = &group.name;
+    let (host, port) = &view.primary;
     if view.is_promoting {
         let reason = format!("a failover of {name:?} is in progress");
         if publisher.publish(Map::Missing(unavailable(&reason))) {

@@ -47,7 +47,8 @@ impl Server {
         let mut addr = self.info.addr().clone();
         match &mut addr {
             ConnectionAddr::TcpTls { host, port, .. } => {
-                (*host, *port) = (other_host.to_owned(), other_port);
+                *host = other_host.to_owned();
+                *port = other_port;
             }
             plain => *plain = ConnectionAddr::Tcp(other_host.to_owned(), other_port),
         }

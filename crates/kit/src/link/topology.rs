@@ -20,10 +20,10 @@ use super::{Server, cluster, sentinel};
 use crate::error::{Recovery, recovery, unavailable};
 use crate::shard::{SLOTS, slot};
 
-/// Interval at which the map is checked.
+/// Interval at which the slot map is refreshed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Minimum interval between two checks, however many requests fail.
+/// Minimum interval between two refreshes of the slot map, however many requests fail.
 const LOOK_MIN: Duration = Duration::from_millis(100);
 
 /// A server to connect to, made from the `redis` crate's `Client`, `SentinelClientBuilder` or
@@ -156,18 +156,21 @@ pub(crate) struct Topology {
 
 impl Drop for Topology {
     fn drop(&mut self) {
-        self.task.iter().for_each(AbortHandle::abort);
+        if let Some(task) = &self.task {
+            task.abort();
+        }
     }
 }
 
 impl Topology {
-    /// Starts following `target`. Fails only if its settings are invalid.
+    /// Starts tracking the primaries of `target`. Fails only if its settings are invalid.
     pub(crate) fn new(target: Target, reply_timeout: Duration) -> RedisResult<Topology> {
         // rustls needs a process-wide crypto provider. The application may have installed one.
         #[cfg(feature = "tls")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let mut topology = Topology::empty(reply_timeout);
-        let (map, doubts) = (topology.map.clone(), topology.doubts.clone());
+        let map = topology.map.clone();
+        let doubts = topology.doubts.clone();
         let publisher = Publisher { map, doubts, reply_timeout };
         let task = match target.0 {
             Way::Server(client) => {
@@ -251,14 +254,14 @@ impl Topology {
         Ok(primaries)
     }
 
-    /// Returns when `key` no longer belongs to `server`.
+    /// Waits until `key` no longer belongs to `server`.
     pub(super) async fn moved_from(&self, key: &str, server: &Server) {
         let stays = |map: &Map| map.owner(key).is_ok_and(|now| now.address() == server.address());
         // The sender is in `self`, so this cannot fail.
         drop(self.changes().wait_for(|map| !stays(map)).await);
     }
 
-    /// Asks for an early lookup.
+    /// Requests an early refresh of the slot map.
     pub(super) fn doubt(&self) {
         self.doubts.notify_one();
     }

@@ -74,7 +74,8 @@ impl Guard {
     /// # Errors
     /// [`Error::Lost`] if the lock was lost before the work was done. Roll back what the work has changed.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T> {
-        let (mut lost, mut work) = (pin!(self.lost()), pin!(work));
+        let mut lost = pin!(self.lost());
+        let mut work = pin!(work);
         poll_fn(|context| {
             // Check the clocks on every poll: after a process pause, the work may wake before the
             // lock's task.

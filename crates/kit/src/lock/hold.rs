@@ -20,7 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::guard::Share;
-use super::place::{Left, Taken};
+use super::target::{Left, Taken};
 use super::{PATIENCE, Part, Wait};
 use crate::clock::{Moment, reliable};
 use crate::error::{Error, Result};
@@ -42,7 +42,7 @@ pub(crate) struct Hold {
 struct State {
     /// Start time of the current lease.
     since: Moment,
-    /// Number of guards that share the hold. The lock is released when this reaches 0.
+    /// Number of guards that share the held lock. The lock is released when this reaches 0.
     users: usize,
     /// Channel on which the result of the release is reported.
     caller: Option<oneshot::Sender<Result<()>>>,
@@ -68,7 +68,7 @@ impl Hold {
         drop(self.lost.subscribe().wait_for(|lost| *lost).await);
     }
 
-    /// Returns another share of the hold, unless the lock is being released or was lost.
+    /// Returns another reference to the held lock, unless the lock is being released or was lost.
     pub(super) fn enter(self: &Arc<Self>) -> Option<Share> {
         let is_held = self.is_held();
         let mut state = self.state();
@@ -79,7 +79,8 @@ impl Hold {
         Some(Share::new(self.clone()))
     }
 
-    /// Drops one share. The last share releases the lock, and `caller` receives the result.
+    /// Drops one reference to the held lock. The last one releases the lock, and `caller` receives
+    /// the result.
     pub(super) fn exit(&self, caller: Option<oneshot::Sender<Result<()>>>) {
         let mut state = self.state();
         state.users -= 1;
@@ -97,7 +98,7 @@ impl Hold {
 /// Acquires the lock. Returns `None` if it stays busy.
 pub(super) async fn start(part: Part, wait: Wait) -> Result<Option<Share>> {
     let (sender, receiver) = oneshot::channel();
-    part.place.kits[0].clone().spawn(live(part, wait, sender));
+    part.target.kits[0].clone().spawn(live(part, wait, sender));
     receiver.await.unwrap_or_else(|_| Err(Error::runtime_ended()))
 }
 
@@ -105,7 +106,7 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
     let id = request_id();
     let started = Moment::now();
     // A failover between the grant and the start of the renewals must not be missed.
-    let changes = part.place.kits[0].shared.urgent.changes();
+    let changes = part.target.kits[0].shared.urgent.changes();
     let taken = tokio::select! {
         taken = acquire(&part, &id, wait) => taken,
         () = caller.closed() => Err(Error::Timeout),
@@ -114,7 +115,8 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
         Ok(Some((token, since))) => {
             took!("ochre_kit_lock_wait_seconds", started.elapsed());
             let state = Mutex::new(State { since, users: 1, caller: None });
-            let (lost, leave) = (watch::Sender::new(false), Notify::new());
+            let lost = watch::Sender::new(false);
+            let leave = Notify::new();
             let hold = Arc::new(Hold { token, lease: part.lease, state, lost, leave });
             // If the caller is gone, the share is dropped, which ends the hold.
             drop(caller.send(Ok(Some(Share::new(hold.clone())))));
@@ -122,12 +124,12 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
             release(&part, &id, &hold).await;
         }
         // The server refused the lock, so there is nothing to clean up.
-        Ok(None) if wait.end.is_none() && !part.place.is_red() => drop(caller.send(Ok(None))),
+        Ok(None) if wait.end.is_none() && !part.target.is_red() => drop(caller.send(Ok(None))),
         other => {
             drop(caller.send(other.map(|_| None)));
             // A command may still be in flight, or this waiter may still be queued.
-            if let Err(error) = part.place.leave(&id, Patience::in_background(part.lease)).await {
-                tracing::debug!(%error, name = part.place.name, "failed to cancel a lock attempt; it expires with its lease");
+            if let Err(error) = part.target.leave(&id, Patience::in_background(part.lease)).await {
+                tracing::debug!(%error, name = part.target.name, "failed to cancel a lock attempt; it expires with its lease");
             }
         }
     }
@@ -135,16 +137,18 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
 
 /// Retries until the lock is acquired or the waiting time is over.
 async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Moment)>> {
-    let (place, mut ticket) = (&part.place, 0);
-    let (kit, patience) = (&place.kits[0], Patience::until(wait.replies_end));
-    let first = place.take(id, part.lease, wait.end.is_some(), &mut ticket, patience).await?;
+    let target = &part.target;
+    let mut ticket = 0;
+    let kit = &target.kits[0];
+    let patience = Patience::until(wait.replies_end);
+    let first = target.take(id, part.lease, wait.end.is_some(), &mut ticket, patience).await?;
     let end = match (first, wait.end) {
         (Taken::Held { token, since }, _) => return Ok(Some((token, since))),
         (Taken::Busy { .. }, None) => return Ok(None),
         (Taken::Busy { .. }, Some(end)) => end,
     };
-    let listeners = place.listen(id);
-    let gate = place.has_gate().then(|| kit.shared.gates.of(&place.name));
+    let listeners = target.listen(id);
+    let gate = target.has_gate().then(|| kit.shared.gates.of(&target.name));
     let _turn = match &gate {
         Some(gate) => match timeout_at(end, gate.lock()).await {
             Ok(turn) => Some(turn),
@@ -157,7 +161,7 @@ async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Momen
         if left.is_zero() {
             return Ok(None);
         }
-        match place.take(id, part.lease, true, &mut ticket, Patience::until(end)).await {
+        match target.take(id, part.lease, true, &mut ticket, Patience::until(end)).await {
             Ok(Taken::Held { token, since }) => return Ok(Some((token, since))),
             Ok(Taken::Busy { look_in }) => drop(timeout_at(end, listeners[0].wait(look_in)).await),
             // The waiting time ended during an attempt, which says nothing about the server.
@@ -167,14 +171,14 @@ async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Momen
     }
 }
 
-/// Renews the lease until the last share is gone.
+/// Renews the lease until the last reference to the held lock is dropped.
 async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<()>) {
     let taken = Moment::now();
     loop {
         let left = hold.left();
         if left.is_zero() {
             tracing::warn!(
-                name = part.place.name,
+                name = part.target.name,
                 "lock lost: the lease expired; stopping guarded work"
             );
             break;
@@ -195,14 +199,14 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
         tokio::select! {
             biased;
             () = hold.leave.notified() => return,
-            renewed = part.place.renew(id, part.lease, Patience::in_background(hold.left())) => match renewed {
+            renewed = part.target.renew(id, part.lease, Patience::in_background(hold.left())) => match renewed {
                 Ok(Some(since)) => hold.state().since = since,
                 Ok(None) => {
-                    tracing::warn!(name = part.place.name, "lock lost: no longer held on the server; stopping guarded work");
+                    tracing::warn!(name = part.target.name, "lock lost: no longer held on the server; stopping guarded work");
                     break;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, name = part.place.name, "failed to renew a lock; retrying until its lease expires");
+                    tracing::warn!(%error, name = part.target.name, "failed to renew a lock; retrying until its lease expires");
                     let pause = hold.left().min(part.lease / 20);
                     if timeout_at(Instant::now() + pause, hold.leave.notified()).await.is_ok() {
                         return;
@@ -218,16 +222,16 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
 
 /// Releases the lock, and reports whether it was held throughout.
 async fn release(part: &Part, id: &str, hold: &Hold) {
-    let place = &part.place;
+    let target = &part.target;
     // A release on a Redlock's servers may find the key that a renewal has set again.
-    let was_lost = *hold.lost.borrow() && place.is_red();
-    let result = match place.leave(id, place.kits[0].patience(PATIENCE)).await {
+    let was_lost = *hold.lost.borrow() && target.is_red();
+    let result = match target.leave(id, target.kits[0].patience(PATIENCE)).await {
         Ok(Left::Had) if !was_lost => Ok(()),
         // A retried release also finds no hold. The lock was not lost if the lease is valid and no
         // newer token exists.
         Ok(Left::Gone { last }) if last <= hold.token && hold.is_held() => Ok(()),
         Ok(_) => {
-            tracing::warn!(name = place.name, "lock lost: no longer held when it was released");
+            tracing::warn!(name = target.name, "lock lost: no longer held when it was released");
             Err(Error::Lost)
         }
         // The caller must roll back, whatever the server would have said.
@@ -241,7 +245,7 @@ async fn release(part: &Part, id: &str, hold: &Hold) {
         // The caller may have been cancelled.
         drop(caller.send(result));
     }
-    if retries && let Err(error) = place.leave(id, Patience::in_background(hold.left())).await {
-        tracing::warn!(%error, name = place.name, "failed to release a lock; it expires with its lease");
+    if retries && let Err(error) = target.leave(id, Patience::in_background(hold.left())).await {
+        tracing::warn!(%error, name = target.name, "failed to release a lock; it expires with its lease");
     }
 }

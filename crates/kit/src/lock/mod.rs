@@ -3,15 +3,15 @@
 //! * [`Lock`] configures a lock; acquiring it returns a [`Guard`].
 //! * `hold` runs the task that acquires, renews and releases one lock. The task owns the lock
 //!   before the caller sees it, so a cancelled caller leaves nothing behind.
-//! * `place` has the commands of each kind: plain and queued (fair, read, write, permits).
+//! * `target` has the commands of each kind: plain and queued (fair, read, write, permits).
 //! * `redlock` has those of a lock on several servers.
 //! * `owner` implements re-entrancy.
 
 mod guard;
 mod hold;
 mod owner;
-mod place;
 mod redlock;
+mod target;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -28,7 +28,7 @@ use crate::error::{Error, Result};
 use crate::kit::Kit;
 use crate::link::Patience;
 use guard::Share;
-use place::{Kind, Place};
+use target::{Kind, LockTarget};
 
 /// The default lease: the time for which the server keeps the lock of an unresponsive holder.
 const LEASE: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ const LEASE: Duration = Duration::from_secs(30);
 /// The shortest waiting time that leaves the server time to answer.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 
-/// Reply timeouts that an attempt without a waiting time may take, including retries.
+/// Time limit of a non-waiting lock attempt, including retries, as a multiple of the reply timeout.
 const PATIENCE: u32 = 3;
 
 /// A lock of any kind, not yet taken. Settings return a changed copy.
@@ -51,7 +51,7 @@ pub struct Lock {
 /// One lock on one server (or, for Redlock, on several).
 #[derive(Debug, Clone)]
 struct Part {
-    place: Place,
+    target: LockTarget,
     lease: Duration,
     at_most: Duration,
     owner: Option<Arc<str>>,
@@ -67,8 +67,9 @@ struct Wait {
 }
 
 impl Kit {
-    /// Creates an exclusive lock, which [`Lock::owner`] makes re-entrant. It excludes fair, read and
-    /// write locks and permits of the same name, and does not wait for their turn.
+    /// Creates an exclusive lock, which [`Lock::owner`] makes re-entrant. It conflicts with fair,
+    /// read and write locks and semaphores of the same name, but does not queue behind their
+    /// waiters.
     ///
     /// Without a [prefix](crate::KitBuilder::prefix), `name` is the lock's key. It then excludes
     /// Redisson's `RLock` of that name, and must not be a key that holds data.
@@ -114,8 +115,8 @@ impl Kit {
 
 impl Lock {
     fn new(kits: Vec<Kit>, name: String, kind: Kind) -> Lock {
-        let place = Place { kits, name, kind, replicas: 0 };
-        let part = Part { place, lease: LEASE, at_most: Duration::MAX, owner: None };
+        let target = LockTarget { kits, name, kind, replicas: 0 };
+        let part = Part { target, lease: LEASE, at_most: Duration::MAX, owner: None };
         Lock { parts: vec![part], wait: None }
     }
 
@@ -123,12 +124,13 @@ impl Lock {
     /// processes share, so that two callers cannot deadlock. Settings made afterwards apply to each
     /// of them.
     pub fn all(locks: impl IntoIterator<Item = Lock>) -> Lock {
-        let (mut parts, mut wait) = (Vec::new(), None);
+        let mut parts = Vec::new();
+        let mut wait = None;
         for lock in locks {
             parts.extend(lock.parts);
             wait = wait.max(lock.wait);
         }
-        parts.sort_by(|a: &Part, b| a.place.compare(&b.place));
+        parts.sort_by(|a: &Part, b| a.target.compare(&b.target));
         Lock { parts, wait }
     }
 
@@ -141,14 +143,18 @@ impl Lock {
     /// Sets the lease: the time for which the server keeps the lock of an unresponsive holder.
     /// Default: 30 s. The lease is renewed every third of its duration.
     pub fn lease(mut self, lease: Duration) -> Lock {
-        self.parts.iter_mut().for_each(|part| part.lease = lease.min(LONGEST));
+        for part in &mut self.parts {
+            part.lease = lease.min(LONGEST);
+        }
         self
     }
 
     /// Stops renewing the lease after `limit`, even if the work is unfinished. Default: as long as
     /// the guard lives.
     pub fn at_most(mut self, limit: Duration) -> Lock {
-        self.parts.iter_mut().for_each(|part| part.at_most = limit);
+        for part in &mut self.parts {
+            part.at_most = limit;
+        }
         self
     }
 
@@ -167,14 +173,18 @@ impl Lock {
     /// Guards are shared through clones of one [`Kit`].
     pub fn owner(mut self, id: impl Into<String>) -> Lock {
         let id: Arc<str> = id.into().into();
-        self.parts.iter_mut().for_each(|part| part.owner = Some(id.clone()));
+        for part in &mut self.parts {
+            part.owner = Some(id.clone());
+        }
         self
     }
 
-    /// Requires `count` replicas to confirm the lock; otherwise acquiring fails with
+    /// Requires `count` replicas to acknowledge the lock; otherwise acquiring fails with
     /// [`Error::NoQuorum`]. A failover is then less likely to lose the lock, but still can.
     pub fn replicas(mut self, count: u32) -> Lock {
-        self.parts.iter_mut().for_each(|part| part.place.replicas = count);
+        for part in &mut self.parts {
+            part.target.replicas = count;
+        }
         self
     }
 
@@ -191,7 +201,7 @@ impl Lock {
         let taken =
             self.take(Wait { end: Some(now + wait), replies_end: now + wait.max(WAIT_MIN) });
         taken.await?.ok_or_else(|| {
-            let names = Vec::from_iter(self.parts.iter().map(|part| &part.place.name));
+            let names = Vec::from_iter(self.parts.iter().map(|part| &part.target.name));
             tracing::info!(?names, ?wait, "timed out waiting for a lock");
             Error::Timeout
         })
@@ -199,14 +209,14 @@ impl Lock {
 
     /// Takes the lock if it is free, or returns `None`.
     pub async fn try_acquire(&self) -> Result<Option<Guard>> {
-        let timeouts = self.parts.iter().flat_map(|part| &part.place.kits).map(Kit::reply_timeout);
+        let timeouts = self.parts.iter().flat_map(|part| &part.target.kits).map(Kit::reply_timeout);
         let replies_end = Instant::now() + PATIENCE * timeouts.max().unwrap_or_default();
         self.take(Wait { end: None, replies_end }).await
     }
 
     async fn take(&self, wait: Wait) -> Result<Option<Guard>> {
         for pair in self.parts.windows(2) {
-            if pair[0].place.excludes(&pair[1].place) {
+            if pair[0].target.excludes(&pair[1].target) {
                 return Err(Error::Misuse("the same lock is named twice in Lock::all"));
             }
         }
@@ -223,7 +233,7 @@ impl Lock {
             // The last lock may have become free at the very end of the waiting time.
             let patience = Patience::until(wait.replies_end.max(Instant::now() + WAIT_MIN));
             let parts = self.parts.iter();
-            try_join_all(parts.map(|part| part.place.raise_token(token, part.lease, patience)))
+            try_join_all(parts.map(|part| part.target.raise_token(token, part.lease, patience)))
                 .await?;
         }
         Ok(Some(Guard::new(shares, token)))
@@ -232,12 +242,14 @@ impl Lock {
 
 impl Part {
     async fn take(&self, wait: Wait) -> Result<Option<Share>> {
-        self.place.check()?;
+        self.target.check()?;
         match &self.owner {
             None => hold::start(self.clone(), wait).await,
             Some(owner) => {
-                let owners = &self.place.kits[0].shared.owners;
-                owners.enter(owner, &self.place, wait.end, || hold::start(self.clone(), wait)).await
+                let owners = &self.target.kits[0].shared.owners;
+                owners
+                    .enter(owner, &self.target, wait.end, || hold::start(self.clone(), wait))
+                    .await
             }
         }
     }
@@ -253,6 +265,7 @@ impl Gates {
         if let Some(gate) = gates.get(name).and_then(Weak::upgrade) {
             return gate;
         }
+        // Unused gates are dropped only when the map would have to grow.
         if gates.len() == gates.capacity() {
             gates.retain(|_, gate| gate.strong_count() > 0);
         }

@@ -11,30 +11,31 @@ use tokio::time::{Instant, timeout_at};
 
 use super::guard::Share;
 use super::hold::Hold;
-use super::place::{Kind, Place};
+use super::target::{Kind, LockTarget};
 use crate::error::{Error, Result};
 
-/// The last hold of each owner, by lock and owner.
+/// The latest acquisition of each re-entrant lock, by lock and owner.
 #[derive(Default)]
 pub(crate) struct Owners(Mutex<HashMap<Entry, Arc<Slot>>>);
 
 /// Whether the lock is a Redlock, its name and its owner.
 type Entry = (bool, String, Arc<str>);
 
-/// An owner's current hold. Locked during acquisition, so that the owner's other tasks share the
-/// result.
+/// The lock that an owner currently holds. The mutex is held during acquisition, so that the
+/// owner's other tasks share the result.
 type Slot = tokio::sync::Mutex<Option<(Kind, Weak<Hold>)>>;
 
 impl Owners {
-    /// Returns a share of the owner's hold, calling `start` if there is no hold yet.
+    /// Returns another reference to the owner's lock. Calls `start` if the owner does not hold it
+    /// yet.
     pub(super) async fn enter<F: Future<Output = Result<Option<Share>>>>(
         &self,
         owner: &Arc<str>,
-        place: &Place,
+        target: &LockTarget,
         end: Option<Instant>,
         start: impl FnOnce() -> F,
     ) -> Result<Option<Share>> {
-        let slot = self.slot(owner, place);
+        let slot = self.slot(owner, target);
         let entered = match end {
             Some(end) => timeout_at(end, slot.lock()).await.ok(),
             None => slot.try_lock().ok(),
@@ -43,7 +44,7 @@ impl Owners {
         if let Some((kind, hold)) = &*slot
             && let Some(share) = hold.upgrade().and_then(|hold| hold.enter())
         {
-            if *kind != place.kind && !kind.is_exclusive() {
+            if *kind != target.kind && !kind.is_exclusive() {
                 return Err(Error::Misuse(
                     "the owner has a read lock or permit of this name: another kind would never be free",
                 ));
@@ -51,11 +52,11 @@ impl Owners {
             return Ok(Some(share));
         }
         let share = start().await?;
-        *slot = share.as_ref().map(|share| (place.kind, Arc::downgrade(share.hold())));
+        *slot = share.as_ref().map(|share| (target.kind, Arc::downgrade(share.hold())));
         Ok(share)
     }
 
-    fn slot(&self, owner: &Arc<str>, place: &Place) -> Arc<Slot> {
+    fn slot(&self, owner: &Arc<str>, target: &LockTarget) -> Arc<Slot> {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if slots.len() == slots.capacity() {
             slots.retain(|_, slot| {
@@ -66,7 +67,7 @@ impl Owners {
                 Arc::strong_count(slot) > 1 || !slot.try_lock().is_ok_and(|slot| is_over(&slot))
             });
         }
-        let key = (place.kind == Kind::Red, place.name.clone(), owner.clone());
+        let key = (target.kind == Kind::Red, target.name.clone(), owner.clone());
         slots.entry(key).or_default().clone()
     }
 }

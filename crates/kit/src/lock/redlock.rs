@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
-use super::place::{Left, Taken, free_in, raise_call};
+use super::target::{Left, Taken, free_in, raise_call};
 use crate::clock::{Moment, millis, reliable};
 use crate::error::{Error, Result};
 use crate::kit::Kit;
@@ -52,7 +52,8 @@ impl Redlock<'_> {
         patience: Patience,
     ) -> Vec<Vec<i64>> {
         let ask = |kit: &Kit| {
-            let (kit, call) = (kit.clone(), call(kit));
+            let call = call(kit);
+            let kit = kit.clone();
             async move {
                 let link = &kit.shared.urgent;
                 let patience = patience.at_most(kit.reply_timeout());
@@ -66,7 +67,8 @@ impl Redlock<'_> {
             }
         };
         let mut asking: FuturesUnordered<_> = self.kits.iter().map(ask).collect();
-        let (mut replies, mut failures) = (Vec::<Vec<i64>>::new(), Vec::new());
+        let mut replies = Vec::<Vec<i64>>::new();
+        let mut failures = Vec::new();
         let mut grace_end = None;
         loop {
             let next = match grace_end {
@@ -105,7 +107,7 @@ impl Redlock<'_> {
         Ok(taken)
     }
 
-    /// Returns `None` if the lock was lost.
+    /// Renews the lease. Returns `None` if the lock was lost.
     pub(super) async fn renew(
         &self,
         id: &str,
@@ -141,7 +143,10 @@ impl Redlock<'_> {
             call.key(kit.names().key("token", self.name)).arg(id).arg(millis(lease))
         };
         let replies = self.ask_all(call, grace(lease), patience).await;
-        let (mut granted, mut lacked, mut token, mut look_in) = (0, 0, 0, Duration::MAX);
+        let mut granted = 0;
+        let mut lacked = 0;
+        let mut token = 0;
+        let mut look_in = Duration::MAX;
         for reply in &replies {
             match **reply {
                 [1, last, clock_us, is_new] => {

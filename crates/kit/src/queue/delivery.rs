@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::PATIENCE;
-use super::source::{End, LEASE, Source, Taken};
+use super::source::{End, Held, LEASE, Source, Taken};
 use crate::clock::{Moment, reliable};
 use crate::error::{Error, Result};
 
@@ -65,8 +65,9 @@ impl<T> Job<T> {
         &self.id
     }
 
-    /// The fencing token, which increases with every delivery of the queue. It tells a worker whose
-    /// lease has expired from its successor. It cannot detect a repeated job: use [`Job::id`].
+    /// The fencing token, which increases with every delivery of the queue. It distinguishes a
+    /// worker whose lease has expired from its successor. It cannot detect a repeated job: use
+    /// [`Job::id`].
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -157,8 +158,8 @@ impl Lease<'_> {
         caller: oneshot::Sender<Result<Delivery<T>>>,
     ) {
         let Taken { attempt, token, mut since, .. } = *taken;
-        let (id, held) =
-            (String::from_utf8_lossy(&taken.id).into(), (self.id, Some(&taken.id[..])));
+        let id = String::from_utf8_lossy(&taken.id).into();
+        let held = Held { delivery: self.id, job: Some(&taken.id) };
         let job = Job { value: Arc::new(value), id, attempt, token };
         let (end, ended) = oneshot::channel();
         let is_received = Arc::new(AtomicBool::new(false));

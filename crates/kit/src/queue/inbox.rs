@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::delivery::{Delivery, Job, Lease, pause_after};
-use super::source::{End, Source};
+use super::source::{End, Held, Source};
 use crate::cache::Value;
 use crate::error::{BoxError, Error, Result};
 use crate::random::request_id;
@@ -53,8 +53,8 @@ impl<T: Value> Inbox<T> {
     }
 
     /// Sets the number of attempts before a job becomes a dead letter. Default: 5. The pauses
-    /// between them are 0.2 s, 0.8 s, 3.2 s and so on, up to an hour. So 5 attempts bridge 17 s, and 10
-    /// more than two hours.
+    /// between them are 0.2 s, 0.8 s, 3.2 s and so on, up to an hour. So 5 attempts span 17 s, and
+    /// 10 attempts span over two hours.
     pub fn tries(mut self, most: u32) -> Inbox<T> {
         self.tries = most.max(1);
         self
@@ -98,7 +98,8 @@ impl<T: Value> Inbox<T> {
         at_once: usize,
         handle: impl Fn(Job<T>) -> F,
     ) -> Result<()> {
-        let (mut running, mut stop) = (JoinSet::new(), pin!(stop));
+        let mut running = JoinSet::new();
+        let mut stop = pin!(stop);
         let result = loop {
             let next = async {
                 while running.len() >= at_once.max(1) {
@@ -141,18 +142,24 @@ impl<T: Value> Inbox<T> {
     pub async fn take(&self) -> Result<Delivery<T>> {
         let (sender, receiver) = oneshot::channel();
         self.source.kit.spawn(self.clone().deliver(sender));
-        receiver.await.unwrap_or_else(|_| Err(Error::runtime_ended())).inspect(Delivery::receive)
+        let delivery = receiver.await.unwrap_or_else(|_| Err(Error::runtime_ended()))?;
+        delivery.receive();
+        Ok(delivery)
     }
 
     /// Fetches a job that can be decoded, passes it to the caller, and manages its lease.
     async fn deliver(self, mut caller: oneshot::Sender<Result<Delivery<T>>>) {
-        let (source, tries) = (&*self.source, self.tries);
+        let source = &*self.source;
+        let tries = self.tries;
         let mut undecodable = HashSet::new();
         loop {
             let id = request_id();
             let taken = tokio::select! {
                 taken = source.next(&id, tries) => taken,
-                () = caller.closed() => return source.end_quietly((&id, None), End::Undo, tries).await,
+                () = caller.closed() => {
+                    let held = Held { delivery: &id, job: None };
+                    return source.end_quietly(held, End::Undo, tries).await;
+                }
             };
             let taken = match taken {
                 Ok(taken) => taken,
@@ -171,8 +178,11 @@ impl<T: Value> Inbox<T> {
                 }
                 Err(error) => error,
             };
-            source.end_quietly((&id, Some(&taken.id)), End::Dead, tries).await;
-            let (name, job) = (&source.name, String::from_utf8_lossy(&taken.id).into_owned());
+            source
+                .end_quietly(Held { delivery: &id, job: Some(&taken.id) }, End::Dead, tries)
+                .await;
+            let name = &source.name;
+            let job = String::from_utf8_lossy(&taken.id).into_owned();
             if !source.is_dead_letters {
                 tracing::error!(%error, name, job, "failed to decode a job; it is a dead letter now");
             } else if !undecodable.insert(job.clone()) {
@@ -190,7 +200,8 @@ async fn finish<T>(delivery: Delivery<T>, work: impl Future<Output = Result<(), 
     let ended = match work.await {
         Ok(()) => delivery.done().await,
         Err(error) => {
-            let (job, attempt) = (delivery.id(), delivery.attempt());
+            let job = delivery.id();
+            let attempt = delivery.attempt();
             tracing::warn!(%error, job, attempt, "job failed; retrying later if it has attempts left");
             delivery.retry_in(pause_after(attempt)).await
         }

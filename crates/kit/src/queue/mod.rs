@@ -23,7 +23,7 @@ use crate::kit::Kit;
 use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
-/// Reply timeouts that a queue command may take, including retries.
+/// Time limit of a queue command, including retries, as a multiple of the reply timeout.
 const PATIENCE: u32 = 5;
 
 /// Default time for which the id of a job is remembered, to drop duplicates.
@@ -65,7 +65,7 @@ pub struct QueueCounts {
 struct Sender {
     kit: Kit,
     name: String,
-    /// The list or the stream.
+    /// The key of the queue's list or the topic's stream.
     key: String,
     remembered: Duration,
 }
@@ -128,7 +128,9 @@ impl Sender {
 
     /// Enqueues a job or message once, even if the command is retried. Returns false for a duplicate.
     async fn send<T: Value>(&self, id: Option<&str>, body: &T, to: Destination) -> Result<bool> {
-        id.map_or(Ok(()), check_id)?;
+        if let Some(id) = id {
+            check_id(id)?;
+        }
         let (how, number) = match to {
             Destination::List => ("LIST", 0),
             Destination::Stream => ("STREAM", u64::from(STREAM_MAX)),
@@ -220,7 +222,8 @@ impl<T: Value> Queue<T> {
     pub async fn retry_dead_letters(&self) -> Result<u64> {
         let Sender { kit, name, key, .. } = &self.sender;
         // Letters that die again meanwhile stay dead.
-        let (most, mut moved) = (self.counts().await?.dead, 0);
+        let most = self.counts().await?.dead;
+        let mut moved = 0;
         while moved < most {
             let call = Call::new(&script::QUEUE_REVIVE).key(key).key(self.sender.key("dead"));
             let call = call.arg((most - moved).min(1000)).arg(kit.names().channel(name));

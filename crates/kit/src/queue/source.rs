@@ -25,9 +25,9 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(super) struct Source {
     pub(super) kit: Kit,
     pub(super) name: String,
-    /// The list or the stream.
+    /// The key of the queue's list or the topic's stream.
     key: String,
-    /// The group, or the group whose dead letters these are.
+    /// The consumer group that the messages or dead letters belong to, if any.
     pub(super) group: Option<String>,
     pub(super) is_dead_letters: bool,
     listener: Listener,
@@ -35,8 +35,14 @@ pub(super) struct Source {
     turn: Mutex<()>,
 }
 
-/// The id of a delivery, and that of its job if the reply has arrived.
-pub(super) type Held<'a> = (&'a str, Option<&'a [u8]>);
+/// A delivery that this worker holds.
+#[derive(Clone, Copy)]
+pub(super) struct Held<'a> {
+    /// The id of the delivery.
+    pub(super) delivery: &'a str,
+    /// The id of its job; `None` if the server's reply has not arrived.
+    pub(super) job: Option<&'a [u8]>,
+}
 
 /// A job as the server hands it out.
 pub(super) struct Taken {
@@ -44,7 +50,7 @@ pub(super) struct Taken {
     pub(super) attempt: u32,
     pub(super) token: u64,
     pub(super) body: Vec<u8>,
-    /// The start of its lease.
+    /// The start of the job's lease.
     pub(super) since: Moment,
 }
 
@@ -71,11 +77,13 @@ impl Source {
         is_dead_letters: bool,
     ) -> Source {
         let listener = kit.shared.hub.listen(&kit.names().channel(name), &request_id());
-        let (kit, name) = (kit.clone(), name.to_owned());
+        let kit = kit.clone();
+        let name = name.to_owned();
         Source { kit, name, key, group, is_dead_letters, listener, turn: Mutex::new(()) }
     }
 
-    /// The dead letters are a queue, too. One that fails again goes to the end of the same list.
+    /// Returns the dead letters as a queue. A dead letter that fails again goes to the end of the
+    /// same list.
     pub(super) fn dead_letters(&self) -> Source {
         Source::with(&self.kit, &self.name, self.dead_key(), self.group.clone(), true)
     }
@@ -133,11 +141,12 @@ impl Source {
     /// Ends a delivery. Returns false if it had already ended.
     pub(super) async fn end(
         &self,
-        (delivery, job): Held<'_>,
+        held: Held<'_>,
         end: End,
         tries: u32,
         patience: Patience,
     ) -> Result<bool> {
+        let Held { delivery, job } = held;
         let (how, delay) = match end {
             End::Done => ("DONE", Duration::ZERO),
             End::Dead => ("DEAD", Duration::ZERO),
@@ -153,15 +162,18 @@ impl Source {
         Ok(reply == Reply::Int(1))
     }
 
-    /// Gives back the job that an unanswered command may take, whenever a stopped server runs it.
+    /// Requeues any job taken by a fetch that got no reply. A stalled server may still run that
+    /// fetch later.
     pub(super) async fn undo_unanswered(&self, delivery: &str, tries: u32) {
         let patience = Patience::in_background(Duration::from_secs(3600));
-        if let Err(error) = self.end((delivery, None), End::Undo, tries, patience).await {
+        if let Err(error) = self.end(Held { delivery, job: None }, End::Undo, tries, patience).await
+        {
             tracing::warn!(%error, "failed to give a job back; it may have lost one attempt");
         }
     }
 
-    /// Ends a delivery that no caller waits for. If that fails, the job comes again after its lease.
+    /// Ends a delivery that no caller waits for. If that fails, the job is redelivered after its
+    /// lease.
     pub(super) async fn end_quietly(&self, held: Held<'_>, end: End, tries: u32) {
         if let Err(error) = self.end(held, end, tries, Patience::in_background(LEASE)).await {
             tracing::warn!(%error, "failed to end a job's delivery; the job comes again when its lease expires");

@@ -29,7 +29,9 @@ async fn pause(most_ms: u32) {
 /// Returns whether the increments were atomic and the fencing tokens grew.
 async fn excludes(network: Network, lock: fn(&Kit) -> Lock) -> bool {
     let kits = [network.kit().await, network.kit().await, network.kit().await];
-    let (start, register, tokens) = (Instant::now(), Cell::new(0), RefCell::new(Vec::new()));
+    let start = Instant::now();
+    let register = Cell::new(0);
+    let tokens = RefCell::new(Vec::new());
     let task = async |kit: &Kit| {
         let mut history = Vec::new();
         while history.len() < 8 {
@@ -42,7 +44,8 @@ async fn excludes(network: Network, lock: fn(&Kit) -> Lock) -> bool {
                     // Some holders outlast their first lease and depend on the watchdog.
                     pause(if fastrand::u8(..6) == 0 { 6000 } else { 20 }).await;
                     register.set(next);
-                    let (op, outcome) = (Op::Incr(0), Outcome::Number(Some(next)));
+                    let op = Op::Incr(0);
+                    let outcome = Outcome::Number(Some(next));
                     history.push(Event { op, outcome, called, returned: start.elapsed() });
                 };
                 guard.run(increment).await?;
@@ -81,7 +84,7 @@ fn a_fair_lock_has_one_holder() {
 }
 
 #[test]
-fn two_holders_are_detected() {
+fn the_simulation_detects_two_holders_of_a_lock() {
     assert!(
         simulate(async |network| excludes(network, |kit| kit.semaphore("l", 2)).await)
             .contains(&false)
@@ -91,7 +94,8 @@ fn two_holders_are_detected() {
 /// One process writes a row while two others read it through caches. Returns whether no read was
 /// older than the last completed write. This is promised only while the server is reachable.
 async fn reads_are_current(network: Network, uses_update: bool) -> bool {
-    let (start, row) = (Instant::now(), Arc::new(AtomicI64::new(0)));
+    let start = Instant::now();
+    let row = Arc::new(AtomicI64::new(0));
     let cache = async || {
         let row = row.clone();
         let load = move |_: u8| {
@@ -104,7 +108,8 @@ async fn reads_are_current(network: Network, uses_update: bool) -> bool {
         };
         network.kit().await.cache("row", load).local(0).build()
     };
-    let (own, others) = (cache().await, [cache().await, cache().await]);
+    let own = cache().await;
+    let others = [cache().await, cache().await];
     let writer = async {
         let mut history = Vec::new();
         for value in 1..20 {

@@ -78,7 +78,7 @@ async fn name(cache: &Cache<u64, User>, id: u64) -> String {
 
 /// Breakdown (击穿): many readers of a cold key make one query, over all processes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storm_makes_one_query() {
+async fn concurrent_misses_make_one_query() {
     let (server, kit) = start().await;
     let table = Table::new();
     table.set(1, "Ann", 1);
@@ -111,7 +111,7 @@ async fn absence_is_cached() {
 }
 
 #[tokio::test]
-async fn known_keys_keep_made_up_ones_from_the_source() {
+async fn unknown_keys_do_not_reach_the_source() {
     let (server, kit) = start().await;
     let table = Table::new();
     for id in 0..1000 {
@@ -141,11 +141,12 @@ async fn known_keys_keep_made_up_ones_from_the_source() {
 }
 
 #[tokio::test]
-async fn near_values_follow_other_processes() {
+async fn local_values_reflect_updates_by_other_processes() {
     let (server, kit) = start().await;
     let table = Table::new();
     table.set(1, "Ann", 1);
-    let (here, there) = (users(&kit, &table), users(&connect(&server).await, &table));
+    let here = users(&kit, &table);
+    let there = users(&connect(&server).await, &table);
     for _ in 0..3 {
         assert_eq!((name(&here, 1).await, name(&there, 1).await), ("Ann".into(), "Ann".into()));
     }
@@ -198,12 +199,16 @@ async fn no_reader_gets_an_older_value_than_the_last_update() {
     const KEYS: u64 = 3;
     let last_version = Arc::new(AtomicU64::new(0));
     let returned: Arc<Vec<AtomicU64>> = Arc::new((0..KEYS).map(|_| AtomicU64::new(0)).collect());
-    let (is_over, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let reads = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for task in 0..12 {
-        let (cache, table) = (caches[task % 2].clone(), table.clone());
-        let (last_version, returned) = (last_version.clone(), returned.clone());
-        let (is_over, reads) = (is_over.clone(), reads.clone());
+        let cache = caches[task % 2].clone();
+        let table = table.clone();
+        let last_version = last_version.clone();
+        let returned = returned.clone();
+        let is_over = is_over.clone();
+        let reads = reads.clone();
         tasks.spawn(async move {
             while !is_over.load(Ordering::SeqCst) {
                 let id = fastrand::u64(0..KEYS);
@@ -263,11 +268,15 @@ async fn a_slow_load_does_not_bring_an_old_value_back() {
     for is_protected in [true, false] {
         let table = Table::new();
         table.set(1, "Ann", 1);
-        let (has_read, may_answer) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (source, read, answer) = (table.clone(), has_read.clone(), may_answer.clone());
+        let has_read = Arc::new(Notify::new());
+        let may_answer = Arc::new(Notify::new());
+        let source = table.clone();
+        let read = has_read.clone();
+        let answer = may_answer.clone();
         let load = move |id: u64| {
             let row = source.rows().get(&id).cloned();
-            let (read, answer) = (read.clone(), answer.clone());
+            let read = read.clone();
+            let answer = answer.clone();
             async move {
                 // Only the first answer is held up.
                 if row.as_ref().is_some_and(|user| user.version == 1) {
@@ -297,7 +306,7 @@ async fn a_slow_load_does_not_bring_an_old_value_back() {
 }
 
 #[tokio::test]
-async fn a_cancelled_update_leaves_no_mark() {
+async fn a_cancelled_update_leaves_no_write_marker() {
     let (server, kit) = start().await;
     let table = Table::new();
     table.set(1, "Ann", 1);
@@ -330,7 +339,7 @@ async fn an_older_version_never_replaces_a_newer_one() {
 
 /// Avalanche (雪崩): a value that has gone stale is served while one task loads it again.
 #[tokio::test]
-async fn stale_values_bridge_reloads_and_failures() {
+async fn stale_values_are_served_during_reloads_and_failures() {
     let (_server, kit) = start().await;
     let table = Table::new();
     table.set(1, "Ann", 1);
@@ -380,7 +389,7 @@ async fn the_source_answers_when_the_server_is_down() {
 }
 
 #[tokio::test]
-async fn a_loader_that_panics_fails_only() {
+async fn a_panic_in_the_loader_becomes_an_error() {
     let (_server, kit) = start().await;
     let cache = kit
         .cache("user", |id: u64| async move {
@@ -393,7 +402,7 @@ async fn a_loader_that_panics_fails_only() {
 }
 
 #[tokio::test]
-async fn a_warm_cache_asks_nothing() {
+async fn a_warmed_cache_does_not_query_its_source() {
     let (_server, kit) = start().await;
     let table = Table::new();
     for id in 0..200 {
@@ -416,7 +425,8 @@ async fn a_value_is_reloaded_before_it_goes_stale() {
     let (server, kit) = start().await;
     let table = Table::new();
     table.set(1, "Ann", 1);
-    let (source, hour) = (table.clone(), Duration::from_secs(3600));
+    let source = table.clone();
+    let hour = Duration::from_secs(3600);
     let load = move |id: u64| source.clone().find(id);
     let cache =
         kit.cache("user", load).ttl(hour).stale(Duration::ZERO).refresh_ahead(hour / 6).build();
@@ -430,7 +440,7 @@ async fn a_value_is_reloaded_before_it_goes_stale() {
 }
 
 #[tokio::test]
-async fn a_source_that_fails_for_all_keys_is_left_alone() {
+async fn the_breaker_stops_loads_from_a_source_that_fails_for_all_keys() {
     let (_server, kit) = start().await;
     let table = Table::new();
     table.is_down.store(true, Ordering::SeqCst);
@@ -438,7 +448,8 @@ async fn a_source_that_fails_for_all_keys_is_left_alone() {
         let source = table.clone();
         kit.cache("user", move |id: u64| source.clone().find(id)).breaker(3, pause).build()
     };
-    let (patient, eager) = (cache(Duration::MAX), cache(100 * MS));
+    let patient = cache(Duration::MAX);
+    let eager = cache(100 * MS);
     assert_eq!(patient.warm(0..1).await.failed, 1);
     for id in 1..50 {
         assert!(patient.get(&id).await.unwrap_err().to_string().contains("the database is down"));

@@ -66,7 +66,7 @@ pub(crate) async fn check(users: Users, kits: [Kit; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_before_a_table() {
+async fn a_cache_agrees_with_its_table() {
     let (server, kit) = start().await;
     check(Users::new(), [kit, connect(&server).await]).await;
 }

@@ -65,7 +65,7 @@ async fn untracked_values_are_not_kept_in_the_process() {
 }
 
 #[tokio::test]
-async fn a_panic_in_version_does_not_block_the_key() {
+async fn a_panic_in_the_version_callback_does_not_block_the_key() {
     let (_server, kit) = start().await;
     let cache = counting(&kit).version(|load: &u64| load.checked_sub(1).expect("a bug")).build();
     assert!(matches!(soon(cache.get(&1)).await, Err(Error::Load(_))));
@@ -112,7 +112,7 @@ async fn a_filter_built_during_an_insert_knows_the_new_key() {
 }
 
 #[tokio::test]
-async fn missed_runs_of_a_repeated_job_come_once() {
+async fn missed_runs_of_a_recurring_job_are_delivered_once() {
     let (server, kit) = start().await;
     let queue = kit.queue::<u32>("mail");
     queue.repeat("daily", Duration::from_secs(86_400), &1).await.unwrap();

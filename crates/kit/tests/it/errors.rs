@@ -13,7 +13,7 @@ use crate::groups::{kit_of, process, signal, url};
 use crate::{MS, connect, soon, start, until, until_count};
 
 #[tokio::test]
-async fn a_worker_outlives_refused_writes() {
+async fn a_worker_survives_refused_writes() {
     let (server, kit) = start().await;
     let queue = kit.queue::<u32>("mail");
     queue.send(&7).await.unwrap();
@@ -29,7 +29,7 @@ async fn a_worker_outlives_refused_writes() {
 }
 
 #[tokio::test]
-async fn an_update_outlives_refused_writes() {
+async fn an_update_survives_refused_writes() {
     let (server, kit) = start().await;
     let row = Arc::new(AtomicU64::new(1));
     let cache = |kit: &Kit| {
@@ -38,7 +38,8 @@ async fn an_update_outlives_refused_writes() {
             move |_: u8| std::future::ready(Ok::<_, io::Error>(Some(row.load(Ordering::SeqCst))));
         kit.cache("row", load).build()
     };
-    let (here, there) = (cache(&kit), cache(&connect(&server).await));
+    let here = cache(&kit);
+    let there = cache(&connect(&server).await);
     until("the value is stored", async || {
         there.get(&0).await.is_ok() && there.stats().near_hits > 0
     })
@@ -53,7 +54,7 @@ async fn an_update_outlives_refused_writes() {
 }
 
 #[tokio::test]
-async fn a_user_needs_no_channels() {
+async fn the_kit_works_without_acl_access_to_channels() {
     let (server, _) = start().await;
     server.client().line("ACL SETUSER default resetchannels");
     let kit = connect(&server).await;
@@ -73,7 +74,8 @@ async fn a_user_needs_no_channels() {
 #[tokio::test]
 async fn errors_name_the_key_and_the_server() {
     let server = process(&[]);
-    let (kit, port) = (kit_of(&server).await, server.port().to_string());
+    let kit = kit_of(&server).await;
+    let port = server.port().to_string();
     server.client().line("SET stock:42 5");
     let refused = kit.queue("stock:42").send(&7).await.unwrap_err().to_string();
     assert!(refused.contains("stock:42") && refused.contains(&port), "{refused}");
@@ -92,7 +94,8 @@ async fn errors_name_the_key_and_the_server() {
 async fn a_full_server_takes_nothing_new_and_can_be_drained() {
     let server = process(&[]);
     let kit = kit_of(&server).await;
-    let (queue, guard) = (kit.queue::<u32>("mail"), kit.lock("job").acquire().await.unwrap());
+    let queue = kit.queue::<u32>("mail");
+    let guard = kit.lock("job").acquire().await.unwrap();
     let load = async |id: u8| Ok::<_, io::Error>(Some(id));
     let cache = kit.cache("user", load).version(|id| u64::from(*id)).build();
     queue.send(&1).await.unwrap();
@@ -134,7 +137,7 @@ impl tracing::Subscriber for Log {
 }
 
 #[tokio::test]
-async fn eviction_is_warned_of_without_config() {
+async fn the_eviction_warning_works_without_the_config_command() {
     let server = process(&["--maxmemory-policy", "allkeys-lfu", "--rename-command", "CONFIG", ""]);
     let log = Log::default();
     tracing::subscriber::set_global_default(log.clone()).unwrap();
@@ -164,7 +167,7 @@ async fn a_loader_that_hangs_blocks_no_other_process() {
 }
 
 #[tokio::test]
-async fn a_seeded_generator_gives_no_second_holder() {
+async fn equal_random_seeds_do_not_let_two_clients_hold_a_lock() {
     let (server, kit) = start().await;
     let other = connect(&server).await;
     fastrand::seed(42);
@@ -210,11 +213,12 @@ async fn dead_letters_that_cannot_be_decoded_stay() {
 }
 
 #[tokio::test]
-async fn background_work_outlives_a_failed_save() {
+async fn background_work_survives_a_failed_save() {
     let server = process(&["--save", "3600 1"]);
-    let (kit, mut client) = (kit_of(&server).await, server.client());
-    let (queue, guard) =
-        (kit.queue::<u32>("mail"), kit.lock("job").lease(600_000 * MS).acquire().await.unwrap());
+    let kit = kit_of(&server).await;
+    let mut client = server.client();
+    let queue = kit.queue::<u32>("mail");
+    let guard = kit.lock("job").lease(600_000 * MS).acquire().await.unwrap();
     queue.send(&1).await.unwrap();
     let job = soon(queue.inbox().take()).await.unwrap();
     // A snapshot cannot replace a directory.
@@ -228,11 +232,12 @@ async fn background_work_outlives_a_failed_save() {
 }
 
 #[tokio::test]
-async fn workers_and_near_caches_outlive_a_busy_script() {
+async fn workers_and_local_caches_survive_a_busy_script() {
     let server = process(&["--busy-reply-threshold", "100"]);
     let kit = Kit::connect(&format!("{}/1", url(&server))).await.unwrap();
     let inbox = kit.queue::<u32>("mail").inbox();
-    let (mut busy, mut client) = (server.client(), server.client());
+    let mut busy = server.client();
+    let mut client = server.client();
     busy.send(&["EVAL", "while true do end", "0"]);
     until("the server is busy", async || client.shown("GET a").contains("BUSY")).await;
     let cache = kit.cache("user", async |id: u8| Ok::<_, io::Error>(Some(id))).build();

@@ -76,7 +76,9 @@ async fn a_planned_failover_loses_no_job_and_no_lock() {
     let group = Watched::start(3, 20_000).await;
     let early = group.kit().await;
     signal(group.sentinels[0].child.id(), "STOP");
-    let (queue, accepted, is_over) = (early.queue::<u32>("mail"), Cell::new(0), Cell::new(false));
+    let queue = early.queue::<u32>("mail");
+    let accepted = Cell::new(0);
+    let is_over = Cell::new(false);
     let send = async {
         while !is_over.get() {
             let sent = queue.send(&7).await;
@@ -105,12 +107,14 @@ async fn a_planned_failover_loses_no_job_and_no_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_and_values_move_with_their_slot() {
     let cluster = Cluster::start(3, &[]).await;
-    let (kit, other) = (cluster.kit().await, cluster.kit().await);
+    let kit = cluster.kit().await;
+    let other = cluster.kit().await;
     let (cache, row) = warm_row(&kit).await;
     let guard = kit.lock(FIRST).acquire().await.unwrap();
     let lock = other.lock(FIRST);
     let waiter = tokio::spawn(async move { lock.acquire().await });
-    let (from, to) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let from = &cluster.nodes[0];
+    let to = &cluster.nodes[1];
     let count = format!("PUBSUB SHARDNUMSUB redisson_lock__channel:{FIRST}");
     until_said(from.port(), &count, "(int) 1").await;
 

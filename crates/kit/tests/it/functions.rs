@@ -27,12 +27,12 @@ fn call(client: &mut Client, line: &str) -> String {
 async fn share_with(run: fn(&str, &[u16]), example: &str) {
     let server = Server::start();
     let kit = Kit::builder().prefix("shop:").connect(&server.url()).await.unwrap();
-    let (limiter, guard) =
-        (kit.limiter("api", Quota::per_hour(3)), kit.lock("stock:42").acquire().await.unwrap());
+    let limiter = kit.limiter("api", Quota::per_hour(3));
+    let guard = kit.lock("stock:42").acquire().await.unwrap();
     assert!(limiter.take("ann").await.unwrap().allowed);
     kit.queue("mail").send_with_id("welcome 7", &"ann@example.com".to_owned()).await.unwrap();
-    let (port, path) =
-        (server.port(), format!("{}/examples/{example}", env!("CARGO_MANIFEST_DIR")));
+    let port = server.port();
+    let path = format!("{}/examples/{example}", env!("CARGO_MANIFEST_DIR"));
     let running = tokio::task::spawn_blocking(move || run(&path, &[port]));
 
     // Installing the client libraries may take minutes.

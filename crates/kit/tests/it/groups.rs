@@ -35,7 +35,7 @@ pub(crate) fn signal(pid: u32, name: &str) {
             let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
             let mut states =
                 threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
-            states.all(|status| status.contains("State:\tT")).then_some(())
+            states.all(|status| status.contains("State:\tT"))
         });
     }
 }
@@ -152,9 +152,10 @@ impl Watched {
 
 impl Sentinel {
     fn of(primary: &Server, quorum: usize, down_after_ms: u32) -> Sentinel {
-        let (folder, port) = (Folder::new("kit-sentinel"), free_port());
-        let (file, (user, password)) =
-            (folder.join("sentinel.conf"), login(primary.port()).unwrap());
+        let folder = Folder::new("kit-sentinel");
+        let port = free_port();
+        let file = folder.join("sentinel.conf");
+        let (user, password) = login(primary.port()).unwrap();
         let text = format!(
             "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor shop 127.0.0.1 {} {quorum}\n\
              sentinel auth-user shop {user}\nsentinel auth-pass shop {password}\n\

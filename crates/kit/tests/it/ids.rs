@@ -3,10 +3,11 @@
 use crate::{connect, start};
 
 #[tokio::test]
-async fn no_id_comes_twice_although_the_counter_is_lost() {
+async fn ids_stay_unique_after_the_counter_is_lost() {
     let (server, kit) = start().await;
     let sources = [kit.ids("order"), connect(&server).await.ids("order")];
-    let (mut ranges, mut client) = (Vec::new(), server.client());
+    let mut ranges = Vec::new();
+    let mut client = server.client();
     for round in 0..6 {
         let ids = &sources[round % 2];
         for _ in 0..700 {

@@ -14,14 +14,16 @@ use crate::{connect, soon, start, until_count, until_shown};
 const MS: Duration = Duration::from_millis(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_holder_at_a_time_and_tokens_grow() {
+async fn a_lock_has_one_holder_and_its_tokens_grow() {
     let (server, first) = start().await;
     let second = connect(&server).await;
-    let (is_held, last_token) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let is_held = Arc::new(AtomicBool::new(false));
+    let last_token = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for task in 0..8 {
         let lock = [&first, &second][task % 2].lock("stock:42");
-        let (is_held, last_token) = (is_held.clone(), last_token.clone());
+        let is_held = is_held.clone();
+        let last_token = last_token.clone();
         tasks.spawn(async move {
             for _ in 0..20 {
                 let guard = lock.acquire().await.unwrap();
@@ -119,7 +121,7 @@ async fn cancelled_attempts_leave_nothing() {
 }
 
 #[tokio::test]
-async fn an_owner_enters_again() {
+async fn a_lock_is_reentrant_for_its_owner() {
     let (server, kit) = start().await;
     let lock = kit.lock("job").owner("request 7");
     let outer = lock.acquire().await.unwrap();
@@ -145,7 +147,7 @@ async fn a_reader_cannot_become_the_writer() {
 
 /// The lock interoperates with the server-side state of Redisson and its ports.
 #[tokio::test]
-async fn classic_locks_are_respected() {
+async fn locks_held_by_redisson_are_respected() {
     let (server, kit) = start().await;
     let mut client = server.client();
     client.line("HSET job 8743c9c0-0795-4907-87fd-6c719a6b4586:1 1");
@@ -166,7 +168,7 @@ async fn classic_locks_are_respected() {
 }
 
 #[tokio::test]
-async fn a_lock_outlives_cut_connections() {
+async fn a_lock_survives_dropped_connections() {
     let (server, kit) = start().await;
     let guard = kit.lock("job").lease(3000 * MS).acquire().await.unwrap();
     for _ in 0..3 {
@@ -181,7 +183,7 @@ async fn a_lock_outlives_cut_connections() {
 
 /// A dead process holds its lock for only one lease. Its runtime ends without notifying the server.
 #[test]
-fn a_dead_holder_lasts_for_a_lease() {
+fn a_dead_holders_lock_expires_with_its_lease() {
     let server = Server::start();
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let dead = runtime();

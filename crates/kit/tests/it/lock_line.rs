@@ -14,14 +14,15 @@ use crate::{connect, soon, start, until_count};
 const MS: Duration = Duration::from_millis(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fair_locks_go_by_arrival() {
+async fn fair_locks_are_granted_in_order_of_arrival() {
     let (server, first) = start().await;
     let second = connect(&server).await;
     let guard = first.fair_lock("desk").acquire().await.unwrap();
     let order = Arc::new(Mutex::new(Vec::new()));
     let mut tasks = JoinSet::new();
     for place in 0..12 {
-        let (lock, order) = ([&first, &second][place % 2].fair_lock("desk"), order.clone());
+        let lock = [&first, &second][place % 2].fair_lock("desk");
+        let order = order.clone();
         tasks.spawn(async move {
             let guard = lock.acquire().await.unwrap();
             order.lock().unwrap().push(place);
@@ -37,14 +38,16 @@ async fn fair_locks_go_by_arrival() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writers_are_alone_and_readers_share() {
+async fn write_locks_are_exclusive_and_read_locks_are_shared() {
     let (_server, kit) = start().await;
     // Readers increment the counter; a writer subtracts a large amount.
     let inside = Arc::new(AtomicI64::new(0));
     let most = Arc::new(AtomicI64::new(0));
     let mut tasks = JoinSet::new();
     for task in 0..10 {
-        let (kit, inside, most) = (kit.clone(), inside.clone(), most.clone());
+        let kit = kit.clone();
+        let inside = inside.clone();
+        let most = most.clone();
         tasks.spawn(async move {
             for _ in 0..8 {
                 let is_writer = task < 2;
@@ -84,12 +87,15 @@ async fn a_waiting_writer_goes_before_later_readers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_semaphore_admits_so_many() {
+async fn a_semaphore_admits_one_holder_per_permit() {
     let (server, kit) = start().await;
-    let (inside, most) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicI64::new(0)));
+    let inside = Arc::new(AtomicI64::new(0));
+    let most = Arc::new(AtomicI64::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..12 {
-        let (lock, inside, most) = (kit.semaphore("printers", 3), inside.clone(), most.clone());
+        let lock = kit.semaphore("printers", 3);
+        let inside = inside.clone();
+        let most = most.clone();
         tasks.spawn(async move {
             for _ in 0..5 {
                 let guard = lock.acquire().await.unwrap();
@@ -110,9 +116,10 @@ async fn a_semaphore_admits_so_many() {
 
 /// Waiters that died are skipped all together, after three seconds.
 #[test]
-fn dead_waiters_hold_the_line_up_once() {
+fn dead_waiters_delay_the_queue_only_once() {
     let server = Server::start();
-    let (live, dead) = (Runtime::new().unwrap(), Runtime::new().unwrap());
+    let live = Runtime::new().unwrap();
+    let dead = Runtime::new().unwrap();
     let kit = live.block_on(connect(&server));
     let guard = live.block_on(kit.fair_lock("desk").acquire()).unwrap();
     dead.block_on(async {

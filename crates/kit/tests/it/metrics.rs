@@ -55,7 +55,7 @@ impl Recorder for Exporter {
 }
 
 #[tokio::test]
-async fn the_exporter_gets_what_happens() {
+async fn the_exporter_receives_the_kits_metrics() {
     let exporter = Exporter::default();
     metrics::set_global_recorder(exporter.clone()).unwrap();
     let (_server, kit) = start().await;

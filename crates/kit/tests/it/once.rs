@@ -33,7 +33,8 @@ async fn concurrent_callers_share_one_result() {
 #[tokio::test]
 async fn interrupted_work_is_repeated_only_on_request() {
     let (_server, kit) = start().await;
-    let (once, started) = (kit.once("pay"), Notify::new());
+    let once = kit.once("pay");
+    let started = Notify::new();
     let hang = async || {
         started.notify_one();
         std::future::pending::<io::Result<u8>>().await

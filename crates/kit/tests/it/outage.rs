@@ -59,7 +59,7 @@ async fn a_wrong_password_fails_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_server_does_not_cost_a_redlock() {
+async fn a_redlock_survives_a_silent_server() {
     let servers = [(); 3].map(|()| process(&[]));
     let mut kits = Vec::new();
     for server in &servers {
@@ -88,7 +88,9 @@ async fn redlock_tokens_grow_although_one_clock_is_ahead() {
     let first = guard.token();
     guard.release().await.unwrap();
     servers.truncate(2);
-    servers.iter().for_each(|server| server.advance(300_000 * MS));
+    for server in &servers {
+        server.advance(300_000 * MS);
+    }
     assert!(lock.acquire().await.unwrap().token() > first);
 }
 

@@ -12,7 +12,7 @@ use crate::{connect, soon, start, until_count};
 const MS: Duration = Duration::from_millis(1);
 
 #[tokio::test]
-async fn jobs_come_in_order_and_once() {
+async fn jobs_are_delivered_once_and_in_order() {
     let (server, kit) = start().await;
     let queue = kit.queue::<u32>("mail");
     for job in 0..5 {
@@ -45,10 +45,10 @@ async fn a_job_wakes_its_worker() {
 
 /// R8.5: a job survives its worker.
 #[test]
-fn a_job_of_a_dead_worker_comes_again() {
+fn a_dead_workers_job_is_redelivered() {
     let server = Server::start();
-    let (live, dead) =
-        (tokio::runtime::Runtime::new().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let live = tokio::runtime::Runtime::new().unwrap();
+    let dead = tokio::runtime::Runtime::new().unwrap();
     let taken = dead.block_on(async {
         let kit = connect(&server).await;
         kit.queue("mail").send(&7u32).await.unwrap();
@@ -71,7 +71,7 @@ fn a_job_of_a_dead_worker_comes_again() {
 }
 
 #[tokio::test]
-async fn failed_jobs_come_again_and_end_as_dead_letters() {
+async fn failed_jobs_are_retried_and_end_as_dead_letters() {
     let (_server, kit) = start().await;
     let queue = kit.queue::<u32>("mail");
     queue.send(&7).await.unwrap();
@@ -107,7 +107,7 @@ async fn a_job_that_cannot_be_read_is_a_dead_letter() {
 }
 
 #[tokio::test]
-async fn delayed_and_repeated_jobs_come_in_time() {
+async fn delayed_and_recurring_jobs_are_delivered_on_time() {
     let (_server, kit) = start().await;
     let queue = kit.queue::<u32>("mail");
     let started = Instant::now();
@@ -165,7 +165,8 @@ async fn every_group_sees_every_message() {
     let seen: Arc<Mutex<Vec<(&str, u32)>>> = Arc::default();
     let mut workers = Vec::new();
     for group in ["shop", "shop", "audit"] {
-        let (inbox, seen) = (topic.inbox(group), seen.clone());
+        let inbox = topic.inbox(group);
+        let seen = seen.clone();
         workers.push(tokio::spawn(async move {
             let handle = move |price: Arc<u32>| {
                 seen.lock().unwrap().push((group, *price));
@@ -184,7 +185,9 @@ async fn every_group_sees_every_message() {
     })
     .await;
     sleep(50 * MS).await;
-    workers.iter().for_each(|worker| worker.abort());
+    for worker in &workers {
+        worker.abort();
+    }
     let mut seen = seen.lock().unwrap().clone();
     seen.sort_unstable();
     let all = |group| (0..10).map(move |price| (group, price));
@@ -194,7 +197,8 @@ async fn every_group_sees_every_message() {
 #[tokio::test]
 async fn a_job_keeps_its_id_and_duplicates_are_dropped() {
     let (server, kit) = start().await;
-    let (queue, topic) = (kit.queue::<u32>("mail"), kit.topic::<u32>("news"));
+    let queue = kit.queue::<u32>("mail");
+    let topic = kit.topic::<u32>("news");
     // A send that has failed does not count.
     server.client().line("SET mail data");
     assert!(!queue.send_with_id("order 7", &1).await.unwrap_err().is_outcome_unknown());
@@ -207,7 +211,8 @@ async fn a_job_keeps_its_id_and_duplicates_are_dropped() {
     assert_eq!((queue.len().await.unwrap(), server.client().integer("XLEN news")), (1, 1));
     queue.send(&5).await.unwrap();
     for (inbox, value) in [(queue.inbox(), 1), (topic.inbox("audit"), 1), (queue.inbox(), 5)] {
-        let (inbox, mut ids) = (inbox.tries(2), Vec::new());
+        let inbox = inbox.tries(2);
+        let mut ids = Vec::new();
         for inbox in [&inbox, &inbox, &inbox.dead_letters()] {
             let job = soon(inbox.take()).await.unwrap();
             assert_eq!(*job, value);
@@ -229,7 +234,8 @@ async fn a_worker_finishes_its_jobs_before_it_stops() {
     for job in 0..5 {
         queue.send(&job).await.unwrap();
     }
-    let (started, stop) = (AtomicU32::new(0), tokio::sync::Notify::new());
+    let started = AtomicU32::new(0);
+    let stop = tokio::sync::Notify::new();
     let handle = |_| {
         if started.fetch_add(1, Ordering::SeqCst) == 1 {
             stop.notify_one();
@@ -245,7 +251,7 @@ async fn a_worker_finishes_its_jobs_before_it_stops() {
 }
 
 #[tokio::test]
-async fn dead_letters_can_be_looked_at_and_retried() {
+async fn dead_letters_can_be_inspected_and_retried() {
     let (server, kit) = start().await;
     let queue = kit.queue::<u32>("mail");
     let inbox = queue.inbox().tries(1);

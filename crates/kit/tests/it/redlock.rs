@@ -14,7 +14,8 @@ use crate::{connect, soon, start, until_count};
 const MS: Duration = Duration::from_millis(1);
 
 async fn five() -> (Vec<Server>, Vec<Kit>) {
-    let (mut servers, mut kits) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut kits = Vec::new();
     for _ in 0..5 {
         let (server, kit) = start().await;
         servers.push(server);
@@ -24,7 +25,7 @@ async fn five() -> (Vec<Server>, Vec<Kit>) {
 }
 
 #[tokio::test]
-async fn it_survives_servers_as_long_as_most_are_there() {
+async fn a_redlock_holds_while_a_majority_is_up() {
     let (mut servers, kits) = five().await;
     let lock = Lock::redlock(&kits, "job").lease(4000 * MS);
     let guard = soon(lock.acquire()).await.unwrap();
@@ -46,7 +47,7 @@ async fn it_survives_servers_as_long_as_most_are_there() {
 
 /// A lock that redsync, redis-py or node-redlock has taken on most servers is respected.
 #[tokio::test]
-async fn other_clients_are_respected() {
+async fn a_redlock_and_a_plain_set_nx_lock_exclude_each_other() {
     let (servers, kits) = five().await;
     for server in &servers[..3] {
         server.client().line("SET job c2Vuc2U= NX PX 30000");
@@ -74,7 +75,8 @@ async fn contenders_do_not_block_one_another() {
             own.push(connect(server).await);
         }
         own.rotate_left(first);
-        let (lock, is_held) = (Lock::redlock(&own, "job"), is_held.clone());
+        let lock = Lock::redlock(&own, "job");
+        let is_held = is_held.clone();
         tasks.spawn(async move {
             for _ in 0..3 {
                 let guard = lock.acquire().await.unwrap();
@@ -109,7 +111,7 @@ async fn a_renewal_does_not_take_a_lost_lock_again() {
 }
 
 #[tokio::test]
-async fn a_release_reports_another_holder() {
+async fn releasing_a_lock_taken_by_another_holder_reports_it_lost() {
     let (servers, kits) = five().await;
     let guard = Lock::redlock(&kits, "job").acquire().await.unwrap();
     for server in &servers {

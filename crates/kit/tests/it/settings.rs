@@ -21,7 +21,8 @@ async fn everything_stays_under_the_prefix() {
     for lock in [kit.lock("stock:42"), kit.fair_lock("stock:42")] {
         lock.acquire().await.unwrap().release().await.unwrap();
     }
-    let (queue, topic) = (kit.queue::<u32>("stock:42"), kit.topic::<u32>("stock:42"));
+    let queue = kit.queue::<u32>("stock:42");
+    let topic = kit.topic::<u32>("stock:42");
     queue.send(&1).await.unwrap();
     topic.send(&2).await.unwrap();
     for inbox in [queue.inbox(), topic.inbox("audit")] {

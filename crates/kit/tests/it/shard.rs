@@ -7,7 +7,8 @@ use crate::start;
 
 #[tokio::test]
 async fn a_key_stays_on_its_server() {
-    let ((one, first), (two, second)) = (start().await, start().await);
+    let (one, first) = start().await;
+    let (two, second) = start().await;
     let shards = Shards::new(vec![first, second], Rendezvous::new(2));
     let mut guards = Vec::new();
     for user in 0..20 {

@@ -9,7 +9,8 @@ use redis::{Client, TlsCertificates};
 async fn a_kit_speaks_tls() {
     let folder = Folder::new("kit-tls");
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let (certificate, key) = (folder.join("server.crt"), folder.join("server.key"));
+    let certificate = folder.join("server.crt");
+    let key = folder.join("server.key");
     std::fs::write(&certificate, identity.cert.pem()).unwrap();
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
     let port = free_port();

@@ -91,7 +91,8 @@ fn is_in(suite: &Suite, word: &str) -> bool {
 /// Evaluates a `tls-ciphers` list. A plain name appends, `!` removes permanently, `-` removes, `+`
 /// moves to the end; `@STRENGTH` and similar change nothing, since all suites are strong.
 pub(super) fn ciphers(list: &str) -> Chosen<SupportedCipherSuite> {
-    let (mut offered, mut banned): (Vec<usize>, Vec<usize>) = Default::default();
+    let mut offered: Vec<usize> = Vec::new();
+    let mut banned: Vec<usize> = Vec::new();
     let mut left_out = Vec::new();
     let list = if list.is_empty() { "DEFAULT" } else { list };
     for word in list.split([':', ',', ';', ' ']).filter(|word| !word.is_empty()) {
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_in_openssls_words() {
+    fn cipher_lists_follow_the_syntax_of_openssl() {
         assert_eq!(names("").0.len(), 6);
         assert_eq!(names("DEFAULT:!MEDIUM").0.len(), 6);
         assert_eq!(
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn suites_and_versions() {
+    fn cipher_suites_and_versions_are_selected_by_name() {
         let chosen = cipher_suites("TLS_AES_128_GCM_SHA256:TLS_AES_128_CCM_SHA256");
         assert_eq!(chosen.offered, [ring::TLS13_AES_128_GCM_SHA256]);
         assert_eq!(chosen.left_out, ["TLS_AES_128_CCM_SHA256"]);

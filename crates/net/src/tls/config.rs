@@ -14,7 +14,7 @@
 //! Source: the TLS directives of redis.conf 7.0 and valkey.conf 9.1, with their texts in the log.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pkcs8::{EncryptedPrivateKeyInfoRef, SecretDocument};
@@ -58,7 +58,7 @@ pub struct Made<T> {
 }
 
 /// The reason [`Options`] are invalid.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// `tls-cert-file` is not set.
     #[error("No tls-cert-file configured!")]
@@ -74,13 +74,13 @@ pub enum ConfigError {
     NoAuthority,
     /// A certificate cannot be used.
     #[error("Failed to load certificate: {0}: {1}")]
-    Certificate(String, String),
+    Certificate(PathBuf, PemError),
     /// A key cannot be used.
     #[error("Failed to load private key: {0}: {1}")]
-    Key(String, String),
+    Key(PathBuf, PemError),
     /// The CA certificates cannot be used.
     #[error("Failed to configure CA certificate(s) file/directory: {0}: {1}")]
-    Authorities(String, String),
+    Authorities(PathBuf, PemError),
     /// `tls-protocols` names an unknown TLS version.
     #[error(
         "Invalid tls-protocols specified. Use a combination of 'TLSv1', 'TLSv1.1', 'TLSv1.2' and \
@@ -100,7 +100,43 @@ pub enum ConfigError {
     CipherSuites(String),
     /// The TLS options are incompatible with each other.
     #[error("Failed to configure TLS: {0}")]
-    Other(String),
+    Other(LibraryError),
+}
+
+/// An error of rustls, or of a parser for certificates and keys.
+type LibraryError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The reason that a file with certificates or a key cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each error describes it")]
+pub enum PemError {
+    #[error("{}", reason(.0))]
+    Io(std::io::Error),
+    #[error("it is no PEM file: {error}")]
+    Syntax { error: LibraryError },
+    #[error("it holds no certificate")]
+    NoCertificate,
+    #[error("no file there holds a certificate that can be used")]
+    NoCertificateInDirectory,
+    #[error("{0:?}")]
+    InvalidCertificate(CertificateError),
+    #[error("it holds no private key that can be read: {error}")]
+    NoKey { error: LibraryError },
+    #[error("it is not the key of the certificate {certificate}")]
+    WrongKey { certificate: PathBuf },
+    #[error(
+        "keys encrypted in the old form are not read; 'openssl pkcs8 -topk8' turns it into one \
+         that is"
+    )]
+    OldEncryption,
+    #[error("it is encrypted, and no pass phrase is configured")]
+    NoPassPhrase,
+    #[error("it is cut off")]
+    Truncated,
+    #[error("it cannot be decrypted: {error}")]
+    Decryption { error: LibraryError },
+    #[error(transparent)]
+    Refused(Error),
 }
 
 /// The allowed versions and ciphers, as rustls types.
@@ -170,7 +206,8 @@ impl Connector {
         Ok(Self { name: Some(ServerName::try_from(name.to_owned()).map_err(other)?), ..self })
     }
 
-    /// The connector for one host, a name or an IP address. A name of [`Connector::with_name`] stays.
+    /// The connector for one host, given as a name or an IP address. A name set by
+    /// [`Connector::with_name`] takes precedence.
     pub fn for_host(&self, host: &str) -> Result<Self, ConfigError> {
         let is_needed = self.verifies_host && self.name.is_none();
         if is_needed { self.clone().with_name(host) } else { Ok(self.clone()) }
@@ -218,8 +255,8 @@ impl Connector {
     }
 }
 
-fn other(error: impl std::fmt::Display) -> ConfigError {
-    ConfigError::Other(error.to_string())
+fn other(error: impl Into<LibraryError>) -> ConfigError {
+    ConfigError::Other(error.into())
 }
 
 impl Allowed {
@@ -259,30 +296,26 @@ fn certified_key(
     pass: &[u8],
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, ConfigError> {
-    let cert_name = cert_file.display().to_string();
-    let key_name = key_file.display().to_string();
-    let chain = fs::read(cert_file)
-        .map_err(|error| reason(&error))
-        .and_then(|text| certificates(&text))
-        .map_err(|why| ConfigError::Certificate(cert_name.clone(), why))?;
-    let key = fs::read(key_file)
-        .map_err(|error| reason(&error))
-        .and_then(|text| private_key(&text, pass))
-        .map_err(|why| ConfigError::Key(key_name.clone(), why))?;
+    let bad_certificate = |error| ConfigError::Certificate(cert_file.to_owned(), error);
+    let bad_key = |error| ConfigError::Key(key_file.to_owned(), error);
+    let chain = read(cert_file).and_then(|text| certificates(&text)).map_err(bad_certificate)?;
+    let key = read(key_file).and_then(|text| private_key(&text, pass)).map_err(bad_key)?;
     CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
-        Error::InconsistentKeys(_) => {
-            ConfigError::Key(key_name, format!("it is not the key of the certificate {cert_name}"))
-        }
-        Error::InvalidCertificate(why) => ConfigError::Certificate(cert_name, format!("{why:?}")),
-        error => ConfigError::Key(key_name, error.to_string()),
+        Error::InconsistentKeys(_) => bad_key(PemError::WrongKey { certificate: cert_file.into() }),
+        Error::InvalidCertificate(why) => bad_certificate(PemError::InvalidCertificate(why)),
+        error => bad_key(PemError::Refused(error)),
     })
 }
 
+fn read(path: &Path) -> Result<Vec<u8>, PemError> {
+    fs::read(path).map_err(PemError::Io)
+}
+
 /// Parses all certificates in a PEM file. Fails if there are none.
-fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
-    let all = all.map_err(|error| format!("it is no PEM file: {error}"))?;
-    if all.is_empty() { Err("it holds no certificate".into()) } else { Ok(all) }
+    let all = all.map_err(|error| PemError::Syntax { error: error.into() })?;
+    if all.is_empty() { Err(PemError::NoCertificate) } else { Ok(all) }
 }
 
 const ENCRYPTED: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
@@ -290,46 +323,44 @@ const ENCRYPTED_END: &str = "-----END ENCRYPTED PRIVATE KEY-----";
 /// The header of OpenSSL's encrypted keys before PKCS #8.
 const OLD_ENCRYPTED: &str = "Proc-Type: 4,ENCRYPTED";
 
-fn private_key(text: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+fn private_key(text: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     let readable = String::from_utf8_lossy(text);
     if readable.contains(OLD_ENCRYPTED) {
-        return Err("keys encrypted in the old form are not read; \
-                    'openssl pkcs8 -topk8' turns it into one that is"
-            .into());
+        return Err(PemError::OldEncryption);
     }
     let Some(begin) = readable.find(ENCRYPTED) else {
         return PrivateKeyDer::from_pem_slice(text)
-            .map_err(|error| format!("it holds no private key that can be read: {error}"));
+            .map_err(|error| PemError::NoKey { error: error.into() });
     };
     if pass.is_empty() {
-        return Err("it is encrypted, and no pass phrase is configured".into());
+        return Err(PemError::NoPassPhrase);
     }
-    let end = readable[begin..].find(ENCRYPTED_END).ok_or("it is cut off")?;
+    let end = readable[begin..].find(ENCRYPTED_END).ok_or(PemError::Truncated)?;
     let section = &readable[begin..begin + end + ENCRYPTED_END.len()];
-    let (_, sealed) =
-        SecretDocument::from_pem(section).map_err(|error| format!("it is no PEM file: {error}"))?;
+    let (_, sealed) = SecretDocument::from_pem(section)
+        .map_err(|error| PemError::Syntax { error: error.into() })?;
     let open = EncryptedPrivateKeyInfoRef::try_from(sealed.as_bytes())
         .and_then(|info| info.decrypt(pass))
-        .map_err(|error| format!("it cannot be decrypted: {error}"))?;
+        .map_err(|error| PemError::Decryption { error: error.into() })?;
     Ok(PrivatePkcs8KeyDer::from(open.as_bytes().to_vec()).into())
 }
 
 /// Loads the trusted CAs: all from the file, and the readable ones from the directory.
 fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertStore, ConfigError> {
     let mut roots = RootCertStore::empty();
-    let mut add = |path: &Path| -> Result<(), String> {
-        let text = fs::read(path).map_err(|error| reason(&error))?;
+    let mut add = |path: &Path| -> Result<(), PemError> {
+        let text = read(path)?;
         for certificate in certificates(&text)? {
-            roots.add(certificate).map_err(|error| error.to_string())?;
+            roots.add(certificate).map_err(PemError::Refused)?;
         }
         Ok(())
     };
-    let failed = |path: &Path, why| ConfigError::Authorities(path.display().to_string(), why);
+    let failed = |path: &Path, why| ConfigError::Authorities(path.to_owned(), why);
     if let Some(file) = &options.ca_file {
         add(file).map_err(|why| failed(file, why))?;
     }
     if let Some(folder) = &options.ca_dir {
-        for path in files_of(folder).map_err(|error| failed(folder, reason(&error)))? {
+        for path in files_of(folder).map_err(|error| failed(folder, PemError::Io(error)))? {
             if let Err(why) = add(&path) {
                 notices.push(format!("tls-ca-cert-dir: {} is left out: {why}", path.display()));
             }
@@ -338,7 +369,7 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
     match (&options.ca_file, &options.ca_dir) {
         (None, None) => Err(ConfigError::NoAuthority),
         (_, Some(folder)) if roots.is_empty() => {
-            Err(failed(folder, "no file there holds a certificate that can be used".into()))
+            Err(failed(folder, PemError::NoCertificateInDirectory))
         }
         _ => Ok(roots),
     }
@@ -347,7 +378,7 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
 /// Verifies a server certificate.
 #[derive(Debug)]
 struct Verifier {
-    /// `None` accepts any certificate.
+    /// The verifier of certificate chains; `None` accepts any certificate.
     chains: Option<Arc<WebPkiServerVerifier>>,
     verifies_host: bool,
     algorithms: WebPkiSupportedAlgorithms,
@@ -410,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_said() {
+    fn the_error_names_the_missing_or_invalid_option() {
         let authority = Authority::new();
         let folder = Folder::new("config");
         let good = folder.options(&authority, "server");
@@ -445,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_authorities_and_notices() {
+    fn unusable_ca_files_and_ciphers_are_skipped_with_a_notice() {
         let authority = Authority::new();
         let folder = Folder::new("folder");
         let mut options = folder.options(&authority, "server");
@@ -463,7 +494,7 @@ mod tests {
         options.verify = Verify::No;
         options.ca_dir = None;
         assert!(Acceptor::new(&options).is_ok());
-        assert_eq!(Connector::new(&options).map(drop).unwrap_err(), ConfigError::NoAuthority);
+        assert!(matches!(Connector::new(&options), Err(ConfigError::NoAuthority)));
     }
 
     /// An encrypted test key, generated by `openssl genpkey -algorithm EC -pkeyopt
@@ -471,8 +502,9 @@ mod tests {
     const SEALED: &str = include_str!("testdata/encrypted.key");
 
     #[test]
-    fn encrypted_keys() {
-        let why = |text: &[u8], pass: &[u8]| private_key(text, pass).map(drop).unwrap_err();
+    fn an_encrypted_key_needs_pkcs8_and_its_pass_phrase() {
+        let why =
+            |text: &[u8], pass: &[u8]| private_key(text, pass).map(drop).unwrap_err().to_string();
         assert!(private_key(SEALED.as_bytes(), b"secret").is_ok());
         assert!(why(SEALED.as_bytes(), b"").contains("no pass phrase"));
         assert!(why(SEALED.as_bytes(), b"wrong").contains("cannot be decrypted"));

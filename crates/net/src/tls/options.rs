@@ -7,62 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Whether clients must present a certificate (`tls-auth-clients`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Verify {
-    /// No client certificate is requested.
-    No,
-    /// A client certificate is optional, but must be valid if sent.
-    Optional,
-    /// A valid client certificate is required.
-    #[default]
-    Yes,
-}
-
-/// Size and lifetime of the session cache.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SessionLimits {
-    /// Maximum number of cached sessions, at least 1.
-    pub entries: usize,
-    /// Session lifetime in seconds.
-    pub seconds: u64,
-}
-
-/// The TLS options. Each field names its directive.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Options {
-    /// Path of the server's certificate, followed by any intermediates (`tls-cert-file`).
-    pub cert_file: Option<PathBuf>,
-    /// Path of the server's private key (`tls-key-file`).
-    pub key_file: Option<PathBuf>,
-    /// Passphrase of the server's private key (`tls-key-file-pass`); empty for none.
-    pub key_pass: Vec<u8>,
-    /// Path of the certificate that replaces `cert_file` for outbound connections
-    /// (`tls-client-cert-file`).
-    pub client_cert_file: Option<PathBuf>,
-    /// Path of the private key for outbound connections (`tls-client-key-file`).
-    pub client_key_file: Option<PathBuf>,
-    /// Passphrase of the private key for outbound connections (`tls-client-key-file-pass`).
-    pub client_key_pass: Vec<u8>,
-    /// File of trusted CA certificates (`tls-ca-cert-file`).
-    pub ca_file: Option<PathBuf>,
-    /// Directory of trusted CA certificates (`tls-ca-cert-dir`).
-    pub ca_dir: Option<PathBuf>,
-    /// Whether clients must present a certificate (`tls-auth-clients`).
-    pub verify: Verify,
-    /// Whether a server's certificate must name the host that was dialled (`tls-verify-host`).
-    pub verifies_host: bool,
-    /// Allowed TLS versions (`tls-protocols`); empty for the default.
-    pub protocols: String,
-    /// Allowed TLS 1.2 ciphers (`tls-ciphers`); empty for the default.
-    pub ciphers: String,
-    /// Allowed TLS 1.3 cipher suites (`tls-ciphersuites`); empty for the default.
-    pub cipher_suites: String,
-    /// Whether the server's cipher order takes precedence (`tls-prefer-server-ciphers`).
-    pub prefer_server_ciphers: bool,
-    /// The session cache limits; `None` if `tls-session-caching` is off.
-    pub sessions: Option<SessionLimits>,
-}
+pub use ochre_base::tls::{Options, SessionLimits, Verify};
 
 /// A file's modification time and size; `None` if its metadata is unreadable.
 type FileStamp = Option<(SystemTime, u64)>;
@@ -71,18 +16,18 @@ type FileStamp = Option<(SystemTime, u64)>;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stamp(Vec<(PathBuf, FileStamp)>);
 
-impl Options {
+impl Stamp {
     /// Reads the metadata of all configured files, including those in the CA directory.
-    pub fn stamp(&self) -> Stamp {
+    pub fn of(options: &Options) -> Self {
         let files = [
-            &self.cert_file,
-            &self.key_file,
-            &self.client_cert_file,
-            &self.client_key_file,
-            &self.ca_file,
+            &options.cert_file,
+            &options.key_file,
+            &options.client_cert_file,
+            &options.client_key_file,
+            &options.ca_file,
         ];
         let mut paths: Vec<PathBuf> = files.into_iter().flatten().cloned().collect();
-        if let Some(folder) = &self.ca_dir {
+        if let Some(folder) = &options.ca_dir {
             paths.extend(files_of(folder).unwrap_or_default());
         }
         Stamp(paths.into_iter().map(|path| (path.clone(), look(&path))).collect())
@@ -123,13 +68,13 @@ mod tests {
             ca_dir: Some(folder.clone()),
             ..Options::default()
         };
-        let first = options.stamp();
-        assert_eq!(first, options.stamp());
+        let first = Stamp::of(&options);
+        assert_eq!(first, Stamp::of(&options));
         fs::write(&cert, b"longer").unwrap();
-        let second = options.stamp();
+        let second = Stamp::of(&options);
         assert_ne!(first, second);
         fs::write(folder.join("another"), b"").unwrap();
-        assert_ne!(second, options.stamp());
+        assert_ne!(second, Stamp::of(&options));
         fs::remove_dir_all(folder).unwrap();
     }
 }

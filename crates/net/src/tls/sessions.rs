@@ -67,6 +67,7 @@ impl Memory {
         }
         self.bytes += bytes;
         self.order.push_back((now + Duration::from_secs(limits.seconds), key.clone()));
+        debug_assert!(self.bytes <= BYTES_MAX && self.order.len() <= limits.entries.max(1));
         self.by_key.insert(key, value);
         true
     }
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_bounded_by_number_time_and_bytes() {
+    fn the_session_cache_is_bounded_by_entries_age_and_bytes() {
         let limits = SessionLimits { entries: 3, seconds: 10 };
         let start = now();
         let mut memory = Memory::default();

@@ -191,7 +191,8 @@ impl TlsStream {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // The plaintext before a reset is still delivered.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-                    (self.drained, self.closed) = (true, true);
+                    self.drained = true;
+                    self.closed = true;
                     return Ok(0);
                 }
                 Err(error) => return Err(error),

@@ -49,7 +49,7 @@ mod tests {
     use crate::tls::testing::{Authority, URN};
 
     #[test]
-    fn names_of_a_real_certificate() {
+    fn the_names_of_a_real_certificate_are_read() {
         let der = Authority::new().issue("alice").0.der().to_vec();
         assert_eq!(common_name(&der), Some(b"alice".to_vec()));
         assert_eq!(uris(&der), [format!("{URN}alice").into_bytes()]);

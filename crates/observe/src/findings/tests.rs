@@ -17,22 +17,27 @@ impl Server {
     fn findings(mut self) -> Vec<Finding> {
         // The first field of a name counts, so these are defaults.
         fields!(self.report,
-            "role": "master", "used_memory": 1 << 30, "process_memory_max": 8u64 << 30,
-            "maxclients": 10_000, "connected_clients": 400, "maxmemory_policy": "noeviction",
+            ROLE: "master", USED_MEMORY: 1 << 30, PROCESS_MEMORY_MAX: 8u64 << 30,
+            MAXCLIENTS: 10_000, CONNECTED_CLIENTS: 400, MAXMEMORY_POLICY: "noeviction",
         );
-        self.report.add("db0", parts!("keys": 90_000));
-        (0..2).for_each(|at| self.report.add(format!("io_thread_{at}"), parts!("clients": 200)));
+        self.report.add_row(Table::DB, 0, parts!(KEYS: 90_000));
+        for at in 0..2 {
+            self.report.add_row(Table::IO_THREAD, at, parts!(CLIENTS: 200));
+        }
         let mut recorder = Recorder::default();
         for end_s in 1..=NOW {
             let mut sample =
                 Sample { end_s, length_ms: 1000, memory: 1 << 30, ..Sample::default() };
             sample.counts[..4].copy_from_slice(&[1000.0, 200.0, 760.0, 40.0]);
-            (sample.buckets[2], sample.buckets[5], sample.slowest_us) = (980.0, 20.0, 3000);
+            sample.buckets[2] = 980.0;
+            sample.buckets[5] = 20.0;
+            sample.slowest_us = 3000;
             sample.busy_ms[..2].fill(400);
             (self.history)(&mut sample);
             recorder.add(&sample);
         }
-        let (report, deletions) = (&self.report, &self.deletions[..]);
+        let report = &self.report;
+        let deletions = &self.deletions[..];
         find(&Evidence { report, recorder: &recorder, deletions, unix_s: NOW, steady_s: NOW })
     }
 }
@@ -44,7 +49,7 @@ fn titles(change: impl FnOnce(&mut Server)) -> String {
 }
 
 macro_rules! with_fields {
-    ($($name:literal: $value:expr),+) => { titles(|it| fields!(it.report, $($name: $value),+)) };
+    ($($name:ident: $value:expr),+) => { titles(|it| fields!(it.report, $($name: $value),+)) };
 }
 
 fn with_history(history: fn(&mut Sample)) -> String {
@@ -54,14 +59,15 @@ fn with_history(history: fn(&mut Sample)) -> String {
 #[test]
 fn a_healthy_server_has_no_finding() {
     assert_eq!(titles(|_| ()), "");
-    let (report, recorder) = (&Report::default(), &Recorder::default());
+    let report = &Report::default();
+    let recorder = &Recorder::default();
     assert!(
         find(&Evidence { report, recorder, deletions: &[], unix_s: 1, steady_s: 1 }).is_empty()
     );
 }
 
 #[test]
-fn deletions() {
+fn a_flush_or_a_large_deletion_is_reported_until_it_is_restored() {
     let of = |verb, keys, job| {
         let hold = Some(Hold { folder: "x".into(), snapshot_s: None, is_exact: true });
         let deletion =
@@ -75,49 +81,52 @@ fn deletions() {
 }
 
 #[test]
-fn files() {
-    assert_eq!(with_fields!("aof_last_write_status": "err"), "The AOF cannot be written");
+fn failed_writes_late_backups_and_expiring_certificates_are_reported() {
+    assert_eq!(with_fields!(AOF_LAST_WRITE_STATUS: "err"), "The AOF cannot be written");
     assert_eq!(
-        with_fields!("backup_enabled": 1, "backup_last_status": "err"),
+        with_fields!(BACKUP_ENABLED: 1, BACKUP_LAST_STATUS: "err"),
         "The last backup failed"
     );
     assert_eq!(
-        with_fields!("backup_enabled": 1, "backup_next_time": NOW - 5400),
+        with_fields!(BACKUP_ENABLED: 1, BACKUP_NEXT_TIME: NOW - 5400),
         "The backup is 1.5 h late"
     );
-    assert_eq!(with_fields!("backup_enabled": 1, "backup_next_time": NOW - 60), "");
+    assert_eq!(with_fields!(BACKUP_ENABLED: 1, BACKUP_NEXT_TIME: NOW - 60), "");
     assert_eq!(
-        with_fields!("certificate_expiry_time": NOW + 86_400),
+        with_fields!(CERTIFICATE_EXPIRY_TIME: NOW + 86_400),
         "The TLS certificate expires in 1 d"
     );
-    assert_eq!(with_fields!("certificate_expiry_time": NOW + 31 * 86_400), "");
+    assert_eq!(with_fields!(CERTIFICATE_EXPIRY_TIME: NOW + 31 * 86_400), "");
 }
 
 #[test]
-fn peers() {
-    assert_eq!(with_fields!("cluster_state": "fail"), "The cluster is down");
-    let voters = |voters: i64| with_fields!("cluster_state": "ok", "cluster_size": 3, "connected_slaves": 1, "cluster_other_voters": voters);
+fn faults_of_the_cluster_and_of_replication_are_reported() {
+    assert_eq!(with_fields!(CLUSTER_STATE: "fail"), "The cluster is down");
+    let voters = |voters: i64| with_fields!(CLUSTER_STATE: "ok", CLUSTER_SIZE: 3, CONNECTED_SLAVES: 1, CLUSTER_OTHER_VOTERS: voters);
     assert_eq!([voters(1), voters(2)], ["No majority can vote for a replica of this node", ""]);
-    let down = |seconds: i64| with_fields!("master_link_down_since_seconds": seconds);
+    let down = |seconds: i64| with_fields!(MASTER_LINK_DOWN_SINCE_SECONDS: seconds);
     assert_eq!([down(10), down(2)], ["The link to the primary is down", ""]);
-    let replica = |state: &str, lag: i64| with_fields!("slave0": parts!("ip": "h", "port": 1, "state": state, "lag": lag));
+    let replica = |state: &str, lag: i64| {
+        let row = parts!(IP: "h", PORT: 1, STATE: state, LAG: lag);
+        titles(|server| server.report.add_row(Table::SLAVE, 0, row))
+    };
     assert_eq!(replica("online", 10), "Replica h:1 is behind");
     assert_eq!([replica("online", 1), replica("wait_bgsave", 50)], ["", ""]);
-    assert_eq!(with_fields!("sync_full": 1), "No replica is connected");
-    assert_eq!(with_fields!("sync_full": 1, "connected_slaves": 1), "");
+    assert_eq!(with_fields!(SYNC_FULL: 1), "No replica is connected");
+    assert_eq!(with_fields!(SYNC_FULL: 1, CONNECTED_SLAVES: 1), "");
 }
 
 #[test]
-fn clients() {
-    assert_eq!(with_fields!("connected_clients": 9000), "maxclients is almost reached");
-    let buffer = |bytes: i64| with_fields!("fullest_output_addr": "h:1", "fullest_output_bytes": bytes, "fullest_output_limit": 100);
+fn too_many_clients_and_slow_readers_are_reported() {
+    assert_eq!(with_fields!(CONNECTED_CLIENTS: 9000), "maxclients is almost reached");
+    let buffer = |bytes: i64| with_fields!(FULLEST_OUTPUT_ADDR: "h:1", FULLEST_OUTPUT_BYTES: bytes, FULLEST_OUTPUT_LIMIT: 100);
     assert_eq!([buffer(50), buffer(49)], ["Client h:1 reads too slowly", ""]);
 }
 
 #[test]
-fn memory() {
-    assert_eq!(with_fields!("maxmemory": 1 << 30), "Memory is almost full");
-    assert_eq!(with_fields!("maxmemory": 1 << 30, "maxmemory_policy": "allkeys-lru"), "");
+fn full_or_growing_memory_and_new_evictions_are_reported() {
+    assert_eq!(with_fields!(MAXMEMORY: 1 << 30), "Memory is almost full");
+    assert_eq!(with_fields!(MAXMEMORY: 1 << 30, MAXMEMORY_POLICY: "allkeys-lru"), "");
     let steady = with_history(|it| it.memory -= (NOW - it.end_s) as u64 * 100_000);
     assert_eq!(steady, "Memory reaches its limit in about 21 h");
     assert_eq!(with_history(|it| it.memory >>= 5 * u32::from(it.end_s < NOW - 600)), "");
@@ -128,10 +137,11 @@ fn memory() {
 }
 
 #[test]
-fn speed() {
+fn latency_spikes_cache_misses_and_uneven_loops_are_reported() {
     fn spike(it: &mut Sample, bucket: usize) {
         if (6000..6120).contains(&it.end_s) {
-            (it.buckets[bucket], it.slowest_us) = (100.0, 1 << bucket);
+            it.buckets[bucket] = 100.0;
+            it.slowest_us = 1 << bucket;
         }
     }
     assert_eq!(with_history(|it| spike(it, 15)), "p99 latency rose to 31 ms");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::network::EndpointId;
 use super::{Settings, ThreadId};
 
-/// Something that happens at a certain time.
+/// An event that is scheduled for a simulated time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
     /// A thread gets its turn.
@@ -53,7 +53,7 @@ impl Agenda {
         Duration::from_nanos(self.random(limit.as_nanos() as u64))
     }
 
-    /// Plans a task, and returns its time.
+    /// Schedules a task, and returns the time at which it is due.
     pub(super) fn plan(&mut self, delay: Duration, task: Task) -> Duration {
         let time = self.now.saturating_add(delay);
         self.tasks.insert((time, task));
@@ -76,10 +76,12 @@ impl Agenda {
         Some(task)
     }
 
-    /// Adds bytes to the fingerprint.
+    /// Adds bytes to the hash that identifies this simulation run.
     pub(super) fn record(&mut self, bytes: &[u8]) {
         if self.is_traced {
-            bytes.split(|byte| *byte == b'\n').for_each(|it| eprintln!("  {}", it.escape_ascii()));
+            for it in bytes.split(|byte| *byte == b'\n') {
+                eprintln!("  {}", it.escape_ascii());
+            }
         }
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

@@ -38,14 +38,14 @@ pub use self::processes::{Exit, FIRST_PID, PROCESSES_MAX, ProcessId};
 use self::scheduler::Threads;
 pub(crate) use self::scheduler::{Queue, ThreadId};
 
-/// The character of the simulated machines.
+/// The seed, timing and faults of a simulation.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Decides all delays and random bytes.
+    /// The seed of all delays and random bytes.
     pub seed: u64,
-    /// A thread loses its processor at one in so many preemption points.
+    /// Average number of preemption points between two preemptions of a thread.
     pub preempts_every: u64,
-    /// The longest time for which it loses it. Most times are far shorter.
+    /// The longest time for which a thread is preempted. Most times are far shorter.
     pub longest_stall: Duration,
     /// The longest time by which a timed `park` ends late.
     pub timer_slack: Duration,
@@ -55,11 +55,11 @@ pub struct Settings {
     pub socket_buffer: usize,
     /// The fault that [`is_planted`] switches on.
     pub planted: Option<&'static str>,
-    /// All that goes into the fingerprint is also written to the standard error.
+    /// Whether everything hashed into the run's fingerprint is also written to standard error.
     pub is_traced: bool,
 }
 
-/// Quick and quiet machines.
+/// Short delays, rare preemption and no planted fault.
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -79,7 +79,8 @@ static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
 
 static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
 
-/// The simulation of this real process. In a debug build this is far cheaper than a thread's variable.
+/// The simulation running in this real process, if any. In a debug build, this is far cheaper than
+/// reading a thread-local.
 #[inline(always)]
 fn begun() -> Option<Simulation> {
     if IN_THIS_BUILD.is_some() && HAS_BEGUN.load(Ordering::Relaxed) { IN_THIS_BUILD } else { None }
@@ -161,12 +162,13 @@ impl Simulation {
         self.kernel().agenda.now
     }
 
-    /// A hash of all turns, packets and output so far. Two runs of one seed have the same.
+    /// A hash of all thread switches, packets and output so far. Runs with the same seed have the
+    /// same hash.
     pub fn fingerprint(self) -> u64 {
         self.kernel().agenda.fingerprint
     }
 
-    /// Reads the time, which takes a moment. So work with a time budget comes to an end.
+    /// Reads the clock and advances it slightly, so that work with a time budget comes to an end.
     pub(crate) fn read_counter(self) -> Duration {
         let mut kernel = self.kernel();
         kernel.agenda.now += Duration::from_nanos(200);
@@ -192,13 +194,13 @@ pub fn is_on() -> bool {
     Simulation::current().is_some()
 }
 
-/// Whether the simulation asks for the named fault, to see whether its checks find it.
+/// Whether the named fault is deliberately injected, to test that the simulation's checks find it.
 #[inline]
 pub fn is_planted(fault: &str) -> bool {
     planted() == Some(fault)
 }
 
-/// The fault that the simulation asks for, if any.
+/// The fault that the simulation deliberately injects, if any.
 #[inline]
 pub fn planted() -> Option<&'static str> {
     Simulation::current()?.kernel().settings.planted

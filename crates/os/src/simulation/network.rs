@@ -50,7 +50,7 @@ pub(crate) struct Endpoint {
     pub(super) received: VecDeque<u8>,
     pub(super) has_received_end: bool,
     pub(super) has_sent_end: bool,
-    /// Bytes that it may send before the peer must read some.
+    /// Bytes that the endpoint may send before the peer must read some.
     pub(super) window: usize,
     /// Packets on their way, with their earliest times of arrival.
     sent: VecDeque<(Duration, Packet)>,
@@ -92,7 +92,7 @@ pub(crate) struct Network {
     pub(crate) endpoints: Vec<Endpoint>,
     pollers: Vec<Poller>,
     pub(super) listeners: BTreeMap<SocketAddr, EndpointId>,
-    /// The number of reasons for which packets from one host to another do not arrive.
+    /// Number of active blocks on packets, by source and destination host.
     blocked: BTreeMap<(IpAddr, IpAddr), usize>,
     pub(super) without_power: BTreeSet<IpAddr>,
 }
@@ -173,7 +173,7 @@ impl Kernel {
         self.wake(Queue::Poller(poller));
     }
 
-    /// Tells all who wait for an endpoint that it has changed.
+    /// Wakes the threads and the poller that wait for an endpoint.
     pub(super) fn announce(&mut self, id: EndpointId) {
         self.wake(Queue::Endpoint(id));
         let Some((poller, _)) = self.network.endpoints[id].watcher else { return };
@@ -191,6 +191,7 @@ impl Kernel {
         let delay = latency / 2 + self.agenda.random_time(spread);
         let sent = &mut self.network.endpoints[from].sent;
         sent.push_back((self.agenda.now + delay, packet));
+        // Only the oldest packet is on the agenda, which keeps the packets in order.
         if sent.len() == 1 {
             self.agenda.plan(delay, Task::Deliver(from));
         }
@@ -255,7 +256,7 @@ impl Kernel {
 }
 
 impl Simulation {
-    /// Keeps packets of one host from another, until as many calls of [`Simulation::unblock`].
+    /// Blocks packets from one host to another. Each call needs one [`Simulation::unblock`].
     pub fn block(self, from: IpAddr, to: IpAddr) {
         *self.kernel().network.blocked.entry((from, to)).or_default() += 1;
     }

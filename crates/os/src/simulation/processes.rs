@@ -13,7 +13,7 @@ use crate::process::SIGKILL;
 /// The number of a simulated process.
 pub type ProcessId = usize;
 
-/// The process ID that process 0 sees. Linux has none so high, so a real `kill` hits nobody.
+/// The process ID that process 0 sees. Linux has none so high, so a real `kill` hits no process.
 pub const FIRST_PID: u32 = 5_000_000;
 
 /// The number of processes that one simulation can start.
@@ -22,7 +22,7 @@ pub const PROCESSES_MAX: usize = 1024;
 /// The date at which a simulation begins, in milliseconds since 1970: 2030-01-01.
 const BEGINNING_MS: u64 = 1_893_456_000_000;
 
-/// The way in which a process has ended.
+/// The exit status of a simulated process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     /// The process has exited with this code.
@@ -44,9 +44,9 @@ enum State {
 pub(crate) struct Process {
     pub(super) host: IpAddr,
     state: State,
-    /// The signals that do not end it.
+    /// The signals that the process catches. Any other one ends it.
     pub(crate) caught: Vec<i32>,
-    /// Caught signals that it has not taken yet.
+    /// Caught signals that the process has not taken yet.
     pub(crate) signals: VecDeque<i32>,
     /// The process's copies of [`crate::process::Local`], by the variable's address.
     pub(crate) variables: BTreeMap<usize, &'static (dyn Any + Send + Sync)>,
@@ -77,7 +77,7 @@ impl Processes {
         Self { all, clock_errors: BTreeMap::new(), reader: &|_, text| print!("{text}") }
     }
 
-    /// Whether a thread that is due may run. A stopped process keeps it for later.
+    /// Whether a thread that is due may run. If its process is stopped, the thread is deferred.
     pub(super) fn admit(&mut self, process: ProcessId, thread: ThreadId) -> bool {
         match &mut self.all[process].state {
             State::Running => return true,
@@ -111,7 +111,7 @@ impl Kernel {
 }
 
 impl Simulation {
-    /// Starts a process on a host, which has power from then on. `main` returns the exit code.
+    /// Starts a process on a host, and powers the host on. `main` returns the exit code.
     pub fn start_process(
         self,
         host: IpAddr,
@@ -152,18 +152,21 @@ impl Simulation {
         }
     }
 
-    /// Lets a stopped process go on.
+    /// Resumes a stopped process.
     pub fn continue_process(self, id: ProcessId) {
         let mut kernel = self.kernel();
         let state = &mut kernel.processes.all[id].state;
         if let State::Stopped(held) = state {
             let held = std::mem::take(held);
             *state = State::Running;
-            held.into_iter().for_each(|thread| kernel.make_ready(thread));
+            for thread in held {
+                kernel.make_ready(thread);
+            }
         }
     }
 
-    /// Ends another process and its host. The peers of its connections are not told.
+    /// Simulates a power failure of another process's host. The remote ends of its connections are
+    /// not notified.
     pub fn cut_power(self, id: ProcessId) {
         let mut kernel = self.kernel();
         kernel.end_process(id, Exit::Signal(SIGKILL));
@@ -171,7 +174,7 @@ impl Simulation {
         kernel.network.cut_power(host);
     }
 
-    /// The way in which a process has ended, if it has.
+    /// The exit status of a process, if it has ended.
     pub fn exit_of(self, id: ProcessId) -> Option<Exit> {
         match self.kernel().processes.all[id].state {
             State::Ended(exit) => Some(exit),
@@ -198,7 +201,7 @@ impl Simulation {
         super::uncharged(|| reader(process, text));
     }
 
-    /// Ends the calling process. The end of process 0 is that of the real process.
+    /// Ends the calling process. If that is process 0, the real process exits.
     pub(crate) fn exit(self, exit: Exit) -> ! {
         let mut kernel = self.kernel();
         match (kernel.process_id(), exit) {

@@ -32,7 +32,7 @@ thread_local! {
     static TEARDOWN: Cell<Option<Teardown>> = const { Cell::new(None) };
 }
 
-/// Something that threads wait for.
+/// A wait queue, identified by the object that its threads wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Queue {
     /// A lock or a condition variable, by its address.
@@ -116,7 +116,7 @@ impl Kernel {
         }
     }
 
-    /// Works through the agenda until a thread can run. Returns `None` if none ever can.
+    /// Processes scheduled events until a thread can run. Returns `None` if none ever can.
     fn next_thread(&mut self) -> Option<ThreadId> {
         loop {
             match self.agenda.advance()? {
@@ -185,7 +185,7 @@ impl FirstTurn {
     }
 }
 
-/// Charges the drop of the thread's variables to its process.
+/// Attributes the memory freed by thread-local destructors to the thread's simulated process.
 struct Teardown(Option<ProcessId>);
 
 impl Drop for Teardown {
@@ -194,7 +194,7 @@ impl Drop for Teardown {
     }
 }
 
-/// A thread that has had its first turn.
+/// A simulated thread that has started to run.
 struct Life {
     simulation: Simulation,
     id: ThreadId,
@@ -302,7 +302,8 @@ impl Simulation {
         drop(guard);
         let timeout = timeout.map(|timeout| timeout.saturating_add(slack));
         self.wait_until(Queue::Unpark(me), timeout, || {
-            std::mem::take(&mut self.kernel().threads.all[me].is_unparked).then_some(())
+            let is_unparked = std::mem::take(&mut self.kernel().threads.all[me].is_unparked);
+            if is_unparked { Some(()) } else { None }
         });
     }
 

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use super::network::{EndpointId, Network, Packet};
 use super::{Endpoint, Kernel, ProcessId, Queue, Simulation};
 
-/// The first port of outgoing connections, and also their number.
+/// The first ephemeral port, and also the number of ephemeral ports.
 const EPHEMERAL_PORTS: usize = 32_768;
 
 impl Network {
@@ -78,10 +78,12 @@ impl Kernel {
         if endpoint.peer.is_some() && endpoint.error.is_none() {
             self.transmit(id, if unread.is_empty() { Packet::End } else { Packet::Reset });
         }
-        backlog.into_iter().for_each(|waiting| self.close(waiting));
+        for waiting in backlog {
+            self.close(waiting);
+        }
     }
 
-    /// Returns `None` if the call would block.
+    /// Reads from a simulated socket. Returns `None` if the call would block.
     fn try_receive(&mut self, id: EndpointId, into: &mut [u8]) -> Option<io::Result<usize>> {
         let endpoint = &mut self.network.endpoints[id];
         if endpoint.received.is_empty() {
@@ -102,7 +104,7 @@ impl Kernel {
         Some(copied.map(|()| count))
     }
 
-    /// Returns `None` if the call would block.
+    /// Writes to a simulated socket. Returns `None` if the call would block.
     fn try_send(&mut self, id: EndpointId, parts: &[IoSlice<'_>]) -> Option<io::Result<usize>> {
         let endpoint = &mut self.network.endpoints[id];
         if endpoint.error.is_some() || endpoint.has_sent_end {

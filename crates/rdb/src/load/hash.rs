@@ -52,6 +52,7 @@ pub(super) fn load<R: Read>(
         kind::VALKEY_HASH_EXPIRY if family == Family::Valkey => {
             strings(input, limits, Expiries::Behind)
         }
+        // In a file of Redis, the same type byte is `HASH_EXPIRY_PRE_RELEASE`.
         kind::VALKEY_HASH_EXPIRY => strings(input, limits, Expiries::Absolute),
         _ => strings(input, limits, Expiries::None),
     }
@@ -73,7 +74,8 @@ fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -
     let count = input.count(2)?;
     let stride = if expiries == Expiries::None { PAIR } else { TRIPLE };
     let mut hash = Builder::new(limits, count, stride, count.min(FIELDS_MAX) * FIELD_BYTES);
-    let (mut name, mut value) = (Vec::new(), Vec::new());
+    let mut name = Vec::new();
+    let mut value = Vec::new();
     for _ in 0..count {
         let mut expiry = match expiries {
             Expiries::None | Expiries::Behind => 0,
@@ -148,7 +150,8 @@ impl<'a> Builder<'a> {
         let packed_max = limits.hash_max_listpack_entries.max(LONG_ELEMENTS_MAX);
         let large = (expected > packed_max).then(|| Hash::Table(Box::default()));
         let packed = Vec::with_capacity(if large.is_some() { 0 } else { bytes });
-        let (hashes, named) = (Vec::with_capacity(expected.min(FIELDS_MAX)), Named::Small);
+        let hashes = Vec::with_capacity(expected.min(FIELDS_MAX));
+        let named = Named::Small;
         Self { limits, stride, packed, named, hashes, expiring: 0, large }
     }
 
@@ -173,7 +176,8 @@ impl<'a> Builder<'a> {
         {
             self.grow()?;
         }
-        let (mut name_room, mut value_room) = ([0; 20], [0; 20]);
+        let mut name_room = [0; 20];
+        let mut value_room = [0; 20];
         let text = name.text(&mut name_room);
         if let Some(hash) = &mut self.large {
             if !hash.set(self.limits, text, value.text(&mut value_room), 0) {

@@ -92,6 +92,7 @@ impl<R: Read> Input<R> {
 
     /// Adds newly consumed bytes to the checksum.
     fn note(&mut self) {
+        debug_assert!(self.summed <= self.at && self.at <= self.buf.len());
         if let Some(crc) = &mut self.crc {
             crc.add(&self.buf[self.summed..self.at]);
         }
@@ -133,7 +134,8 @@ impl<R: Read> Input<R> {
         self.note();
         self.note_kept();
         self.before += self.at as u64;
-        (self.at, self.summed) = (0, 0);
+        self.at = 0;
+        self.summed = 0;
         if let Some(kept) = &mut self.kept {
             kept.from = 0;
         }
@@ -292,7 +294,8 @@ impl<R: Read> Input<R> {
     }
 
     fn compressed(&mut self) -> Result<Vec<u8>> {
-        let (size, len) = (self.len()?, self.len()?);
+        let size = self.len()?;
+        let len = self.len()?;
         if len > STRING_MAX {
             return Err(LoadError::TooLong(len));
         }
@@ -311,7 +314,8 @@ impl<R: Read> Input<R> {
             Head::Int(_) => return Ok(()),
             Head::Plain(len) => len,
             Head::Compressed => {
-                let (size, len) = (self.len()?, self.len()?);
+                let size = self.len()?;
+                let len = self.len()?;
                 if len > STRING_MAX {
                     return Err(LoadError::TooLong(len));
                 }

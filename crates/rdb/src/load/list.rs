@@ -11,7 +11,8 @@ use crate::format::{container, kind};
 
 /// Loads a list in any RDB encoding.
 pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> Result<List> {
-    let (mut list, page) = (List::new(), limits.list_page());
+    let mut list = List::new();
+    let page = limits.list_page();
     let mut text = Vec::new();
     if kind == kind::LIST_ZIPLIST {
         input.string_into(&mut text)?;

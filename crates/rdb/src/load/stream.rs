@@ -81,7 +81,9 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
         },
     };
     let mut group = Group::new(last_id, entries_read);
+    // The flag says that a list of pending IDs below has named the entry.
     let mut pending: BTreeMap<StreamId, (Pending, bool)> = BTreeMap::new();
+    // An entry takes at least 25 bytes: 16 of its ID, 8 of its time and 1 of its count.
     for _ in 0..input.count(25)? {
         let id = id_of(input.array()?);
         let delivered_ms = i64::from_le_bytes(input.array()?);
@@ -91,6 +93,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
             return Err(LoadError::Corrupt("stream: an entry is pending twice"));
         }
     }
+    // A consumer takes at least 10 bytes: 1 of its name, 8 of its time and 1 of its count.
     for _ in 0..input.count(10)? {
         consumer(input, kind, &mut group, &mut pending)?;
     }
@@ -118,6 +121,7 @@ fn consumer<R: Read>(
         kind::STREAM_3.. => i64::from_le_bytes(input.array()?),
         _ => seen_ms,
     };
+    // This placeholder is saved for pending entries that have no owner.
     let owner: Option<ConsumerId> = if name == NOBODY && seen_ms == 0 {
         None
     } else {

@@ -35,7 +35,7 @@ pub(super) struct Walk<'a> {
     /// Offset of the previous entry; `None` for the first.
     before: Option<usize>,
     last_at: usize,
-    said: u16,
+    stated_count: u16,
     seen: usize,
     over: bool,
 }
@@ -46,17 +46,18 @@ impl<'a> Walk<'a> {
         let head = bytes.first_chunk::<HEAD>().ok_or(BROKEN)?;
         let total = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
         let last_at = u32::from_le_bytes([head[4], head[5], head[6], head[7]]) as usize;
-        let said = u16::from_le_bytes([head[8], head[9]]);
+        let stated_count = u16::from_le_bytes([head[8], head[9]]);
         if total as usize != bytes.len() || bytes.len() <= HEAD || bytes.last() != Some(&END) {
             return Err(BROKEN);
         }
-        Ok(Self { bytes, at: HEAD, before: None, last_at, said, seen: 0, over: false })
+        Ok(Self { bytes, at: HEAD, before: None, last_at, stated_count, seen: 0, over: false })
     }
 
     fn step(&mut self) -> Result<Option<Entry<'a>>> {
         let entries = &self.bytes[..self.bytes.len() - 1];
         if self.at == entries.len() {
-            let counted = self.said == UNCOUNTED || usize::from(self.said) == self.seen;
+            let counted =
+                self.stated_count == UNCOUNTED || usize::from(self.stated_count) == self.seen;
             let ends = self.before.unwrap_or(HEAD) == self.last_at;
             return if counted && ends { Ok(None) } else { Err(BROKEN) };
         }
@@ -177,7 +178,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn walks_all_forms_and_refuses_broken_ones() {
+    fn all_ziplist_encodings_are_read_and_truncated_ones_refused() {
         let long = vec![b'x'; 20_000];
         let texts: Vec<&[u8]> = vec![
             b"",

@@ -16,11 +16,11 @@ const BROKEN: LoadError = LoadError::Corrupt("zipmap");
 
 /// Calls `each` with every field and its value.
 pub(super) fn walk(bytes: &[u8], mut each: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {
-    let (&said, mut rest) = bytes.split_first().ok_or(BROKEN)?;
+    let (&stated_count, mut rest) = bytes.split_first().ok_or(BROKEN)?;
     let mut seen = 0_usize;
     loop {
         if rest == [END] {
-            let counted = said >= LONG || usize::from(said) == seen;
+            let counted = stated_count >= LONG || usize::from(stated_count) == seen;
             return if counted { Ok(()) } else { Err(BROKEN) };
         }
         let name = take_string(&mut rest, false).ok_or(BROKEN)?;
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn walks_and_refuses() {
+    fn valid_zipmaps_are_read_and_damaged_ones_refused() {
         let good = b"\x02\x03foo\x03\x01barx\x01a\xFE\x02\0\0\0\0zz\xFF";
         let mut found = Vec::new();
         walk(good, |name, value| {

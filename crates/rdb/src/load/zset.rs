@@ -38,7 +38,8 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> 
 fn packed(bytes: &[u8], is_ziplist: bool, limits: &Limits) -> Result<Zset> {
     let mut zset = Zset::new();
     let mut elements = elements(bytes, is_ziplist)?;
-    let (mut room, mut score_room) = ([0; 20], [0; 20]);
+    let mut room = [0; 20];
+    let mut score_room = [0; 20];
     while let Some(member) = elements.next() {
         let member = member?;
         let score = match elements.next().ok_or(LoadError::Corrupt("pairs"))?? {
@@ -54,16 +55,16 @@ fn add(zset: &mut Zset, member: &[u8], score: f64, limits: &Limits) -> Result<()
     if score.is_nan() {
         return Err(BAD_SCORE);
     }
-    let mut there = false;
+    let mut is_duplicate = false;
     let change = zset.put_with(
         member,
         |old| {
-            there = old.is_some();
+            is_duplicate = old.is_some();
             Some(score)
         },
         limits,
     );
-    if there || change != Change::Added {
+    if is_duplicate || change != Change::Added {
         return Err(LoadError::Corrupt("sorted set: a member stands twice"));
     }
     Ok(())

@@ -60,10 +60,13 @@ fn has_one_form(bytes: &[u8]) -> bool {
 /// Encodes a ziplist whose entries are all strings. See `load/ziplist.rs` for the layout.
 fn ziplist<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Vec<u8> {
     const HEADER: usize = 10;
-    let (mut out, mut last, mut count) = (vec![0; HEADER], HEADER, 0_u16);
+    let mut out = vec![0; HEADER];
+    let mut last = HEADER;
+    let mut count = 0_u16;
     for entry in entries {
         let previous = out.len() - last;
-        (last, count) = (out.len(), count.saturating_add(1));
+        last = out.len();
+        count = count.saturating_add(1);
         match u8::try_from(previous) {
             Ok(short @ ..254) => out.push(short),
             _ => out.extend([254].into_iter().chain((previous as u32).to_le_bytes())),
@@ -108,7 +111,9 @@ pub(super) fn set(out: &mut Vec<u8>, set: SetRef<'_>, dialect: &Dialect) -> u8 {
         }
         SetRef::Packed(..) | SetRef::Table(_) => {
             put_len(out, set.len() as u64);
-            set.iter().for_each(|member| put_entry(out, member, dialect));
+            for member in set.iter() {
+                put_entry(out, member, dialect);
+            }
             kind::SET
         }
     }
@@ -208,7 +213,9 @@ pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u
 pub(crate) fn plain_hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u8 {
     put_len(out, hash.len() as u64);
     // No field has expired at time 0, so this yields all fields.
-    hash.iter(0).for_each(|field| put_pair(out, &field, dialect));
+    for field in hash.iter(0) {
+        put_pair(out, &field, dialect);
+    }
     kind::HASH
 }
 

@@ -78,10 +78,12 @@ mod tests {
     }
 
     #[test]
-    fn what_gains_nothing_is_tried_less() {
-        let (random, even) = (b"0123456789abcdefghijklmnopqrstuv", [b'a'; 32]);
+    fn compression_is_tried_less_often_when_it_gains_nothing() {
+        let random = b"0123456789abcdefghijklmnopqrstuv";
+        let even = [b'a'; 32];
         let mut encoder = KeysEncoder::new(Dialect::REDIS_7_0);
-        let (plain, small) = (1 + 4 + 33, size(&mut encoder, &even));
+        let plain = 1 + 4 + 33;
+        let small = size(&mut encoder, &even);
         assert!(small < 20);
         for _ in 0..VAIN_MAX {
             assert_eq!(size(&mut encoder, random), plain);
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn long_strings_are_always_tried() {
+    fn compression_is_always_tried_on_long_strings() {
         let mut encoder = KeysEncoder::new(Dialect::REDIS_7_0);
         for _ in 0..2 * VAIN_MAX {
             size(&mut encoder, b"0123456789abcdefghijklmnopqrstuv");
@@ -103,11 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn records_are_the_same() {
+    fn keys_encoded_together_equal_keys_encoded_singly() {
         let meta = KeyMeta { expire_at_ms: Some(5), ..KeyMeta::default() };
         let mut encoder = KeysEncoder::new(Dialect::REDIS_7_0);
         for value in [ValueRef::Int(12), ValueRef::Text(&[b'a'; 40]), ValueRef::Text(b"short")] {
-            let (mut one, mut other) = (Vec::new(), Vec::new());
+            let mut one = Vec::new();
+            let mut other = Vec::new();
             encoder.encode(&mut one, &[b'k'; 30], value, &meta);
             encode_key(&mut other, &[b'k'; 30], value, &meta, &Dialect::REDIS_7_0);
             assert_eq!(one, other);

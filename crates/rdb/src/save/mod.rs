@@ -223,7 +223,7 @@ mod tests {
 
     /// String encodings match those of redis-server 7.0.15.
     #[test]
-    fn strings_as_the_peers_write_them() {
+    fn strings_are_encoded_as_in_redis() {
         for (text, wanted) in [
             ("hello", "0568656c6c6f"),
             ("12", "c00c"),

@@ -14,13 +14,15 @@ use ochre_types::capture::{Head, Kept, Pair, Part, StreamHead};
 use ochre_types::stream::{ConsumerId, Pending, StreamId};
 
 use super::collection::put_page;
-use super::stream::{NOBODY, put_block, put_consumer, put_group_head, put_pending, put_tail};
+use super::stream::{
+    ConsumerTimes, NOBODY, put_block, put_consumer, put_group_head, put_pending, put_tail,
+};
 use super::{put_len, put_meta, put_string};
 use crate::format::{Dialect, Family, kind};
 use crate::idempotence;
 use crate::record::KeyMeta;
 
-/// Encodes one key's record from captured parts.
+/// Encodes the record of a key whose value a snapshot copies incrementally.
 #[derive(Debug)]
 pub struct PartsEncoder {
     dialect: Dialect,
@@ -109,7 +111,9 @@ impl PartsEncoder {
             Part::Kept(kept) => self.kept(out, &kept),
             Part::Pages(pages) => pages.iter().for_each(|page| put_page(out, page, &self.dialect)),
             Part::Blocks(blocks) => {
-                blocks.iter().for_each(|block| put_block(out, block, &self.dialect));
+                for block in &blocks {
+                    put_block(out, block, &self.dialect);
+                }
                 if let Form::Stream(stream) = &mut self.form
                     && !blocks.is_empty()
                 {
@@ -132,7 +136,8 @@ impl PartsEncoder {
         kept.pairs().for_each(|pair| self.pair(out, pair));
     }
 
-    fn pair(&self, out: &mut Vec<u8>, (name, content): Pair<'_>) {
+    fn pair(&self, out: &mut Vec<u8>, pair: Pair<'_>) {
+        let (name, content) = pair;
         let dialect = &self.dialect;
         match &self.form {
             Form::Set => put_string(out, name, dialect),
@@ -193,7 +198,7 @@ impl PartsEncoder {
         let adds_one = !has_nobody && !ownerless.is_empty();
         put_len(out, (head.consumers.len() + usize::from(adds_one)) as u64);
         if adds_one {
-            put_consumer(out, NOBODY, (0, -1), &ownerless, &self.dialect);
+            put_consumer(out, NOBODY, ConsumerTimes::NEVER, &ownerless, &self.dialect);
         }
         for consumer in &head.consumers {
             let mut ids = owned.remove(&Some(consumer.id.number())).unwrap_or_default();
@@ -201,7 +206,7 @@ impl PartsEncoder {
                 ids.extend_from_slice(&ownerless);
                 ids.sort_unstable();
             }
-            let times = (consumer.seen_ms, consumer.active_ms);
+            let times = ConsumerTimes { seen_ms: consumer.seen_ms, active_ms: consumer.active_ms };
             put_consumer(out, &consumer.name, times, &ids, &self.dialect);
         }
     }

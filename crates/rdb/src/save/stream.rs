@@ -103,7 +103,7 @@ fn put_group(out: &mut Vec<u8>, group: &Group, dialect: &Dialect) {
     let adds_one = nobody.is_none() && !ownerless.is_empty();
     put_len(out, (group.consumers().len() + usize::from(adds_one)) as u64);
     if adds_one {
-        put_consumer(out, NOBODY, (0, -1), &ownerless, dialect);
+        put_consumer(out, NOBODY, ConsumerTimes::NEVER, &ownerless, dialect);
     }
     for (id, consumer) in group.consumers() {
         let mut ids: Vec<StreamId> = consumer.pending_from(StreamId::MIN).collect();
@@ -111,24 +111,40 @@ fn put_group(out: &mut Vec<u8>, group: &Group, dialect: &Dialect) {
             ids.extend_from_slice(&ownerless);
             ids.sort_unstable();
         }
-        let times = (consumer.seen_ms, consumer.active_ms);
+        let times = ConsumerTimes { seen_ms: consumer.seen_ms, active_ms: consumer.active_ms };
         put_consumer(out, consumer.name(), times, &ids, dialect);
     }
+}
+
+/// The times of a consumer's last activity, in Unix milliseconds.
+#[derive(Clone, Copy)]
+pub(super) struct ConsumerTimes {
+    /// The last attempt to read or claim entries.
+    pub(super) seen_ms: i64,
+    /// The last successful attempt; -1 if there was none.
+    pub(super) active_ms: i64,
+}
+
+impl ConsumerTimes {
+    /// The times of a consumer that has never read.
+    pub(super) const NEVER: Self = Self { seen_ms: 0, active_ms: -1 };
 }
 
 /// Appends a consumer and its pending IDs.
 pub(super) fn put_consumer(
     out: &mut Vec<u8>,
     name: &[u8],
-    (seen_ms, active_ms): (i64, i64),
+    times: ConsumerTimes,
     pending: &[StreamId],
     dialect: &Dialect,
 ) {
     put_string(out, name, dialect);
-    out.extend_from_slice(&seen_ms.to_le_bytes());
+    out.extend_from_slice(&times.seen_ms.to_le_bytes());
     if dialect.stream_kind() >= kind::STREAM_3 {
-        out.extend_from_slice(&active_ms.to_le_bytes());
+        out.extend_from_slice(&times.active_ms.to_le_bytes());
     }
     put_len(out, pending.len() as u64);
-    pending.iter().for_each(|id| out.extend_from_slice(&id_bytes(*id)));
+    for id in pending {
+        out.extend_from_slice(&id_bytes(*id));
+    }
 }

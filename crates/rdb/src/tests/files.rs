@@ -71,7 +71,7 @@ impl Read for Drip<'_> {
 }
 
 #[test]
-fn files_come_back() {
+fn written_files_load_unchanged() {
     let samples = samples();
     for dialect in DIALECTS {
         let mut bytes = file(dialect, true, "");
@@ -95,8 +95,8 @@ fn files_come_back() {
                 Item::Key(found) => {
                     assert_eq!(found.key, format!("key:{keys}").as_bytes());
                     assert_eq!(found.meta, meta(keys));
-                    let (ours, wanted) =
-                        (facts(loaded(&found.value)), facts(ValueRef::from(&samples[keys].1)));
+                    let ours = facts(loaded(&found.value));
+                    let wanted = facts(ValueRef::from(&samples[keys].1));
                     // Redis 7.0's format does not store a consumer's active time.
                     assert!(ours == wanted || dialect.version() == 10 && ours[0] == wanted[0]);
                     keys += 1;
@@ -109,7 +109,7 @@ fn files_come_back() {
 }
 
 #[test]
-fn slow_readers_and_checksums() {
+fn checksums_hold_when_the_input_arrives_in_pieces() {
     let bytes = file(Dialect::REDIS_7_2, true, "many noise");
     let (items, mut reader) = read_all(Drip(&bytes), ReadOptions::default()).unwrap();
     assert!(items.len() > 20);
@@ -129,7 +129,7 @@ fn slow_readers_and_checksums() {
 }
 
 #[test]
-fn cut_and_changed_files_are_refused() {
+fn truncated_and_corrupted_files_are_refused() {
     let bytes = file(Dialect::REDIS_8, true, "many noise large plain");
     for cut in 0..bytes.len() {
         let size = (cut % 2 == 0).then_some(cut as u64);
@@ -153,7 +153,7 @@ fn cut_and_changed_files_are_refused() {
 }
 
 #[test]
-fn heads_are_checked() {
+fn file_headers_are_checked() {
     let head = |bytes: &[u8], relaxed: bool| {
         let options = ReadOptions { relaxed, ..ReadOptions::default() };
         RdbReader::new(bytes, options).map(|reader| (reader.family(), reader.version()))
@@ -174,7 +174,7 @@ fn heads_are_checked() {
 }
 
 #[test]
-fn rare_opcodes() {
+fn rare_opcodes_are_understood() {
     let mut bytes = b"VALKEY080".to_vec();
     bytes.extend_from_slice(&[opcode::SLOT_INFO, 5, 2, 1]);
     bytes.push(opcode::SLOT_IMPORT);

@@ -48,7 +48,7 @@ fn feed(body: &[u8], version: u16, limits: &Limits) {
 }
 
 #[test]
-fn every_prefix_is_refused() {
+fn every_truncated_payload_is_refused() {
     for (body, version) in bodies() {
         assert!(restore(&with_footer(&body, version), &Limits::default()).is_ok(), "{body:02x?}");
         for cut in 0..body.len() {
@@ -62,7 +62,7 @@ fn every_prefix_is_refused() {
 }
 
 #[test]
-fn random_changes_do_no_harm() {
+fn randomly_damaged_payloads_cause_no_panic() {
     let bodies = bodies();
     let rounds = |kind: u8| MUTATIONS / bodies.iter().filter(|(body, _)| body[0] == kind).count();
     let mut rng = Rng::new(0x5EED);

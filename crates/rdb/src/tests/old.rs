@@ -21,21 +21,32 @@ fn text(out: &mut Vec<u8>, text: &[u8]) {
 
 fn listpack(texts: &[&str]) -> Vec<u8> {
     let mut writer = Writer::with_capacity(0, Backlen::Wide);
-    texts.iter().for_each(|text| writer.push(Entry::of(text.as_bytes())));
+    for text in texts {
+        writer.push(Entry::of(text.as_bytes()));
+    }
     writer.finish()
 }
 
-/// Test cases: the expected content (as from [`facts`]), the RDB version and the payload body.
-fn cases() -> Vec<(Vec<&'static str>, u16, Vec<u8>)> {
+/// A payload in an old encoding.
+struct Case {
+    /// The expected content, as from [`facts`].
+    wanted: Vec<&'static str>,
+    version: u16,
+    body: Vec<u8>,
+}
+
+fn cases() -> Vec<Case> {
     let mut all = Vec::new();
     let mut add = |facts: &[&'static str], version: u16, kind: u8, fill: &dyn Fn(&mut Vec<u8>)| {
         let mut body = vec![kind];
         fill(&mut body);
-        all.push((facts.to_vec(), version, body));
+        all.push(Case { wanted: facts.to_vec(), version, body });
     };
     add(&["a", "7", ""], 1, kind::LIST, &|out| {
         put_len(out, 3);
-        [&b"a"[..], b"7", b""].iter().for_each(|element| text(out, element));
+        for element in &[&b"a"[..], b"7", b""] {
+            text(out, element);
+        }
     });
     add(&["a", "300", "-1"], 2, kind::LIST_ZIPLIST, &|out| {
         text(out, &ziplist_of(&[b"a", b"300", b"-1"]));
@@ -47,7 +58,8 @@ fn cases() -> Vec<(Vec<&'static str>, u16, Vec<u8>)> {
         text(out, &ziplist_of(&[b"c"]));
     });
     let one = "4607182418800017408";
-    let (plus, minus) = ("9218868437227405312", "18442240474082181120");
+    let plus = "9218868437227405312";
+    let minus = "18442240474082181120";
     add(&["low", minus, "m", one, "top", plus], 3, kind::ZSET, &|out| {
         put_len(out, 3);
         text(out, b"m");
@@ -90,7 +102,7 @@ fn cases() -> Vec<(Vec<&'static str>, u16, Vec<u8>)> {
 
 /// The bodies and versions of all legacy cases, plus a Redis 5 stream.
 pub(super) fn old_payloads() -> Vec<(Vec<u8>, u16)> {
-    let mut all: Vec<_> = cases().into_iter().map(|(_, version, body)| (body, version)).collect();
+    let mut all: Vec<_> = cases().into_iter().map(|case| (case.body, case.version)).collect();
     all.push((stream_1(), 9));
     all
 }
@@ -134,8 +146,8 @@ fn stream_1() -> Vec<u8> {
 }
 
 #[test]
-fn old_forms_are_read() {
-    for (wanted, version, body) in cases() {
+fn legacy_encodings_are_read() {
+    for Case { wanted, version, body } in cases() {
         let found = restore(&with_footer(&body, version), &Limits::default());
         let found = found.unwrap_or_else(|e| panic!("type {}: {e:?}", body[0]));
         let texts: Vec<String> = facts(loaded(&found))
@@ -162,7 +174,7 @@ fn refused(kind: u8, version: u16, fill: impl Fn(&mut Vec<u8>)) -> bool {
 }
 
 #[test]
-fn nonsense_inside_whole_frames_is_refused() {
+fn invalid_content_in_a_well_formed_payload_is_refused() {
     let packed = |kind: u8, texts: &'static [&'static str]| {
         refused(kind, 11, |out| text(out, &listpack(texts)))
     };
@@ -201,7 +213,7 @@ fn nonsense_inside_whole_frames_is_refused() {
 }
 
 #[test]
-fn modules_are_named() {
+fn the_error_for_an_unknown_module_names_it() {
     // Nine 6-bit characters and a 10-bit version.
     let id = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let number = b"ReJSON-RL".iter().fold(0_u64, |n, letter| {

@@ -17,7 +17,10 @@ use crate::{Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
 fn through_records(bytes: &[u8], batch: usize) -> Result<(Vec<Loaded>, usize), LoadError> {
     let options = ReadOptions { size: Some(bytes.len() as u64), ..ReadOptions::default() };
     let mut reader = RdbReader::new(bytes, options)?;
-    let (mut keys, mut others, mut pending, mut count) = (Vec::new(), 0, Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut others = 0;
+    let mut pending = Vec::new();
+    let mut count = 0;
     loop {
         let piece = reader.next_piece(&mut pending)?;
         let over = matches!(piece, Piece::Item(Item::End));
@@ -49,7 +52,8 @@ fn through_records(bytes: &[u8], batch: usize) -> Result<(Vec<Loaded>, usize), L
 
 fn at_once(bytes: &[u8]) -> Result<(Vec<Loaded>, usize), LoadError> {
     let mut reader = RdbReader::new(bytes, ReadOptions::default())?;
-    let (mut keys, mut others) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut others = 0;
     loop {
         match reader.next_item()? {
             Item::Key(key) => keys.push(key),
@@ -60,7 +64,7 @@ fn at_once(bytes: &[u8]) -> Result<(Vec<Loaded>, usize), LoadError> {
 }
 
 #[test]
-fn records_are_the_keys() {
+fn raw_records_decode_to_the_keys_of_the_file() {
     for dialect in DIALECTS {
         let bytes = file(dialect, true, "");
         let (expected, others) = at_once(&bytes).unwrap();
@@ -78,7 +82,7 @@ fn records_are_the_keys() {
 
 /// Skipping finds the end of each legacy type, stored as the only key of a file.
 #[test]
-fn old_types_end_where_they_end() {
+fn skipping_an_old_encoding_stops_at_its_end() {
     for (body, version) in old_payloads() {
         let mut bytes = match version {
             80 => b"VALKEY080".to_vec(),
@@ -101,14 +105,15 @@ fn old_types_end_where_they_end() {
 
 /// On arbitrary bytes, skipping and decoding both terminate and agree on validity.
 #[test]
-fn changed_files_are_refused_by_both_or_neither() {
+fn direct_and_raw_record_decoding_refuse_the_same_corrupt_files() {
     let bytes = file(DIALECTS[2].compress(false), false, "many noise plain");
     let mut rng = Rng::new(7);
     for _ in 0..3000 {
         let mut changed = bytes.clone();
         let at = rng.below(changed.len() as u64) as usize;
         changed[at] ^= 1 << rng.below(8);
-        let (one, other) = (at_once(&changed), through_records(&changed, 4));
+        let one = at_once(&changed);
+        let other = through_records(&changed, 4);
         // Trailing bytes, which only one reader examines, are not part of the file.
         assert_eq!(one.is_ok(), other.is_ok(), "byte {at}: {one:?} {other:?}");
     }

@@ -23,7 +23,8 @@ struct Outcome {
 fn converse(who: &Introduction, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
     let mut sent = Vec::new();
     let mut link = Link::connected(who.clone(), 0, &mut sent);
-    let (mut held, mut outcome) = (Vec::new(), Outcome::default());
+    let mut held = Vec::new();
+    let mut outcome = Outcome::default();
     for piece in pieces {
         held.extend_from_slice(piece);
         loop {
@@ -67,7 +68,7 @@ fn progress(applied: u64, synced: Option<u64>) -> Progress {
 }
 
 #[test]
-fn a_full_synchronisation_by_file() {
+fn a_full_sync_delivers_a_snapshot_of_known_size() {
     let answers = format!(
         "+PONG\r\n+OK\r\n+OK\r\n+OK\r\n\n\n+FULLRESYNC {} 42\r\n\n\n$9\r\nREDIS0011*1\r\n$4\r\nPING\r\n",
         id('a')
@@ -85,7 +86,7 @@ fn a_full_synchronisation_by_file() {
 }
 
 #[test]
-fn a_full_synchronisation_on_the_way() {
+fn a_diskless_snapshot_ends_at_its_eof_marker() {
     let mark = "0123456789abcdef0123456789abcdef01234567";
     let answers = format!(
         "+PONG\r\n-ERR unknown\r\n+OK\r\n+OK\r\n-ERR unknown\r\n+FULLRESYNC {} 0\r\n$EOF:{mark}\r\nREDIS{}{mark}*1\r\n",
@@ -100,7 +101,7 @@ fn a_full_synchronisation_on_the_way() {
 }
 
 #[test]
-fn going_on_with_and_without_another_name() {
+fn a_partial_resync_reports_a_changed_replication_id() {
     let who = Introduction { resume: Some((id('c'), 99)), ..someone() };
     for (line, expected) in [
         ("+CONTINUE".to_owned(), None),
@@ -116,7 +117,7 @@ fn going_on_with_and_without_another_name() {
 }
 
 #[test]
-fn a_password_is_given_after_the_greeting() {
+fn auth_is_sent_after_the_ping() {
     let who =
         Introduction { user: Some(b"u".to_vec()), password: Some(b"p".to_vec()), ..someone() };
     let outcome = everywhere(&who, b"-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n");
@@ -140,7 +141,7 @@ fn a_primary_that_is_not_ready_is_asked_again_later() {
 }
 
 #[test]
-fn nonsense_ends_the_link() {
+fn a_protocol_violation_ends_the_link() {
     let after = |answer: &str| {
         let answers = format!("+PONG\r\n+OK\r\n+OK\r\n+OK\r\n{answer}\r\n");
         converse(&someone(), &[answers.as_bytes()]).unwrap_err()
@@ -162,7 +163,7 @@ fn nonsense_ends_the_link() {
 }
 
 #[test]
-fn acknowledgements_and_silence() {
+fn the_link_acknowledges_each_second_and_times_out_in_silence() {
     let mut out = Vec::new();
     let who = Introduction { resume: Some((id('a'), 7)), ..someone() };
     let mut link = Link::connected(who, 0, &mut out);
@@ -190,7 +191,7 @@ fn acknowledgements_and_silence() {
 }
 
 #[test]
-fn a_primary_that_falls_silent_after_any_byte_is_given_up() {
+fn the_link_times_out_if_the_primary_stalls_after_any_byte() {
     let greeting = format!("+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+FULLRESYNC {} 0\r\n", id('a'));
     let whole = format!("{greeting}$EOF:{}\r\n{}", id('b'), "x".repeat(100));
     for end in 0..whole.len() {

@@ -58,7 +58,7 @@ fn error(text: &str) -> Event {
 
 /// Each stream was sent to redis-server 7.0.15.
 #[test]
-fn streams_as_the_peer_reads_them() {
+fn requests_are_parsed_as_in_redis() {
     let ping = || command(&[b"PING"]);
     for (stream, events) in [
         (&b"*1\r\n$4\r\nPING\r\n"[..], vec![ping()]),
@@ -95,7 +95,7 @@ fn streams_as_the_peer_reads_them() {
 }
 
 #[test]
-fn unauthenticated_clients_get_little() {
+fn unauthenticated_clients_have_lower_limits() {
     let limits = Limits { authenticated: false, ..Limits::default() };
     assert_eq!(feed(b"*10\r\n", &[], &limits), vec![]);
     assert_eq!(feed(b"*11\r\n", &[], &limits), vec![error("unauthenticated multibulk length")]);
@@ -130,7 +130,7 @@ fn long_lines_are_refused() {
 
 /// The reader learns the whole size of a big argument as soon as its header arrives.
 #[test]
-fn big_arguments_announce_themselves() {
+fn an_incomplete_argument_reports_the_bytes_it_needs() {
     let mut parser = Parser::new();
     let mut args = Args::new();
     let mut buf = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\nabc".to_vec();
@@ -149,7 +149,7 @@ fn big_arguments_announce_themselves() {
 
 /// A huge argument count reserves little memory before the arguments arrive.
 #[test]
-fn a_hostile_count_costs_nothing() {
+fn a_huge_argument_count_reserves_little_memory() {
     let mut parser = Parser::new();
     let mut args = Args::new();
     let mut buf = b"*2147483647\r\n".to_vec();
@@ -159,7 +159,7 @@ fn a_hostile_count_costs_nothing() {
 
 /// Many arguments in many pieces: nothing is lost across calls that share one `Args`.
 #[test]
-fn many_arguments_in_pieces() {
+fn many_arguments_may_arrive_in_pieces() {
     let mut stream = b"*5000\r\n".to_vec();
     for i in 0..5000 {
         stream.extend_from_slice(b"$4\r\n");
@@ -182,7 +182,7 @@ fn words() -> impl Strategy<Value = Vec<Vec<u8>>> {
 
 proptest! {
     #[test]
-    fn any_cutting_gives_the_same_commands(
+    fn any_split_of_the_input_gives_the_same_commands(
         commands in prop::collection::vec(words(), 0..8),
         cuts in prop::collection::vec(1usize..40, 0..60),
     ) {
@@ -192,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_never_panics_and_cutting_changes_nothing(
+    fn random_input_parses_the_same_however_it_is_split(
         stream in prop::collection::vec(prop::sample::select(&b"*$1203-a\r\n \"'\\x\0"[..]), 0..80),
         cuts in prop::collection::vec(1usize..6, 0..80),
     ) {
@@ -201,7 +201,7 @@ proptest! {
     }
 
     #[test]
-    fn short_commands_are_the_same_either_way(
+    fn the_fast_path_agrees_with_the_parser(
         words in words(),
         cut in 0usize..400,
         noise in (0usize..400, prop::sample::select(&b"*$01239-\r\n"[..])),

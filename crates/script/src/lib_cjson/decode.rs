@@ -21,8 +21,8 @@ pub(super) fn decode(lua: &Lua, shared: &Shared, args: &MultiValue) -> Native<Mu
     let settings = shared.borrow();
     let mut decoder =
         Decoder { lua, settings: &settings, text: &text, at: 0, work: Work::new(lua) };
-    let token = decoder.token()?;
-    let value = decoder.value(token, 0)?;
+    let (token, start) = decoder.token()?;
+    let value = decoder.value(token, start, 0)?;
     let (token, start) = decoder.token()?;
     if !matches!(token, Token::End) {
         return Err(expected("the end", token.name(), start));
@@ -83,7 +83,7 @@ impl Decoder<'_> {
         self.text.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    fn value(&mut self, (token, start): (Token, usize), depth: i32) -> Native<Value> {
+    fn value(&mut self, token: Token, start: usize, depth: i32) -> Native<Value> {
         self.work.step()?;
         match token {
             Token::Text(text) => Ok(Value::String(self.lua.create_string(text).map_err(broken)?)),
@@ -119,7 +119,8 @@ impl Decoder<'_> {
             return Ok(Value::Table(table));
         }
         for index in 1.. {
-            let value = self.value(token, depth)?;
+            let (first, start) = token;
+            let value = self.value(first, start, depth)?;
             table.raw_set(index, value).map_err(broken)?;
             let (next, start) = self.token()?;
             match next {
@@ -146,8 +147,8 @@ impl Decoder<'_> {
             if !matches!(colon, Token::Colon) {
                 return Err(expected("colon", colon.name(), start));
             }
-            let first = self.token()?;
-            let value = self.value(first, depth)?;
+            let (first, start) = self.token()?;
+            let value = self.value(first, start, depth)?;
             table.raw_set(key, value).map_err(broken)?;
             let (next, start) = self.token()?;
             match next {
@@ -362,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_as_strtod_takes_them() {
+    fn numbers_are_parsed_as_by_strtod() {
         for (text, expected) in [
             ("12,", Some((12.0, 2))),
             ("-1.5e3]", Some((-1500.0, 6))),

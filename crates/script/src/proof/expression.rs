@@ -146,12 +146,14 @@ impl<'t> Parser<'t> {
     fn primary(&mut self) -> Option<Value<'t>> {
         if self.eat("(") {
             self.expression()?;
-            return self.expect(")").map(|()| Value::Unknown);
+            self.expect(")")?;
+            return Some(Value::Unknown);
         }
         if let Some(variable) = self.variable(0) {
             self.at += 1;
             if self.sees(0, &["["]) {
-                return self.index().map(|()| Value::Element(variable));
+                self.index()?;
+                return Some(Value::Element(variable));
             }
             self.facts.variables[variable].shared = true;
             return Some(Value::Variable(variable));
@@ -191,7 +193,8 @@ impl<'t> Parser<'t> {
             return Some(vec![self.simple()?]);
         }
         let values = if self.sees(0, &[")"]) { Vec::new() } else { self.list(Self::expression)? };
-        self.expect(")").map(|()| values)
+        self.expect(")")?;
+        Some(values)
     }
 
     /// Parses a member of `redis`. A member that runs commands must be called at once.
@@ -233,7 +236,8 @@ impl<'t> Parser<'t> {
 
     /// Parses the table form of a registration. Returns the name and the callback.
     fn named_arguments(&mut self) -> Option<(Value<'t>, Value<'t>)> {
-        let (mut name, mut callback) = (None, None);
+        let mut name = None;
+        let mut callback = None;
         self.fields(|parser| {
             let field = parser.name()?;
             parser.expect("=")?;
@@ -242,7 +246,11 @@ impl<'t> Parser<'t> {
                 b"callback" => callback.replace(parser.callback()?),
                 _ => return parser.expression().map(drop),
             };
-            earlier.is_none().then_some(())
+            // A field that is given twice is refused.
+            if earlier.is_some() {
+                return None;
+            }
+            Some(())
         })?;
         name.zip(callback)
     }

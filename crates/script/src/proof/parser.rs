@@ -61,7 +61,7 @@ impl Value<'_> {
 pub(super) struct Variable<'t> {
     /// The initial value; `Unknown` if the text assigns to the variable anywhere.
     pub(super) value: Value<'t>,
-    /// Other code may obtain the value, or the text writes to one of its elements.
+    /// Other code may obtain the variable's value, or the script writes to one of its elements.
     pub(super) shared: bool,
 }
 
@@ -90,7 +90,8 @@ impl<'t> Facts<'t> {
     }
 }
 
-/// Collects the facts of a script or library; `None` if they may miss a command.
+/// Collects the variables, commands and registrations of a script or library; `None` if the
+/// analysis might miss a command.
 pub(super) fn parse(code: &[u8], entry: Entry) -> Option<Facts<'_>> {
     let mut parser = Parser { tokens: tokens(code)?, ..Parser::default() };
     if entry == Entry::Script {
@@ -133,14 +134,15 @@ impl<'t> Parser<'t> {
     }
 
     pub(super) fn expect(&mut self, text: &str) -> Option<()> {
-        self.eat(text).then_some(())
+        if self.eat(text) { Some(()) } else { None }
     }
 
     /// Consumes an identifier.
     pub(super) fn name(&mut self) -> Option<&'t [u8]> {
-        let Token::Name(name) = self.peek(0).filter(|_| !self.sees(0, KEYWORDS))? else {
+        let Token::Name(name) = self.peek(0)? else { return None };
+        if self.sees(0, KEYWORDS) {
             return None;
-        };
+        }
         self.at += 1;
         Some(name)
     }
@@ -154,7 +156,10 @@ impl<'t> Parser<'t> {
     fn declare(&mut self, name: &'t [u8], value: Value<'t>) -> Option<()> {
         self.scope.push((name, self.facts.variables.len()));
         self.facts.variables.push(Variable { value, shared: false });
-        (self.scope.len() <= SCOPE_MAX).then_some(())
+        if self.scope.len() > SCOPE_MAX {
+            return None;
+        }
+        Some(())
     }
 
     /// Runs `parse` one level deeper, in a scope of its own.
@@ -278,6 +283,7 @@ impl<'t> Parser<'t> {
             self.list(Self::expression)?;
         }
         for (index, name) in names.into_iter().enumerate() {
+            // In `for i, key in ipairs(list)`, the second name gets the elements.
             self.declare(name, if index == 1 { element } else { Value::Unknown })?;
         }
         self.expect("do")?;
@@ -326,9 +332,12 @@ impl<'t> Parser<'t> {
         let targets = self.list(Self::suffixed)?;
         if !self.eat("=") {
             // A bare name would be a Luau keyword such as `continue` or `type`.
-            return matches!(targets[..], [call] if call.may_expand()).then_some(());
+            let is_call = matches!(targets[..], [call] if call.may_expand());
+            return if is_call { Some(()) } else { None };
         }
-        targets.into_iter().try_for_each(|target| self.assign(target))?;
+        for target in targets {
+            self.assign(target)?;
+        }
         self.list(Self::expression).map(drop)
     }
 

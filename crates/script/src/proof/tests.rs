@@ -57,7 +57,7 @@ fn expanded(code: &str) -> String {
 }
 
 #[test]
-fn usual_scripts_are_proven() {
+fn typical_scripts_are_proven_to_use_only_declared_keys() {
     for code in [
         "return 1",
         "return redis.call('GET', KEYS[1])",
@@ -79,7 +79,7 @@ fn usual_scripts_are_proven() {
 }
 
 #[test]
-fn what_could_leave_is_not_proven() {
+fn a_script_that_may_use_undeclared_keys_is_not_proven() {
     for code in [
         "return redis.call('get', ARGV[1])",
         "return redis.call('get', 'x')",
@@ -126,7 +126,7 @@ fn what_could_leave_is_not_proven() {
 }
 
 #[test]
-fn aliases_are_proven() {
+fn scripts_with_aliases_are_proven_to_use_only_declared_keys() {
     for code in [
         "local key = KEYS[1] return GET(key)",
         "local a, n, b = KEYS[1], tonumber(ARGV[1]), KEYS[2]; redis.call('rename', a, b)",
@@ -149,7 +149,7 @@ fn aliases_are_proven() {
 }
 
 #[test]
-fn locks_and_limiters_are_proven() {
+fn lock_and_limiter_scripts_are_proven_to_use_only_declared_keys() {
     for code in [
         "local lock, fence = KEYS[1], KEYS[2]
          if redis.call('set', lock, ARGV[1], 'NX', 'PX', ARGV[2]) then
@@ -237,7 +237,7 @@ fn false_aliases_are_not_proven() {
 }
 
 #[test]
-fn a_changed_or_shared_list_proves_nothing() {
+fn a_script_that_changes_or_shares_its_key_list_is_not_proven() {
     for code in [
         "f(KEYS)",
         "f{KEYS}",
@@ -276,7 +276,7 @@ fn deep_nesting_is_refused_without_overflowing_the_stack() {
 
 proptest::proptest! {
     #[test]
-    fn noise_never_panics(code in "[a-zKEYS\\[\\]()=,.'\"{} \\n-]{0,80}") {
+    fn random_input_never_panics(code in "[a-zKEYS\\[\\]()=,.'\"{} \\n-]{0,80}") {
         let _ = proven(&code);
         let _ = confined_functions(format!("redis.register_function{code}").as_bytes(), &lookup);
         let _ = proven(&format!("redis.call('get', {code}"));

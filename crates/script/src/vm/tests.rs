@@ -64,7 +64,7 @@ fn eval_in(vm: &mut Vm<Fake>, host: Fake, code: &str, keys: &[&[u8]], args: &[&[
     };
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, Protocol::Resp2);
-    let entry = (Entry::Script, &b"SHA"[..]);
+    let entry = Callee { entry: Entry::Script, name: &b"SHA"[..] };
     let (host, done) = vm.run(host, &function, entry, keys, args, &mut reply);
     assert!(host.is_some());
     match done {
@@ -95,7 +95,7 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn nothing_is_left_for_the_next_script() {
+fn a_script_leaves_no_state_for_the_next() {
     let mut vm = vm();
     let many: Vec<&[u8]> = vec![b"x"; 9];
     let counted = "return {#KEYS, #ARGV, KEYS[5] or 'none', ARGV[2] or 'none'}";
@@ -168,7 +168,7 @@ fn replies_become_values() {
 }
 
 #[test]
-fn errors_of_commands() {
+fn call_raises_a_commands_error_and_pcall_returns_it() {
     check(&[
         ("return redis.call('x')", "!ERR Unknown Redis command called from script @1"),
         ("return redis.pcall('x')", "!ERR Unknown Redis command called from script"),
@@ -190,7 +190,7 @@ fn errors_of_commands() {
 }
 
 #[test]
-fn errors_of_lua() {
+fn lua_errors_become_error_replies() {
     check(&[
         ("error('boo')", "!ERR user_script:1: boo @1"),
 
@@ -212,7 +212,7 @@ fn errors_of_lua() {
 }
 
 #[test]
-fn the_sandbox_holds() {
+fn scripts_cannot_leave_the_sandbox() {
     check(&[
         ("x=1", "!ERR user_script:1: Attempt to modify a readonly table @1"),
         (
@@ -278,7 +278,7 @@ fn the_sandbox_holds() {
 
 /// Scripts cannot modify shared tables. Each case bypassed an earlier guard written in Lua.
 #[test]
-fn no_script_changes_what_others_use() {
+fn a_script_cannot_modify_state_shared_with_other_scripts() {
     let mut vm = vm();
     for code in [
         "local _, t = pairs(redis) t.call = function() return 'mine' end",
@@ -318,8 +318,9 @@ fn no_script_ends_the_process() {
              for n = 100, 230, 5 do pcall(f, n) end"
         )
     };
-    let (decode, encode, unpack) =
-        (deep("cjson.decode(text)"), deep("cjson.encode(t)"), deep("cmsgpack.unpack(packed)"));
+    let decode = deep("cjson.decode(text)");
+    let encode = deep("cjson.encode(t)");
+    let unpack = deep("cmsgpack.unpack(packed)");
     let parentheses = format!("return {}1{}", "(".repeat(900), ")".repeat(900));
     let tables = format!("return #{}{}", "{".repeat(100_000), "}".repeat(100_000));
     let codes = [
@@ -360,7 +361,7 @@ fn no_script_ends_the_process() {
 }
 
 #[test]
-fn a_script_that_is_stopped_cannot_catch_it() {
+fn a_script_cannot_catch_the_error_that_stops_it() {
     for code in [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
@@ -430,7 +431,7 @@ fn limits_end_a_script_and_leave_the_interpreter_usable() {
 }
 
 #[test]
-fn the_work_of_native_functions_counts() {
+fn the_work_of_native_functions_counts_toward_the_limits() {
     for code in [
         "while true do redis.call('echo', 'x') end",
         "while true do pcall(redis.call, 'x') end",
@@ -452,7 +453,7 @@ fn the_work_of_native_functions_counts() {
 }
 
 #[test]
-fn a_long_text_is_looked_for_in_linear_time() {
+fn searching_for_a_long_string_takes_linear_time() {
     check(&[
         ("return ('a'):rep(4e6):find(('a'):rep(2e6) .. 'b', 1, true)", "$-1"),
         ("return {('a'):rep(1e3):find(('a'):rep(300), 5)}", "*2 :5 :304"),
@@ -472,7 +473,7 @@ fn a_long_text_is_looked_for_in_linear_time() {
 }
 
 #[test]
-fn what_luau_does_otherwise_is_as_in_lua() {
+fn scripts_follow_lua_5_1_where_luau_differs() {
     check(&[
         ("return ('a-b'):gsub('-', '%-')", "$3 a-b"),
         ("return {('a.b'):gsub('%.', '%%%.%0%x', 1)}", "*2 $6 a%..xb :1"),
@@ -519,7 +520,7 @@ fn many_scripts_are_kept_at_once() {
 }
 
 #[test]
-fn refused_memory_is_an_error_of_one_script() {
+fn a_refused_allocation_fails_only_one_script() {
     let mut vm = vm();
     let floor = vm.used_memory();
     let code = "local t = {} for i = 1, 1e6 do t[i] = {tostring(i), ARGV[1] .. i} end
@@ -546,7 +547,7 @@ fn refused_memory_is_an_error_of_one_script() {
 }
 
 #[test]
-fn a_library_that_is_ended_leaves_the_others_as_they_were() {
+fn an_aborted_library_leaves_other_libraries_unchanged() {
     let mut vm = vm();
     let code = "redis.register_function('f', function() return redis.call('echo', 'x') end)";
     let functions = load(&vm, code).unwrap();
@@ -554,19 +555,25 @@ fn a_library_that_is_ended_leaves_the_others_as_they_were() {
     assert!(load(&vm, "local t = {} while true do t[#t + 1] = {} end").is_err());
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, Protocol::Resp2);
-    let entry = (Entry::Function, &b"f"[..]);
+    let entry = Callee { entry: Entry::Function, name: &b"f"[..] };
     vm.run(Fake::default(), &functions[0].callback, entry, &[], &[], &mut reply);
     assert_eq!(out, b"$1\r\nx\r\n");
 }
 
 #[test]
-fn the_log_and_the_constants() {
+fn scripts_can_log_and_read_the_constants() {
     let mut vm = vm();
     let function = vm.compile(b"redis.log(redis.LOG_WARNING, 'a', 1, 'b') return {redis.REDIS_VERSION_NUM, server.SERVER_NAME, redis.acl_check_cmd('echo'), redis.sha1hex('')}").unwrap();
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, Protocol::Resp2);
-    let (host, done) =
-        vm.run(Fake::default(), &function, (Entry::Script, b"x"), &[], &[], &mut reply);
+    let (host, done) = vm.run(
+        Fake::default(),
+        &function,
+        Callee { entry: Entry::Script, name: b"x" },
+        &[],
+        &[],
+        &mut reply,
+    );
     assert_eq!(done, Done::Replied);
     assert_eq!(host.unwrap().logged, ["3 a 1 b"]);
     assert_eq!(

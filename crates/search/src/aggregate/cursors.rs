@@ -14,7 +14,7 @@ use super::Pipeline;
 use super::parse::Paging;
 use crate::words::error;
 
-/// Most cursors of one index.
+/// Maximum number of cursors per index.
 pub(crate) const CURSORS_MAX: usize = 128;
 
 #[derive(Debug)]
@@ -32,9 +32,11 @@ pub(crate) struct Waiting {
 pub(crate) struct Cursors(Mutex<BTreeMap<(Vec<u8>, u64), Waiting>>);
 
 impl Cursors {
-    /// Keeps a cursor, unless there are too many. All cursors together have the budget of one command.
+    /// Stores a cursor, unless there are too many. All cursors together may use the memory budget
+    /// of one command.
     pub(crate) fn put(&self, id: u64, cursor: Waiting) -> Result {
-        let (name, mut all) = (cursor.pipeline.request.index.name.clone(), self.0.lock());
+        let name = cursor.pipeline.request.index.name.clone();
+        let mut all = self.0.lock();
         let bytes: usize = all.values().map(|it| it.size.bytes()).sum();
         if !token::has_room(bytes)
             || all.keys().filter(|(index, _)| *index == name).count() >= CURSORS_MAX
@@ -62,6 +64,7 @@ impl Cursors {
 
     /// Drops the cursors that pass a test, which gets the name of their index.
     pub(crate) fn drop_if(&self, test: impl Fn(&[u8], &Waiting) -> bool) {
+        // The pipelines are freed after the lock is released.
         let dropped =
             Vec::from_iter(self.0.lock().extract_if(.., |(index, _), it| test(index, it)));
         drop(dropped);

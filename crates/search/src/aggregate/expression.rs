@@ -56,7 +56,7 @@ const LEVELS: [&[(&str, Operator)]; 6] = {
         &[("^", Power)],
     ]
 };
-/// The level that `!` applies to.
+/// The precedence level that `!` applies to.
 const NEGATED_LEVEL: usize = 2;
 
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub(crate) enum Expression {
     Literal(Value),
     Column(usize),
     Not(Box<Expression>),
-    /// An operand, and what is applied to it in order.
+    /// A first operand, followed by operators with their right operands, applied in order.
     Chain(Box<Expression>, Vec<(Operator, Expression)>),
     Call(Function, Vec<Expression>),
 }
@@ -73,7 +73,7 @@ pub(super) const NOT_A_NUMBER: ReplyError =
     ReplyError::fixed("Could not convert value to a number");
 
 impl Expression {
-    /// `column` resolves the name of a property.
+    /// Parses an expression. `column` resolves the name of a property.
     pub(crate) fn parse(
         text: &[u8],
         column: &mut dyn FnMut(&[u8]) -> Result<usize>,
@@ -100,12 +100,16 @@ impl Expression {
             }
             Self::Not(inner) => Ok(truth(!inner.evaluate(row)?.is_true())),
             Self::Chain(first, others) => {
-                others.iter().try_fold(first.evaluate(row)?, |left, (operator, right)| {
-                    match (operator, left.is_true()) {
-                        (Operator::Or, true) | (Operator::And, false) => Ok(truth(left.is_true())),
-                        _ => operator.apply(&left, &right.evaluate(row)?),
-                    }
-                })
+                let mut left = first.evaluate(row)?;
+                for (operator, right) in others {
+                    left = match operator {
+                        // Short circuit: the right operand is not evaluated, so it cannot fail.
+                        Operator::Or if left.is_true() => truth(true),
+                        Operator::And if !left.is_true() => truth(false),
+                        _ => operator.apply(&left, &right.evaluate(row)?)?,
+                    };
+                }
+                Ok(left)
             }
             Self::Call(function, arguments) => {
                 let value = function.call(arguments, row)?;
@@ -139,6 +143,7 @@ impl Operator {
             None => Err(NOT_A_NUMBER),
         };
         match self {
+            // `evaluate` comes here only if the left operand has not decided.
             Self::Or | Self::And => Ok(truth(right.is_true())),
             Self::Equal => compare(|it| it.is_eq()),
             Self::Unequal => Ok(truth(order().is_none_or(|it| it.is_ne()))),
@@ -174,7 +179,9 @@ impl<'a> Parser<'a, '_> {
 
     fn take(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_ascii_start();
-        self.rest.strip_prefix(token.as_bytes()).map(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(token.as_bytes()) else { return false };
+        self.rest = rest;
+        true
     }
 
     fn advance(&mut self, len: usize) -> &'a [u8] {
@@ -186,12 +193,15 @@ impl<'a> Parser<'a, '_> {
         if self.depth > DEPTH_MAX {
             return Err(error!("The expression is nested more than {DEPTH_MAX} levels deep"));
         }
-        self.level(level).inspect(|_| self.depth -= 1)
+        let expression = self.level(level)?;
+        self.depth -= 1;
+        Ok(expression)
     }
 
     fn level(&mut self, level: usize) -> Result<Expression> {
         let Some(operators) = LEVELS.get(level) else { return self.operand() };
-        let (first, mut others) = (self.level(level + 1)?, Vec::new());
+        let first = self.level(level + 1)?;
+        let mut others = Vec::new();
         while let Some((_, operator)) = operators.iter().find(|(token, _)| self.take(token)) {
             others.push((*operator, self.level(level + 1)?));
         }
@@ -228,8 +238,9 @@ impl<'a> Parser<'a, '_> {
                 Ok(Expression::Literal(Value::text(text::unescape(&inner[..len]))))
             }
             [b'0'..=b'9' | b'.', ..] => {
-                let is_signed_exponent =
-                    |at: usize| b"+-".contains(&self.rest[at]) && self.rest[at - 1] | 0x20 == b'e';
+                let is_signed_exponent = |at: usize| {
+                    b"+-".contains(&self.rest[at]) && matches!(self.rest[at - 1], b'e' | b'E')
+                };
                 let belongs = |at: &usize| {
                     b"0123456789.eE".contains(&self.rest[*at]) || is_signed_exponent(*at)
                 };
@@ -251,12 +262,11 @@ impl<'a> Parser<'a, '_> {
             _ => {}
         }
         let mut arguments = Vec::new();
-        while if arguments.is_empty() {
-            !self.rest.trim_ascii_start().starts_with(b")")
-        } else {
-            self.take(",")
-        } {
+        if !self.rest.trim_ascii_start().starts_with(b")") {
             arguments.push(self.nested(0)?);
+            while self.take(",") {
+                arguments.push(self.nested(0)?);
+            }
         }
         self.close(Expression::Call(Function::named(name, arguments.len())?, arguments))
     }
@@ -279,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_have_their_values() {
+    fn expressions_evaluate_to_the_expected_values() {
         for (text, expected) in [
             ("10 - 2 - @a * -2 ^ 2", "-4"),
             ("!@a == 4 && (@c > 1 || !exists(@c))", "1"),

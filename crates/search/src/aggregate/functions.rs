@@ -25,10 +25,10 @@ const FORMAT_MAX: usize = 256;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Function {
     Number(fn(f64) -> f64),
-    /// A part of a time.
+    /// A function that extracts a component of a timestamp.
     Time(fn(DateTime) -> i64),
     Any(fn(&[Value]) -> Option<Value>),
-    /// `case(condition, then, else)` evaluates only one of the two.
+    /// `case(condition, then, else)`, which evaluates only the chosen branch.
     Case,
 }
 
@@ -58,16 +58,16 @@ const FUNCTIONS: &[(&str, RangeInclusive<usize>, Function)] = {
         ("dayofweek", 1..=1, Time(|at| at.weekday().to_sunday_zero_offset().into())),
         ("timefmt", 1..=2, Any(format_time)),
         ("parsetime", 2..=2, Any(parse_time)),
-        ("exists", 1..=1, Any(|all| Some(truth(!all[0].is_absent())))),
+        ("exists", 1..=1, Any(|args| Some(truth(!args[0].is_absent())))),
         ("case", 3..=3, Case),
-        ("to_str", 1..=1, Any(|all| Some(Value::Text(all[0].to_text()?)))),
-        ("lower", 1..=1, Any(|all| Some(Value::text(text::lower(&all[0].to_text()?))))),
+        ("to_str", 1..=1, Any(|args| Some(Value::Text(args[0].to_text()?)))),
+        ("lower", 1..=1, Any(|args| Some(Value::text(text::lower(&args[0].to_text()?))))),
         ("upper", 1..=1, Any(upper)),
-        ("strlen", 1..=1, Any(|all| Some(Value::Number(all[0].to_text()?.len() as f64)))),
+        ("strlen", 1..=1, Any(|args| Some(Value::Number(args[0].to_text()?.len() as f64)))),
         (
             "startswith",
             2..=2,
-            Any(|all| Some(truth(all[0].to_text()?.starts_with(&all[1].to_text()?)))),
+            Any(|args| Some(truth(args[0].to_text()?.starts_with(&args[1].to_text()?)))),
         ),
         ("contains", 2..=2, Any(contains)),
         ("substr", 3..=3, Any(substring)),
@@ -98,8 +98,12 @@ impl Function {
                 time(&first).map(|at| Value::Number(part(Offset::UTC.to_datetime(at)) as f64))
             }
             Self::Any(function) => {
-                let others = arguments[1..].iter().map(|argument| argument.evaluate(row));
-                function(&[Ok(first)].into_iter().chain(others).collect::<Result<Vec<_>>>()?)
+                let mut values = Vec::with_capacity(arguments.len());
+                values.push(first);
+                for argument in &arguments[1..] {
+                    values.push(argument.evaluate(row)?);
+                }
+                function(&values)
             }
         };
         Ok(result.unwrap_or(Value::Null))
@@ -110,28 +114,33 @@ fn time(value: &Value) -> Option<Timestamp> {
     Timestamp::from_second(value.number().filter(|seconds| seconds.is_finite())? as i64).ok()
 }
 
-fn format_time(all: &[Value]) -> Option<Value> {
-    let format = all.get(1).map_or(Some(b"%FT%TZ"[..].into()), Value::to_text)?;
-    let format = Some(&*format).filter(|format| format.len() <= FORMAT_MAX)?;
-    strtime::format(format, &time(&all[0])?.to_zoned(jiff::tz::TimeZone::UTC)).ok().map(Value::text)
+fn format_time(args: &[Value]) -> Option<Value> {
+    let format = args.get(1).map_or(Some(b"%FT%TZ"[..].into()), Value::to_text)?;
+    if format.len() > FORMAT_MAX {
+        return None;
+    }
+    strtime::format(&*format, &time(&args[0])?.to_zoned(jiff::tz::TimeZone::UTC))
+        .ok()
+        .map(Value::text)
 }
 
-fn parse_time(all: &[Value]) -> Option<Value> {
-    let parts = strtime::parse(all[1].to_text()?, all[0].to_text()?).ok()?;
+fn parse_time(args: &[Value]) -> Option<Value> {
+    let parts = strtime::parse(args[1].to_text()?, args[0].to_text()?).ok()?;
     let at = parts.to_timestamp().or_else(|_| Offset::UTC.to_timestamp(parts.to_datetime()?));
     Some(Value::Number(at.ok()?.as_second() as f64))
 }
 
-fn upper(all: &[Value]) -> Option<Value> {
-    let text = all[0].to_text()?;
+fn upper(args: &[Value]) -> Option<Value> {
+    let text = args[0].to_text()?;
     let upper = std::str::from_utf8(&text).map(|text| text.to_uppercase().into_bytes());
     Some(Value::text(upper.unwrap_or_else(|_| text.to_ascii_uppercase())))
 }
 
-/// The number of places at which the second text is in the first. They may overlap, so this is the
-/// algorithm of Knuth, Morris and Pratt: repeated searches would take quadratic time.
-fn contains(all: &[Value]) -> Option<Value> {
-    let (text, part) = (all[0].to_text()?, all[1].to_text()?);
+/// Counts the occurrences of the second text in the first, including overlapping ones. Uses
+/// Knuth-Morris-Pratt, because repeated searches would take quadratic time.
+fn contains(args: &[Value]) -> Option<Value> {
+    let text = args[0].to_text()?;
+    let part = args[1].to_text()?;
     if part.is_empty() {
         return Some(Value::Number(text.len() as f64 + 1.0));
     }
@@ -147,25 +156,32 @@ fn contains(all: &[Value]) -> Option<Value> {
         borders.push(extend(&borders, borders[borders.len() - 1], byte));
     }
     let mut matched = 0;
-    let ends = text.iter().filter(|byte| {
+    let mut count = 0_usize;
+    for byte in text.iter() {
         matched = extend(&borders, matched, byte);
-        matched == part.len()
-    });
-    Some(Value::Number(ends.count() as f64))
+        if matched == part.len() {
+            count += 1;
+        }
+    }
+    Some(Value::Number(count as f64))
 }
 
-/// A negative offset counts from the end. A negative length leaves that many bytes at the end.
-fn substring(all: &[Value]) -> Option<Value> {
-    let (text, offset, len) =
-        (all[0].to_text()?, all[1].number()?.trunc(), all[2].number()?.trunc());
+/// Extracts a substring. A negative offset counts from the end. A negative length omits that many
+/// bytes at the end.
+fn substring(args: &[Value]) -> Option<Value> {
+    let text = args[0].to_text()?;
+    let offset = args[1].number()?.trunc();
+    let len = args[2].number()?.trunc();
     let from_end =
         |x: f64, len: usize| (if x < 0.0 { len as f64 + x } else { x } as usize).min(len);
     let rest = &text[from_end(offset, text.len())..];
     Some(Value::text(&rest[..from_end(len, rest.len())]))
 }
 
-fn format(all: &[Value]) -> Option<Value> {
-    let (pattern, mut arguments, mut out) = (all[0].to_text()?, all[1..].iter(), Vec::new());
+fn format(args: &[Value]) -> Option<Value> {
+    let pattern = args[0].to_text()?;
+    let mut arguments = args[1..].iter();
+    let mut out = Vec::new();
     let mut bytes = pattern.iter();
     while let Some(byte) = bytes.next() {
         match (byte, if *byte == b'%' { bytes.next() } else { None }) {
@@ -176,19 +192,24 @@ fn format(all: &[Value]) -> Option<Value> {
             (b'%', _) => return None,
             _ => out.push(*byte),
         }
-        (out.len() <= RESULT_MAX).then_some(())?;
+        if out.len() > RESULT_MAX {
+            return None;
+        }
     }
     Some(Value::text(out))
 }
 
-/// Splits at any byte of the second argument, and strips those of the third from each piece.
-fn split(all: &[Value]) -> Option<Value> {
+/// Splits a text at any byte of the second argument. Strips the bytes of the third argument from
+/// each piece.
+fn split(args: &[Value]) -> Option<Value> {
     const PIECES_MAX: usize = 1024;
     let set = |at: usize, default: &[u8]| {
-        let bytes = all.get(at).map_or(Some(default.into()), Value::to_text)?;
+        let bytes = args.get(at).map_or(Some(default.into()), Value::to_text)?;
         Some(std::collections::BTreeSet::from_iter(bytes.iter().copied()))
     };
-    let (text, separators, stripped) = (all[0].to_text()?, set(1, b",")?, set(2, b" ")?);
+    let text = args[0].to_text()?;
+    let separators = set(1, b",")?;
+    let stripped = set(2, b" ")?;
     let pieces = text.split(|byte| separators.contains(byte)).filter_map(|piece| {
         let is_kept = |byte: &u8| !stripped.contains(byte);
         Some(Value::text(
@@ -198,8 +219,9 @@ fn split(all: &[Value]) -> Option<Value> {
     Some(Value::Array(pieces.take(PIECES_MAX).collect()))
 }
 
-/// The distance in meters. Each point is two numbers, a text `longitude,latitude`, or a GEO field.
-fn distance(all: &[Value]) -> Option<Value> {
+/// The distance between two points, in meters. Each point is two numbers, a text
+/// `longitude,latitude`, or a GEO field.
+fn distance(args: &[Value]) -> Option<Value> {
     let point = |values: &[Value]| {
         let (longitude, latitude) = match values {
             [x, y] => (x.number()?, y.number()?),
@@ -212,8 +234,11 @@ fn distance(all: &[Value]) -> Option<Value> {
         };
         Some(Position { longitude, latitude })
     };
+    // Of three arguments, two are a pair. A first number above 180 is a geohash, not a
+    // longitude.
     let first_is_pair =
-        all.len() == 4 || (all.len() == 3 && all[0].number().is_some_and(|x| x.abs() <= 180.0));
-    let (a, b) = all.split_at(1 + usize::from(first_is_pair));
+        args.len() == 4 || (args.len() == 3 && args[0].number().is_some_and(|x| x.abs() <= 180.0));
+    let (a, b) = args.split_at(1 + usize::from(first_is_pair));
+    // Rounded to centimeters.
     Some(Value::Number((geohash::distance(point(a)?, point(b)?) * 100.0).round() / 100.0))
 }

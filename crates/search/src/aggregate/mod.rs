@@ -25,7 +25,7 @@ use crate::commands::results;
 use crate::hits::{CHUNK, Request};
 use crate::query::run::TIMED_OUT;
 use crate::query::run::{Found, Hit};
-use crate::schema::Place;
+use crate::schema::Selector;
 use crate::source::{Extra, Source};
 use crate::value::Value;
 
@@ -48,12 +48,12 @@ impl Row {
     }
 }
 
-/// The source of a column of the first rows.
+/// The source of a column in the pipeline's input rows.
 #[derive(Debug)]
 enum Input {
     /// One of the hit's values.
     Stored(usize),
-    /// One of the places that are read from the document.
+    /// One of the selectors that are read from the document.
     Loaded(usize),
     Key,
 }
@@ -69,10 +69,10 @@ enum Step {
 /// SORTBY and LIMIT.
 #[derive(Debug, Default)]
 struct Arrange {
-    /// Columns, each with whether it descends.
+    /// The columns to sort by, each with `true` for descending order.
     keys: Vec<(usize, bool)>,
     skipped: usize,
-    /// `None` keeps ten sorted rows, as in RediSearch.
+    /// Number of rows to keep. `None` keeps ten sorted rows, as in RediSearch.
     count: Option<usize>,
     seen: usize,
     rows: Vec<Row>,
@@ -102,10 +102,12 @@ impl Arrange {
 }
 
 impl Group {
-    /// Adds a row to its group. A key that is an array puts it into a group for each element.
+    /// Adds a row to its group. If a grouping value is an array, the row joins one group per
+    /// element.
     fn add(&mut self, row: &Row, key: &mut Vec<Value>) -> Result {
         // Several arrays multiply the work.
         token::spend(10 + self.reducers.len())?;
+        // Each level of the recursion adds one column to `key`.
         if let Some(column) = self.keys.get(key.len()) {
             let choices = match row.get(*column) {
                 Value::Array(items) if !items.is_empty() => &items[..],
@@ -120,7 +122,9 @@ impl Group {
             return Ok(());
         }
         let add = |states: &mut [State]| {
-            self.reducers.iter().zip(states).for_each(|(reducer, state)| reducer.add(state, row));
+            for (reducer, state) in self.reducers.iter().zip(states) {
+                reducer.add(state, row);
+            }
         };
         if let Some(states) = self.groups.get_mut(key) {
             add(states);
@@ -137,12 +141,12 @@ impl Group {
 pub(crate) struct Pipeline {
     pub(crate) request: Request,
     dialect: u8,
-    /// The columns of the first rows, with their sources.
+    /// The columns of the pipeline's input rows, with their sources.
     inputs: Vec<(usize, Input)>,
-    loaded: Vec<Place>,
+    loaded: Vec<Selector>,
     loads_all: bool,
     steps: Vec<Step>,
-    /// The names of the last rows' columns.
+    /// The column names of the pipeline's output rows.
     names: Vec<Vec<u8>>,
     /// The results that have not entered the steps; `None` once the steps have ended.
     hits: Option<std::vec::IntoIter<Hit>>,
@@ -155,8 +159,9 @@ pub(crate) struct Pipeline {
 impl Pipeline {
     /// Takes over the query's results.
     pub(crate) fn begin(&mut self, found: Found) {
-        (self.total, self.warning, self.hits) =
-            (found.total, found.warning, Some(found.hits.into_iter()));
+        self.total = found.total;
+        self.warning = found.warning;
+        self.hits = Some(found.hits.into_iter());
     }
 
     /// Whether all rows have been written.
@@ -164,14 +169,15 @@ impl Pipeline {
         self.hits.is_none() && self.output.is_empty()
     }
 
-    /// Runs to the end, or until the time is over. Only the rows that are ready by then are kept.
+    /// Runs the pipeline to its end or timeout. Only the rows that are ready by then are kept.
     pub(crate) fn run(&mut self, data: &mut Data<'_>) -> Result {
         let deadline = Deadline::after_ms(self.request.timeout_ms);
         let mut outcome = Ok(());
         while outcome.is_ok() && self.hits.is_some() {
             outcome = self.step(data);
         }
-        if !deadline.end() {
+        let is_late = deadline.end();
+        if !is_late {
             return outcome;
         }
         allow_timeout(data)?;
@@ -180,13 +186,15 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Runs until more than `count` rows are ready, or to the end, or until the time is over.
+    /// Runs the pipeline until more than `count` rows are ready, or to its end or timeout.
     pub(crate) fn advance(&mut self, data: &mut Data<'_>, count: usize) -> Result {
         let began_ns = data.env.server.ticks_ns();
         while self.output.len() <= count && self.hits.is_some() {
             self.step(data)?;
             let elapsed_ms = (data.env.server.ticks_ns() - began_ns) / 1_000_000;
-            if (1..elapsed_ms).contains(&self.request.timeout_ms) && self.hits.is_some() {
+            let timeout_ms = self.request.timeout_ms;
+            let is_late = timeout_ms != 0 && elapsed_ms > timeout_ms;
+            if is_late && self.hits.is_some() {
                 return allow_timeout(data);
             }
         }
@@ -195,8 +203,9 @@ impl Pipeline {
 
     /// Passes the next chunk of results through the steps. After the last one, ends the steps.
     fn step(&mut self, data: &mut Data<'_>) -> Result {
-        let room = self.steps.iter().find(|step| !matches!(step, Step::Apply(..)));
-        let room = match room {
+        // If only APPLY precedes a LIMIT, no document beyond that limit needs to be read.
+        let first_selecting = self.steps.iter().find(|step| !matches!(step, Step::Apply(..)));
+        let room = match first_selecting {
             Some(Step::Arrange(it)) if it.keys.is_empty() => it.end().saturating_sub(it.seen),
             _ => CHUNK,
         };
@@ -205,7 +214,9 @@ impl Pipeline {
             self.hits = None;
             self.finish()?;
         } else if self.loaded.is_empty() && !self.loads_all {
-            hits.into_iter().try_for_each(|hit| self.push(0, self.row(hit, None)?))?;
+            for hit in hits {
+                self.push(0, self.row(hit, None)?)?;
+            }
         } else {
             let extra = if self.loads_all { Extra::All } else { Extra::These(&self.loaded) };
             for (hit, source) in self.request.read(data, hits, extra) {
@@ -227,7 +238,9 @@ impl Pipeline {
             };
             row.set(*column, value);
         }
-        if let Some(source) = source.filter(|_| self.loads_all) {
+        if self.loads_all
+            && let Some(source) = source
+        {
             row.rest = source.everything(&self.request.index.schema, self.dialect);
         }
         Ok(row)
@@ -254,6 +267,7 @@ impl Pipeline {
                 }
                 Step::Arrange(sort) => {
                     sort.rows.push(row);
+                    // Trimming at twice the page bounds the memory without a sort for each row.
                     if sort.rows.len() >= sort.end().saturating_mul(2).max(CHUNK) {
                         sort.trim();
                     }
@@ -267,7 +281,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Lets each step pass on what it has kept.
+    /// Flushes each step's buffered rows into the following steps.
     fn finish(&mut self) -> Result {
         for at in 0..self.steps.len() {
             let mut rows = Vec::new();
@@ -298,7 +312,7 @@ impl Pipeline {
     /// Replies with up to `count` of the rows that are ready. `more` adds pairs to the RESP3 map.
     pub(crate) fn write(&mut self, reply: &mut Reply<'_>, count: usize, more: usize) {
         let count = count.min(self.output.len());
-        results::begin(reply, self.total, (count, 1), more);
+        results::begin(reply, self.total, count, 1, more);
         self.take_rows(count, |pairs| {
             if reply.is_resp3() {
                 reply.map(2);

@@ -15,10 +15,10 @@ use crate::catalog::Index;
 use crate::commands::options::QueryOptions;
 use crate::query::Query;
 use crate::query::run::Stored;
-use crate::schema::{Flag, KEY, Kind, Place, Schema};
+use crate::schema::{Flag, KEY, Kind, Schema, Selector};
 use crate::words::{Words, bare, error, keyword, shown};
 
-/// Most steps and most columns of a pipeline.
+/// Maximum number of steps, and of columns, in a pipeline.
 const STEPS_MAX: usize = 256;
 const COLUMNS_MAX: usize = 1024;
 /// The name of the score, with ADDSCORES.
@@ -32,7 +32,8 @@ pub(crate) struct Paging {
     pub(crate) idle_max_ms: i64,
 }
 
-/// A step as it was written. Its names are resolved once the query's own are known.
+/// A pipeline step as the client wrote it. Its property names are resolved once the names that the
+/// query defines are known.
 enum Written<'a> {
     Load(&'a [&'a [u8]]),
     Apply(&'a [u8], &'a [u8]),
@@ -45,7 +46,7 @@ enum Written<'a> {
 /// A reducer's name, arguments and alias.
 type Reduction<'a> = (&'a [u8], &'a [&'a [u8]], Option<&'a [u8]>);
 
-/// The arguments that follow a query, but for the options that all queries have.
+/// The arguments after a query, except the options that all queries have.
 #[derive(Default)]
 pub(crate) struct Steps<'a> {
     written: Vec<Written<'a>>,
@@ -60,7 +61,8 @@ pub(crate) type Computed<'a> = (&'a [u8], Stored);
 impl<'a> Steps<'a> {
     /// Parses all remaining arguments.
     pub(crate) fn parse(mut args: Cursor<'a>, options: &mut QueryOptions<'a>) -> Result<Self> {
-        let (mut steps, first) = (Self::default(), args.position());
+        let mut steps = Self::default();
+        let first = args.position();
         while let Some(word) = args.take_next() {
             match &*keyword(word) {
                 "LOAD" if args.take("*") => steps.loads_all = true,
@@ -91,7 +93,9 @@ impl<'a> Steps<'a> {
             self.written.insert(0, Written::Load(&[KEY]));
             self.adds_scores = shows_score;
         }
-        self.written.extend((!is_limited).then_some(Written::Limit(0, 10)));
+        if !is_limited {
+            self.written.push(Written::Limit(0, 10));
+        }
         Ok(())
     }
 
@@ -115,7 +119,9 @@ impl<'a> Steps<'a> {
         let grouped = self.written.iter().position(|step| matches!(step, Written::Group(..)));
         let end = grouped.unwrap_or(self.written.len());
         self.written[..end].sort_by_key(|step| !matches!(step, Written::Load(_)));
-        self.written.into_iter().try_for_each(|step| builder.add(step))?;
+        for step in self.written {
+            builder.add(step)?;
+        }
         let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
         let request = options.request(index, query, stored.contains(&Stored::Score), stored);
         let dialect = options.dialect;
@@ -164,7 +170,8 @@ fn step<'a>(name: &str, args: &mut Cursor<'a>) -> Result<Option<Written<'a>>> {
         ),
         "LIMIT" => Written::Limit(args.count("LIMIT")?, args.count("LIMIT")?),
         "GROUPBY" => {
-            let (keys, mut reductions) = (args.list("GROUPBY")?, Vec::new());
+            let keys = args.list("GROUPBY")?;
+            let mut reductions = Vec::new();
             while args.take("reduce") {
                 reductions.push((args.word("REDUCE")?, args.list("REDUCE")?, alias(args)?));
             }
@@ -180,7 +187,7 @@ struct Columns {
     names: Vec<Vec<u8>>,
     inputs: Vec<(usize, Input)>,
     stored: Vec<Stored>,
-    loaded: Vec<Place>,
+    loaded: Vec<Selector>,
     steps: Vec<Step>,
     is_grouped: bool,
 }
@@ -217,9 +224,9 @@ impl Builder<'_> {
                 (self.schema.fields[at].is_stored() && !self.loads_all).then_some(Stored::Field(at))
             }
         };
-        if self.columns.is_grouped
-            || !(stored.is_some() || field.is_some() || name == KEY || self.loads_all)
-        {
+        let is_loadable = stored.is_some() || field.is_some() || name == KEY || self.loads_all;
+        // After GROUPBY, a row has no document to load from.
+        if self.columns.is_grouped || !is_loadable {
             return Err(match lacks {
                 "" => error!("No such property `{}`", shown(name)),
                 _ => error!("Property `{}` not loaded nor in {lacks}", shown(name)),
@@ -230,17 +237,19 @@ impl Builder<'_> {
 
     fn load(&mut self, name: &[u8], alias: &[u8], stored: Option<Stored>) -> Result<usize> {
         let columns = &mut self.columns;
-        let (count, column) = (columns.names.len(), columns.declare(alias)?);
-        if column == count {
-            let input = match stored {
-                Some(_) => Input::Stored(columns.stored.len()),
-                None if name == KEY => Input::Key,
-                None => Input::Loaded(columns.loaded.len()),
+        let count = columns.names.len();
+        let column = columns.declare(alias)?;
+        let is_new = column == count;
+        if is_new {
+            let input = if let Some(stored) = stored {
+                columns.stored.push(stored);
+                Input::Stored(columns.stored.len() - 1)
+            } else if name == KEY {
+                Input::Key
+            } else {
+                columns.loaded.push(self.schema.selector(name));
+                Input::Loaded(columns.loaded.len() - 1)
             };
-            columns.stored.extend(stored);
-            columns
-                .loaded
-                .extend(matches!(input, Input::Loaded(_)).then(|| self.schema.place(name)));
             columns.inputs.push((column, input));
         }
         Ok(column)
@@ -255,7 +264,7 @@ impl Builder<'_> {
                 let mut names = Cursor::new(names, 0);
                 while let Some(name) = names.take_next().map(bare) {
                     let alias = if names.take("as") { names.word("AS")? } else { name };
-                    // Only then does the index have the value as the document has it.
+                    // The index serves only values that it has not normalized.
                     let is_exact = |at: &usize| {
                         let field = &self.schema.fields[*at];
                         field.has(Flag::Unf) && field.kind != Kind::Geo && !self.schema.is_json
@@ -274,9 +283,10 @@ impl Builder<'_> {
             Written::Filter(text) => Step::Filter(self.expression(text)?),
             Written::Sort(words, max) => return self.sort(words, max),
             Written::Limit(skipped, count) => {
-                let mut page = self.take_arrangement();
-                (page.1.skipped, page.1.count) = (skipped, Some(count));
-                self.columns.steps.insert(page.0, Step::Arrange(page.1));
+                let (at, mut page) = self.take_arrangement();
+                page.skipped = skipped;
+                page.count = Some(count);
+                self.columns.steps.insert(at, Step::Arrange(page));
                 return Ok(());
             }
             Written::Group(keys, reductions) => self.group(keys, &reductions)?,
@@ -289,8 +299,8 @@ impl Builder<'_> {
         Expression::parse(text, &mut |name| self.column(name, "pipeline"))
     }
 
-    /// Removes the SORTBY or LIMIT since the last GROUPBY, or makes one. Returns it with its position.
-    /// Both are one step, as in RediSearch.
+    /// Removes and returns the SORTBY or LIMIT step after the last GROUPBY, with its position.
+    /// Creates one if there is none. SORTBY and LIMIT share one step, as in RediSearch.
     fn take_arrangement(&mut self) -> (usize, Arrange) {
         let steps = &mut self.columns.steps;
         let last = steps.iter().rposition(|step| matches!(step, Step::Arrange(_) | Step::Group(_)));
@@ -324,8 +334,8 @@ impl Builder<'_> {
     }
 
     fn group(&mut self, names: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<Step> {
-        let (mut group, mut outputs) =
-            (Group { keys: Vec::new(), reducers: Vec::new(), groups: [].into() }, Vec::new());
+        let mut group = Group { keys: Vec::new(), reducers: Vec::new(), groups: [].into() };
+        let mut outputs = Vec::new();
         for name in names {
             let Some(name) = name.strip_prefix(b"@") else {
                 let name = shown(name);
@@ -346,7 +356,8 @@ impl Builder<'_> {
             };
             outputs.push(alias.map_or_else(generated, <[u8]>::to_vec));
         }
-        (self.columns.names, self.columns.is_grouped) = (Vec::new(), true);
+        self.columns.names = Vec::new();
+        self.columns.is_grouped = true;
         for (at, name) in outputs.iter().enumerate() {
             if self.columns.declare(name)? != at {
                 return Err(error!("Property `{}` specified more than once", shown(name)));

@@ -10,12 +10,15 @@ use super::Row;
 use crate::value::Value;
 use crate::words::{error, keyword, shown};
 
-/// Largest sample.
+/// Maximum size of a reducer's random sample.
 const SAMPLE_MAX: u64 = 1000;
 
 /// A reducer, and the column that it reads.
 #[derive(Debug)]
-pub(super) struct Reducer(Kind, usize);
+pub(super) struct Reducer {
+    kind: Kind,
+    column: usize,
+}
 
 #[derive(Debug, Clone, Copy)]
 enum Kind {
@@ -28,7 +31,8 @@ enum Kind {
     Deviation,
     Quantile(f64),
     List,
-    /// The first value; or that of the row that sorts first by a column, descending or not.
+    /// The group's first value. An optional sort column, with `true` for descending order, decides
+    /// which row is first.
     First(Option<(usize, bool)>),
     Sample(usize),
 }
@@ -46,7 +50,7 @@ pub(super) struct State {
 }
 
 impl Reducer {
-    /// `column` resolves the name of a property.
+    /// Parses the name and arguments of REDUCE. `column` resolves the name of a property.
     pub(super) fn parse(
         name: &[u8],
         words: &[&[u8]],
@@ -55,7 +59,7 @@ impl Reducer {
         let upper = keyword(name);
         let bad = || error!("Bad arguments for {upper}");
         let kind = match (&*upper, words) {
-            ("COUNT", []) => return Ok(Self(Kind::Count, 0)),
+            ("COUNT", []) => return Ok(Self { kind: Kind::Count, column: 0 }),
             ("COUNT_DISTINCT" | "COUNT_DISTINCTISH", [_]) => Kind::CountDistinct,
             ("SUM", [_]) => Kind::Sum,
             ("MIN", [_]) => Kind::Min,
@@ -88,43 +92,48 @@ impl Reducer {
             ) => return Err(bad()),
             _ => return Err(error!("No such reducer: {}", shown(name))),
         };
-        Ok(Self(kind, column(words[0])?))
+        Ok(Self { kind, column: column(words[0])? })
     }
 
     /// Adds a row.
     pub(super) fn add(&self, state: &mut State, row: &Row) {
-        let value = row.get(self.1);
+        let value = row.get(self.column);
         let items = match value {
             Value::Array(items) => &items[..],
             _ if value.is_absent() => &[],
             _ => std::slice::from_ref(value),
         };
         let held = state.values.len();
-        match self.0 {
+        match self.kind {
             Kind::Count => state.count += 1,
             Kind::First(by) => {
                 let key = by.map_or(&Value::Null, |(column, _)| row.get(column));
                 let is_descending = by.is_some_and(|(_, is_descending)| is_descending);
-                if state
-                    .values
-                    .get(1)
-                    .is_none_or(|best| key.sort_order(best, is_descending).is_lt())
-                {
+                // The state is the best value so far, and then its sort key.
+                let best_key = state.values.get(1);
+                if best_key.is_none_or(|best| key.sort_order(best, is_descending).is_lt()) {
                     state.values = vec![value.clone(), key.clone()];
                 }
             }
             Kind::Sample(_) if value.is_absent() => {}
             Kind::Sample(size) => {
                 state.count += 1;
-                let place = (Rng::new(state.count as u64).next_u64() % state.count as u64) as usize;
-                match state.values.get_mut(place) {
-                    Some(old) if held == size => *old = value.clone(),
-                    _ => state.values.extend((held < size).then(|| value.clone())),
+                if held < size {
+                    state.values.push(value.clone());
+                    return;
+                }
+                // Reservoir sampling: the nth row replaces a sample with probability size / n.
+                let slot = Rng::new(state.count as u64).next_u64() % state.count as u64;
+                if let Some(old) = state.values.get_mut(slot as usize) {
+                    *old = value.clone();
                 }
             }
             Kind::CountDistinct | Kind::List => {
-                let new = items.iter().filter(|item| state.distinct.insert((*item).clone()));
-                state.values.extend(new.cloned());
+                for item in items {
+                    if state.distinct.insert(item.clone()) {
+                        state.values.push(item.clone());
+                    }
+                }
             }
             _ => items.iter().filter_map(Value::number).for_each(|x| self.add_number(state, x)),
         }
@@ -132,7 +141,7 @@ impl Reducer {
 
     fn add_number(&self, state: &mut State, x: f64) {
         state.count += 1;
-        match self.0 {
+        match self.kind {
             Kind::Min | Kind::Max if state.count == 1 => state.number = x,
             Kind::Min => state.number = state.number.min(x),
             Kind::Max => state.number = state.number.max(x),
@@ -148,7 +157,7 @@ impl Reducer {
 
     pub(super) fn finish(&self, mut state: State) -> Value {
         let count = state.count as f64;
-        Value::Number(match self.0 {
+        Value::Number(match self.kind {
             Kind::Count => count,
             Kind::CountDistinct => state.values.len() as f64,
             Kind::Sum | Kind::Min | Kind::Max => state.number,

@@ -8,7 +8,7 @@ use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Cursor};
 
 use super::options::{self, QueryOptions};
-use super::{SINCE, UNKNOWN, find, queried, queries, service, walks};
+use super::{SINCE, UNKNOWN, find, index_read_spec, queried, query_spec, service};
 use crate::aggregate::Pipeline;
 use crate::aggregate::cursors::Waiting;
 use crate::aggregate::parse::{Paging, Steps};
@@ -18,7 +18,7 @@ use crate::words::{Words, error, keyword};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    queries("ft.aggregate", -3, aggregate).docs(
+    query_spec("ft.aggregate", -3, aggregate).docs(
         SINCE,
         "Groups, computes and sorts the results of a query.",
         "O(N) in the number of matches",
@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
          [SORTBY count property [property ...] [MAX num]] [LIMIT offset num] [WITHCURSOR [COUNT count]] \
          [PARAMS count name value [name value ...]] [DIALECT dialect]",
     ),
-    walks("ft.cursor", -4, cursor).docs(
+    index_read_spec("ft.cursor", -4, cursor).docs(
         SINCE,
         "Reads the next rows of an aggregation, or ends it.",
         "O(N) in the number of rows",
@@ -42,9 +42,11 @@ fn begin(
     profile: &mut Option<Profile>,
 ) -> Result<(Pipeline, Option<Paging>)> {
     service(ctx)?.cursors.expire(ctx.now().steady_ms);
-    let (index, mut options) = (queried(ctx)?, QueryOptions::new(ctx));
+    let index = queried(ctx)?;
+    let mut options = QueryOptions::new(ctx);
     let steps = Steps::parse(Cursor::new(ctx.args, at + 1), &mut options)?;
-    let (query, paging) = (options.query(&index, ctx.arg(at))?, steps.paging);
+    let query = options.query(&index, ctx.arg(at))?;
+    let paging = steps.paging;
     let yields = query.yields.clone();
     let distances =
         Vec::from_iter(yields.iter().map(Vec::as_slice).zip((0..).map(Stored::Distance)));
@@ -58,6 +60,7 @@ fn aggregate(ctx: &mut Ctx<'_>) -> Result {
     let (mut pipeline, paging) = begin(ctx, 2, &mut None)?;
     let Some(paging) = paging else { return write_all(ctx, &mut pipeline, 0) };
     // The id is random, so that a client finds no other's cursor by accident. Scripts have 53 bits.
+    // The lowest bit is set because the id 0 means that there are no more rows.
     let id = ctx.data.work.rng.next_u64() >> 12 | 1;
     let size = Uncounted::new((memory::of_thread() - before).max(0) as usize);
     write_page(ctx, id, Waiting { pipeline, paging, used_ms: 0, size })
@@ -78,6 +81,7 @@ fn write_all(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, more: usize) -> Result 
 }
 
 fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
+    // The cursor's size changes by what this thread allocates, apart from the reply.
     let held =
         |ctx: &mut Ctx<'_>| memory::of_thread() - occupied(ctx.reply.buffer().capacity()) as i64;
     let before = held(ctx);
@@ -95,7 +99,8 @@ fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
 }
 
 fn cursor(ctx: &mut Ctx<'_>) -> Result {
-    let (cursors, index) = (&service(ctx)?.cursors, find(ctx, ctx.arg(2))?.ok_or(UNKNOWN)?);
+    let cursors = &service(ctx)?.cursors;
+    let index = find(ctx, ctx.arg(2))?.ok_or(UNKNOWN)?;
     let id = parse_u64(ctx.arg(3)).ok_or_else(|| error!("Bad cursor ID"))?;
     cursors.expire(ctx.now().steady_ms);
     match &*keyword(ctx.arg(1)) {
@@ -107,10 +112,13 @@ fn cursor(ctx: &mut Ctx<'_>) -> Result {
             cursor.paging.count = count.filter(|count| *count > 0).unwrap_or(cursor.paging.count);
             write_page(ctx, id, cursor)
         }
-        "DEL" => cursors
-            .take(&index.name, id)
-            .map(|_| ctx.reply.ok())
-            .ok_or_else(|| error!("Cursor does not exist")),
+        "DEL" => {
+            if cursors.take(&index.name, id).is_none() {
+                return Err(error!("Cursor does not exist"));
+            }
+            ctx.reply.ok();
+            Ok(())
+        }
         _ => Err(error!("Unknown subcommand")),
     }
 }

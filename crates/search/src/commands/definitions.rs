@@ -10,9 +10,12 @@ use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::spec::{Categories, CommandSpec, Flags};
 use ochre_command::{Ctx, Cursor};
 
-use super::{NO_RIGHT, SINCE, UNKNOWN, changed, check_rights, defines, find, looks, peek, service};
+use super::{
+    NO_RIGHT, SINCE, UNKNOWN, catalog_read_spec, catalog_write_spec, changed, check_rights, find,
+    peek, service,
+};
 use crate::catalog::Index;
-use crate::schema::Schema;
+use crate::schema::{Schema, SchemaError};
 use crate::text;
 use crate::words::error;
 
@@ -25,103 +28,98 @@ const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [field ...]";
 const REPEATABLE: &str = "The form for the replication stream, which may be repeated.";
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    defines("ft.create", -5, |ctx| create(ctx, Repeated::Fails)).with(GROWS).docs(
-        SINCE,
-        "Creates an index.",
-        SCANS,
-        CREATE,
-    ),
-    defines("ft._createifnx", -5, |ctx| create(ctx, Repeated::Passes))
-        .with(GROWS)
-        .docs(SINCE, REPEATABLE, SCANS, CREATE),
-    defines("ft.alter", -5, |ctx| alter(ctx, Repeated::Fails)).with(GROWS).docs(
-        SINCE,
-        "Adds fields to an index.",
-        SCANS,
-        ALTER,
-    ),
-    defines("ft._alterifnx", -5, |ctx| alter(ctx, Repeated::Passes))
-        .with(GROWS)
-        .docs(SINCE, REPEATABLE, SCANS, ALTER),
-    drops("ft.dropindex", |ctx| drop_index(ctx, Repeated::Fails, "dd")).docs(
-        SINCE,
-        "Drops an index. DD deletes its documents too.",
-        DROPS,
-        "index [DD]",
-    ),
-    drops("ft._dropindexifx", |ctx| drop_index(ctx, Repeated::Passes, "dd")).docs(
-        SINCE,
-        REPEATABLE,
-        DROPS,
-        "index [DD]",
-    ),
-    drops("ft.drop", |ctx| drop_index(ctx, Repeated::Fails, "")).docs(
-        SINCE,
-        "Drops an index, and deletes its documents.",
-        DROPS,
-        "index [KEEPDOCS]",
-    ),
-    drops("ft._dropifx", |ctx| drop_index(ctx, Repeated::Passes, "")).docs(
-        SINCE,
-        REPEATABLE,
-        DROPS,
-        "index [KEEPDOCS]",
-    ),
-    defines("ft.aliasadd", 3, |ctx| add_alias(ctx, Repeated::Fails)).with(GROWS).docs(
-        SINCE,
-        "Gives an index a second name.",
-        "O(1)",
-        "alias index",
-    ),
-    defines("ft._aliasaddifnx", 3, |ctx| add_alias(ctx, Repeated::Passes)).with(GROWS).docs(
-        SINCE,
-        REPEATABLE,
-        "O(1)",
-        "alias index",
-    ),
-    defines("ft.aliasupdate", 3, set_alias).with(GROWS).docs(
-        SINCE,
-        "Makes an alias name another index.",
-        "O(1)",
-        "alias index",
-    ),
-    defines("ft.aliasdel", 2, |ctx| remove_alias(ctx, Repeated::Fails)).docs(
-        SINCE,
-        "Removes an alias.",
-        "O(1)",
-        "alias",
-    ),
-    defines("ft._aliasdelifx", 2, |ctx| remove_alias(ctx, Repeated::Passes))
-        .docs(SINCE, REPEATABLE, "O(1)", "alias"),
-    defines("ft.synupdate", -4, add_synonyms).with(GROWS).docs(
-        SINCE,
-        "Adds words to a group of synonyms.",
-        SCANS,
-        "index group [SKIPINITIALSCAN] term [term ...]",
-    ),
-    looks("ft.syndump", 2, list_synonyms).docs(
-        SINCE,
-        "Lists the synonym groups of each word.",
-        "O(N)",
-        "index",
-    ),
-    looks("ft.debug", 3, time_left).docs(
-        SINCE,
-        "Tells the seconds until a temporary index expires.",
-        "O(1)",
-        "TTL index",
-    ),
-    looks("ft._list", -1, list).docs(SINCE, "Lists the indexes.", "O(N)", ""),
-];
+pub(super) const COMMANDS: &[CommandSpec] =
+    &[
+        catalog_write_spec("ft.create", -5, |ctx| create(ctx, Repeated::Fails)).with(GROWS).docs(
+            SINCE,
+            "Creates an index.",
+            SCANS,
+            CREATE,
+        ),
+        catalog_write_spec("ft._createifnx", -5, |ctx| create(ctx, Repeated::Passes))
+            .with(GROWS)
+            .docs(SINCE, REPEATABLE, SCANS, CREATE),
+        catalog_write_spec("ft.alter", -5, |ctx| alter(ctx, Repeated::Fails)).with(GROWS).docs(
+            SINCE,
+            "Adds fields to an index.",
+            SCANS,
+            ALTER,
+        ),
+        catalog_write_spec("ft._alterifnx", -5, |ctx| alter(ctx, Repeated::Passes))
+            .with(GROWS)
+            .docs(SINCE, REPEATABLE, SCANS, ALTER),
+        drop_spec("ft.dropindex", |ctx| drop_index(ctx, Repeated::Fails, "dd")).docs(
+            SINCE,
+            "Drops an index. DD deletes its documents too.",
+            DROPS,
+            "index [DD]",
+        ),
+        drop_spec("ft._dropindexifx", |ctx| drop_index(ctx, Repeated::Passes, "dd")).docs(
+            SINCE,
+            REPEATABLE,
+            DROPS,
+            "index [DD]",
+        ),
+        drop_spec("ft.drop", |ctx| drop_index(ctx, Repeated::Fails, "")).docs(
+            SINCE,
+            "Drops an index, and deletes its documents.",
+            DROPS,
+            "index [KEEPDOCS]",
+        ),
+        drop_spec("ft._dropifx", |ctx| drop_index(ctx, Repeated::Passes, "")).docs(
+            SINCE,
+            REPEATABLE,
+            DROPS,
+            "index [KEEPDOCS]",
+        ),
+        catalog_write_spec("ft.aliasadd", 3, |ctx| add_alias(ctx, Repeated::Fails))
+            .with(GROWS)
+            .docs(SINCE, "Gives an index a second name.", "O(1)", "alias index"),
+        catalog_write_spec("ft._aliasaddifnx", 3, |ctx| add_alias(ctx, Repeated::Passes))
+            .with(GROWS)
+            .docs(SINCE, REPEATABLE, "O(1)", "alias index"),
+        catalog_write_spec("ft.aliasupdate", 3, set_alias).with(GROWS).docs(
+            SINCE,
+            "Makes an alias name another index.",
+            "O(1)",
+            "alias index",
+        ),
+        catalog_write_spec("ft.aliasdel", 2, |ctx| remove_alias(ctx, Repeated::Fails)).docs(
+            SINCE,
+            "Removes an alias.",
+            "O(1)",
+            "alias",
+        ),
+        catalog_write_spec("ft._aliasdelifx", 2, |ctx| remove_alias(ctx, Repeated::Passes))
+            .docs(SINCE, REPEATABLE, "O(1)", "alias"),
+        catalog_write_spec("ft.synupdate", -4, add_synonyms).with(GROWS).docs(
+            SINCE,
+            "Adds words to a group of synonyms.",
+            SCANS,
+            "index group [SKIPINITIALSCAN] term [term ...]",
+        ),
+        catalog_read_spec("ft.syndump", 2, list_synonyms).docs(
+            SINCE,
+            "Lists the synonym groups of each word.",
+            "O(N)",
+            "index",
+        ),
+        catalog_read_spec("ft.debug", 3, time_left).docs(
+            SINCE,
+            "Tells the seconds until a temporary index expires.",
+            "O(1)",
+            "TTL index",
+        ),
+        catalog_read_spec("ft._list", -1, list).docs(SINCE, "Lists the indexes.", "O(N)", ""),
+    ];
 
-const fn drops(name: &'static str, run: ochre_command::spec::Handler) -> CommandSpec {
-    defines(name, -2, run).also(Categories::DANGEROUS)
+const fn drop_spec(name: &'static str, run: ochre_command::spec::Handler) -> CommandSpec {
+    catalog_write_spec(name, -2, run).also(Categories::DANGEROUS)
 }
 
 const INDEXES_MAX: usize = 1000;
 
-/// The outcome of a command whose effect is there already.
+/// The outcome of a command whose change has already been made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Repeated {
     Fails,
@@ -136,15 +134,15 @@ impl Repeated {
 }
 
 /// Logs the command under another name, and replies.
-fn done(ctx: &mut Ctx<'_>, logged: &str, args: &[&[u8]]) -> Result {
+fn log_and_reply(ctx: &mut Ctx<'_>, logged: &str, args: &[&[u8]]) -> Result {
     changed(ctx);
     ctx.data.effect([&[logged.as_bytes()], args].concat().into_iter());
     ctx.reply.ok();
     Ok(())
 }
 
-/// Puts an empty index in place of any of its name. The scan of a shard is done at once if there is
-/// nothing to find, or if it is not wanted.
+/// Installs an empty index, replacing any of the same name. A shard counts as scanned at once if it
+/// has nothing to index, or with `skips_scan`.
 fn install(ctx: &mut Ctx<'_>, index: &Arc<Index>, skips_scan: bool) -> Result {
     let search = service(ctx)?;
     search.change(|catalog| catalog.indexes.insert(index.name.clone(), Arc::clone(index)));
@@ -159,7 +157,8 @@ fn install(ctx: &mut Ctx<'_>, index: &Arc<Index>, skips_scan: bool) -> Result {
 }
 
 fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
-    let (name, catalog) = (ctx.arg(1), service(ctx)?.catalog());
+    let name = ctx.arg(1);
+    let catalog = service(ctx)?.catalog();
     if ctx.db() != 0 {
         return Err(error!("Cannot create index on db != 0"));
     } else if catalog.aliases.contains_key(name) && !ctx.data.env.is_obeyed {
@@ -184,12 +183,13 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
         &Index::new(name, schema.into(), Arc::default(), ctx.data.env.shards.count()),
         skips_scan,
     )?;
-    done(ctx, "FT._CREATEIFNX", &ctx.args[1..])
+    log_and_reply(ctx, "FT._CREATEIFNX", &ctx.args[1..])
 }
 
-/// The index is built anew, with or without SKIPINITIALSCAN.
+/// FT.ALTER. The index is built anew, with or without SKIPINITIALSCAN.
 fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
-    let (old, mut args) = (find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?, Cursor::new(ctx.args, 2));
+    let old = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
+    let mut args = Cursor::new(ctx.args, 2);
     args.take("skipinitialscan");
     if !args.take("schema") {
         return Err(error!("ALTER must be followed by SCHEMA"));
@@ -200,7 +200,7 @@ fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     }
     let words = old.schema.words.iter().map(Vec::as_slice).chain(args.rest().iter().copied());
     let schema = match Schema::parse(&Vec::from_iter(words)) {
-        Err(error) if error.0.starts_with("Duplicate field") => return repeated.reply(ctx, error),
+        Err(error @ SchemaError::DuplicateField(_)) => return repeated.reply(ctx, error.into()),
         schema => schema?,
     };
     install(
@@ -208,16 +208,17 @@ fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
         &Index::new(&old.name, schema.into(), old.synonyms(), ctx.data.env.shards.count()),
         false,
     )?;
-    done(ctx, "FT._ALTERIFNX", &ctx.args[1..])
+    log_and_reply(ctx, "FT._ALTERIFNX", &ctx.args[1..])
 }
 
-/// The documents are deleted if argument 2 is `deletes`. Those of a temporary index are deleted unless
-/// it is `_FORCEKEEPDOCS`, as in RediSearch.
+/// Drops an index. Also deletes its documents if argument 2 equals `deletes`. A temporary index
+/// deletes them unless argument 2 is `_FORCEKEEPDOCS`, as in RediSearch.
 fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     let Some(index) = find(ctx, ctx.arg(1))? else {
         return repeated.reply(ctx, error!("Unknown Index name"));
     };
-    let (search, option) = (service(ctx)?, ctx.args.get(2).copied().unwrap_or_default());
+    let search = service(ctx)?;
+    let option = ctx.args.get(2).copied().unwrap_or_default();
     if ctx.args.len() > 3
         || !["", "dd", "keepdocs", "_forcekeepdocs"].iter().any(|known| is(option, known))
     {
@@ -248,26 +249,32 @@ fn add_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
 }
 
 fn set_alias(ctx: &mut Ctx<'_>) -> Result {
-    let (alias, name) = (ctx.arg(1), ctx.arg(2));
+    let alias = ctx.arg(1);
+    let name = ctx.arg(2);
+    // The user also needs the rights for the index that the alias names now.
     find(ctx, alias)?;
     let index = find(ctx, name)?.filter(|index| index.name == name);
-    index.ok_or_else(|| error!("Unknown index name (or name is an alias itself)"))?;
+    if index.is_none() {
+        return Err(error!("Unknown index name (or name is an alias itself)"));
+    }
     service(ctx)?.change(|catalog| catalog.aliases.insert(alias.to_vec(), name.to_vec()));
-    done(ctx, "FT.ALIASUPDATE", &[alias, name])
+    log_and_reply(ctx, "FT.ALIASUPDATE", &[alias, name])
 }
 
 fn remove_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
-    let (search, alias) = (service(ctx)?, ctx.arg(1));
+    let search = service(ctx)?;
+    let alias = ctx.arg(1);
     if find(ctx, alias)?.is_none() || !search.catalog().aliases.contains_key(alias) {
         return repeated.reply(ctx, error!("Alias does not exist"));
     }
     search.change(|catalog| catalog.aliases.remove(alias));
-    done(ctx, "FT._ALIASDELIFX", &[alias])
+    log_and_reply(ctx, "FT._ALIASDELIFX", &[alias])
 }
 
 fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
-    let (index, group, mut args) =
-        (find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?, ctx.arg(2), Cursor::new(ctx.args, 3));
+    let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
+    let group = ctx.arg(2);
+    let mut args = Cursor::new(ctx.args, 3);
     let skips_scan = args.take("skipinitialscan");
     if skips_scan {
         service(ctx)?.settle(&mut ctx.data, None, || false);
@@ -280,9 +287,9 @@ fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     if !skips_scan {
-        install(ctx, &index.anew(), false)?;
+        install(ctx, &index.empty_copy(), false)?;
     }
-    done(ctx, "FT.SYNUPDATE", &ctx.args[1..])
+    log_and_reply(ctx, "FT.SYNUPDATE", &ctx.args[1..])
 }
 
 fn list_synonyms(ctx: &mut Ctx<'_>) -> Result {
@@ -291,7 +298,9 @@ fn list_synonyms(ctx: &mut Ctx<'_>) -> Result {
     for (term, groups) in synonyms.iter() {
         ctx.reply.bulk(term);
         ctx.reply.array(groups.len());
-        groups.iter().for_each(|group| ctx.reply.bulk(group));
+        for group in groups {
+            ctx.reply.bulk(group);
+        }
     }
     Ok(())
 }
@@ -302,7 +311,9 @@ fn list(ctx: &mut Ctx<'_>) -> Result {
         catalog.indexes.keys().filter(|name| matches!(peek(ctx, name), Ok(Some(_)))),
     );
     ctx.reply.set(names.len());
-    names.into_iter().for_each(|name| ctx.reply.status(name));
+    for name in names {
+        ctx.reply.status(name);
+    }
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use ochre_command::outcome::Result;
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 
-use super::{SINCE, UNKNOWN, find, looks};
+use super::{SINCE, UNKNOWN, catalog_read_spec, find};
 use crate::schema::Schema;
 use crate::source::{Extra, Source};
 
@@ -13,13 +13,13 @@ const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    looks("ft.get", 3, get).keys(&[KeySpec::one(2, READS)]).docs(
+    catalog_read_spec("ft.get", 3, get).keys(&[KeySpec::one(2, READS)]).docs(
         SINCE,
         "Returns a document. Use HGETALL instead.",
         "O(N)",
         "index key",
     ),
-    looks("ft.mget", -3, mget).keys(&[KeySpec::range(2, -1, 1, READS)]).docs(
+    catalog_read_spec("ft.mget", -3, mget).keys(&[KeySpec::range(2, -1, 1, READS)]).docs(
         SINCE,
         "Returns documents. Use HGETALL instead.",
         "O(N)",
@@ -32,9 +32,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 
 fn write(ctx: &mut Ctx<'_>, schema: &Schema, key: Key<'_>) {
     let is_there = ctx.data.look(key).is_some() && schema.covers(key.name);
+    if !is_there {
+        return ctx.reply.null();
+    }
     let now = ctx.expiry_now();
-    let copy = || Source::copy(ctx.data.db_of(key), key, schema, Extra::All, (now, now));
-    let Some(source) = is_there.then(copy).flatten() else { return ctx.reply.null() };
+    let source = Source::copy(ctx.data.db_of(key), key, schema, Extra::All, now, now);
+    let Some(source) = source else { return ctx.reply.null() };
     let fields = source.everything(schema, 1);
     ctx.reply.array(2 * fields.len());
     for (name, value) in fields {
@@ -52,7 +55,9 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
 fn mget(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     ctx.reply.array(ctx.args.len() - 2);
-    ctx.args[2..].iter().for_each(|name| write(ctx, &index.schema, Key::new(name)));
+    for name in &ctx.args[2..] {
+        write(ctx, &index.schema, Key::new(name));
+    }
     Ok(())
 }
 

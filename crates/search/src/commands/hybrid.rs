@@ -21,10 +21,11 @@ use ochre_command::{Ctx, Cursor};
 use ochre_vector::index::Metric;
 
 use super::options::{self, QueryOptions};
-use super::{queried, queries, results};
+use super::{queried, query_spec, results};
+use crate::aggregate::Pipeline;
 use crate::aggregate::parse::Steps;
 use crate::catalog::Index;
-use crate::query::run::{Found, Hit, Stored};
+use crate::query::run::{Found, Hit, Page, Stored};
 use crate::query::score::Scorer;
 use crate::query::{Clause, Node, Query};
 use crate::schema::Kind;
@@ -32,7 +33,7 @@ use crate::value::Value;
 use crate::words::{Words, bare, error, keyword, shown};
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[queries("ft.hybrid", -7, hybrid).docs(
+pub(super) const COMMANDS: &[CommandSpec] = &[query_spec("ft.hybrid", -7, hybrid).docs(
     "8.4.0",
     "Combines the results of a text query and a vector query.",
     "O(N) in the number of matches",
@@ -42,7 +43,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[queries("ft.hybrid", -7, hybrid).d
      [LIMIT offset num] PARAMS count name value [name value ...] [TIMEOUT timeout]",
 )];
 
-/// The clauses of the two lists.
+/// The keywords of the two queries of FT.HYBRID.
 const LISTS: [&str; 2] = ["SEARCH", "VSIM"];
 /// The name of the vector query's distance. No step sees it.
 const DISTANCE: &str = "__distance";
@@ -52,7 +53,7 @@ const DISTANCE: &str = "__distance";
 struct Similar<'a> {
     field: &'a [u8],
     parameter: &'a [u8],
-    /// K, unless there is a radius.
+    /// The number of nearest neighbours (K), unless the query has a radius.
     count: usize,
     radius: Option<f64>,
     /// Attributes in the syntax of the query language.
@@ -69,7 +70,12 @@ struct Fusion {
 }
 
 /// The names of YIELD_SCORE_AS: for the two lists, and for the fused score.
-type Aliases<'a> = [Option<&'a [u8]>; 3];
+#[derive(Default)]
+struct Aliases<'a> {
+    text: Option<&'a [u8]>,
+    vector: Option<&'a [u8]>,
+    fused: Option<&'a [u8]>,
+}
 
 fn take_alias<'a>(args: &mut Cursor<'a>, alias: &mut Option<&'a [u8]>) -> Result<bool> {
     let is_next = args.take("yield_score_as");
@@ -146,10 +152,14 @@ impl<'a> Similar<'a> {
         let Some(Kind::Vector(vector)) = kind else {
             return Err(error!("Expected a VECTOR field `{}`", shown(self.field)));
         };
-        let escaped =
-            |byte: &u8| (!byte.is_ascii_alphanumeric() && byte.is_ascii()).then_some(b'\\');
-        let field =
-            Vec::from_iter(self.field.iter().flat_map(|it| escaped(it).into_iter().chain([*it])));
+        // The clause is rewritten in the query language, where punctuation needs an escape.
+        let mut field = Vec::new();
+        for &byte in self.field {
+            if byte.is_ascii() && !byte.is_ascii_alphanumeric() {
+                field.push(b'\\');
+            }
+            field.push(byte);
+        }
         let (before, after) = match self.radius {
             Some(radius) => ("@".to_owned(), format!(":[VECTOR_RANGE {radius}")),
             None => (format!("*=>[KNN {} @", self.count), String::new()),
@@ -221,9 +231,10 @@ impl Fusion {
                     .entry(Arc::clone(&hit.key))
                     .or_insert((Hit { score: 0.0, ..hit }, [None; 2]));
                 scores[list] = Some(own);
-                fused.score += match self.is_linear {
-                    true => self.weights[list] * own,
-                    false => 1.0 / (self.constant + f64::from(rank)),
+                fused.score += if self.is_linear {
+                    self.weights[list] * own
+                } else {
+                    1.0 / (self.constant + f64::from(rank))
                 };
             }
         }
@@ -253,30 +264,36 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
 }
 
 fn hybrid(ctx: &mut Ctx<'_>) -> Result {
-    let (began_ns, index) = (ctx.data.env.server.ticks_ns(), queried(ctx)?);
-    let (mut args, mut aliases) = (Cursor::new(ctx.args, 2), Aliases::default());
+    let began_ns = ctx.data.env.server.ticks_ns();
+    let index = queried(ctx)?;
+    let mut args = Cursor::new(ctx.args, 2);
+    let mut aliases = Aliases::default();
     let mut options = QueryOptions::new(ctx);
-    (options.dialect, options.scorer) = (options.dialect.max(2), Scorer::Bm25Std);
+    // Dialect 1 has no parameters, and the vector is one.
+    options.dialect = options.dialect.max(2);
+    options.scorer = Scorer::Bm25Std;
     let text = expect(&mut args, "SEARCH")?;
-    take_alias(&mut args, &mut aliases[0])?;
+    take_alias(&mut args, &mut aliases.text)?;
+    // YIELD_SCORE_AS may come before or after SCORER.
     if args.take("scorer") {
         options.parse(b"SCORER", &mut args, 2)?;
     }
-    take_alias(&mut args, &mut aliases[0])?;
-    let similar = Similar::parse(&mut args, &mut aliases[1])?;
-    let fusion = Fusion::parse(&mut args, &mut aliases[2])?;
+    take_alias(&mut args, &mut aliases.text)?;
+    let similar = Similar::parse(&mut args, &mut aliases.vector)?;
+    let fusion = Fusion::parse(&mut args, &mut aliases.fused)?;
     let mut steps = Steps::parse(args, &mut options)?;
     if steps.paging.is_some() || options.dialect < 2 {
         return Err(error!("FT.HYBRID supports neither WITHCURSOR nor DIALECT 1"));
     }
-    steps.default_for_hybrid(aliases[2].is_none())?;
+    steps.default_for_hybrid(aliases.fused.is_none())?;
 
     // A document that changes before it is read must still be a candidate for one of the lists.
     let either = [text, similar.filter.unwrap_or(b"*")].map(|text| plain(&index, &options, text));
     let root = Clause::Or(either.into_iter().collect::<Result<_>>()?).into();
-    let scores = [Stored::ListScore(0), Stored::ListScore(1), Stored::Score];
-    let named =
-        Vec::from_iter(aliases.into_iter().zip(scores).filter_map(|(name, it)| Some((name?, it))));
+    let mut named = Vec::new();
+    named.extend(aliases.text.map(|name| (name, Stored::ListScore(0))));
+    named.extend(aliases.vector.map(|name| (name, Stored::ListScore(1))));
+    named.extend(aliases.fused.map(|name| (name, Stored::Score)));
     let mut pipeline =
         steps.build(&index, Query { root, knn: None, yields: Vec::new() }, &named, &options)?;
 
@@ -287,14 +304,18 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     let (query, metric) = similar.query(&index, &options)?;
     let by_vector =
         options.request(&index, query, false, [&stored[..], &[Stored::Distance(0)]].concat());
-    let (mut lists, mut warnings) = ([Vec::new(), Vec::new()], Vec::new());
+    let mut lists = [Vec::new(), Vec::new()];
+    let mut warnings = Vec::new();
     let orders = [(Stored::Score, true), (Stored::Distance(0), false)];
     for (list, mut request) in [by_text, by_vector].into_iter().enumerate() {
-        (request.wanted.order, request.wanted.page) = (Some(orders[list]), (0, fusion.window));
+        request.wanted.order = Some(orders[list]);
+        request.wanted.page = Page::first(fusion.window);
         let found = options::find(ctx, &request, &mut None)?;
         warnings.extend(found.warning.map(|text| format!("{text} ({})", LISTS[list])));
         lists[list] = found.hits;
     }
+    // The distance was requested as an extra last value. Without it, both lists have the same
+    // columns.
     for hit in &mut lists[1] {
         if let Some(Value::Number(distance)) = hit.values.pop() {
             hit.score = similarity(metric, distance);
@@ -305,7 +326,13 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     pipeline.run(&mut ctx.data)?;
     warnings.extend(pipeline.warning.map(str::to_owned));
 
-    let (reply, (total, count)) = (&mut ctx.reply, pipeline.counts());
+    write_results(ctx, &mut pipeline, &warnings, began_ns);
+    Ok(())
+}
+
+fn write_results(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, warnings: &[String], began_ns: u64) {
+    let reply = &mut ctx.reply;
+    let (total, count) = pipeline.counts();
     reply.map(4);
     reply.status("total_results");
     reply.integer(total as i64);
@@ -314,8 +341,9 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     pipeline.take_rows(count, |pairs| results::row(reply, pairs));
     reply.status("warnings");
     reply.array(warnings.len());
-    warnings.iter().for_each(|warning| reply.status(warning));
+    for warning in warnings {
+        reply.status(warning);
+    }
     reply.status("execution_time");
     reply.double((ctx.data.env.server.ticks_ns() - began_ns) as f64 / 1e6);
-    Ok(())
 }

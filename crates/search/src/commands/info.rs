@@ -6,7 +6,7 @@ use ochre_command::spec::CommandSpec;
 
 use super::item::Item::{self, Bulk, Count, List, Map, Real};
 use super::item::{Pairs, word};
-use super::{SINCE, UNKNOWN, find, service, walks};
+use super::{SINCE, UNKNOWN, find, index_read_spec, service};
 use crate::aggregate::cursors::CURSORS_MAX;
 use crate::catalog::{Failures, Index};
 use crate::contents::{Cell, Contents, Doc, DocId};
@@ -14,23 +14,27 @@ use crate::postings::Postings;
 use crate::schema::{Field, Kind, Schema, Vector};
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[walks("ft.info", 2, info).docs(
+pub(super) const COMMANDS: &[CommandSpec] = &[index_read_spec("ft.info", 2, info).docs(
     SINCE,
     "Describes an index, and reports its size and progress.",
     "O(N) in the number of terms",
     "index",
 )];
 
-/// The time for which FT.INFO helps a scan, in nanoseconds. So a small index is complete at once.
+/// Nanoseconds that FT.INFO spends on an unfinished index scan, so that a small index is complete
+/// at once.
 const SCAN_NS: u64 = 20_000_000;
 
 fn info(ctx: &mut Ctx<'_>) -> Result {
-    let (search, index) = (service(ctx)?, find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?);
+    let search = service(ctx)?;
+    let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let server = ctx.data.env.server;
     let deadline = server.ticks_ns() + SCAN_NS;
     search.settle(&mut ctx.data, Some(&index), || server.ticks_ns() < deadline);
     // The progress is read first, so that a complete index never shows too few documents.
-    let (schema, is_scanning, progress) = (&*index.schema, index.is_scanning(), index.progress());
+    let schema = &*index.schema;
+    let is_scanning = index.is_scanning();
+    let progress = index.progress();
     let mut pairs = vec![
         ("index_name", word(&index.name)),
         ("index_options", List(schema.options.iter().map(word).collect())),
@@ -69,15 +73,19 @@ fn definition(schema: &Schema) -> Item {
         (schema.language != Default::default())
             .then(|| ("default_language", word(schema.language.name()))),
     );
-    pairs.extend(schema.language_field.as_ref().map(|place| ("language_field", word(&place.name))));
+    pairs.extend(
+        schema.language_field.as_ref().map(|selector| ("language_field", word(&selector.name))),
+    );
     pairs.push(("default_score", Real(schema.score)));
-    pairs.extend(schema.score_field.as_ref().map(|place| ("score_field", word(&place.name))));
-    pairs.extend(schema.payload_field.as_ref().map(|place| ("payload_field", word(&place.name))));
+    pairs.extend(schema.score_field.as_ref().map(|selector| ("score_field", word(&selector.name))));
+    pairs.extend(
+        schema.payload_field.as_ref().map(|selector| ("payload_field", word(&selector.name))),
+    );
     Map(pairs)
 }
 
 fn names(field: &Field) -> Pairs {
-    vec![("identifier", word(&field.place.name)), ("attribute", word(&field.name))]
+    vec![("identifier", word(&field.selector.name)), ("attribute", word(&field.name))]
 }
 
 fn name_in<T: PartialEq>(table: &[(&str, T)], value: T) -> Item {
@@ -116,9 +124,10 @@ fn sizes(contents: &Contents) -> Pairs {
     let columns = || contents.columns.iter();
     let lists = || contents.terms.iter().chain(columns().flat_map(|column| &column.tags));
     let sum = |measure: fn(&Postings) -> usize| lists().map(|(_, it)| measure(it)).sum::<usize>();
-    let (numbers, docs) =
-        (columns().map(|column| column.numbers.len()).sum::<usize>(), contents.ids.len());
-    let (records, offsets) = (sum(Postings::len) + numbers, sum(Postings::position_bytes));
+    let numbers = columns().map(|column| column.numbers.len()).sum::<usize>();
+    let docs = contents.ids.len();
+    let records = sum(Postings::len) + numbers;
+    let offsets = sum(Postings::position_bytes);
     let inverted = sum(Postings::bytes)
         + lists().map(|(term, _)| term.len()).sum::<usize>()
         + numbers * size_of::<(u64, DocId)>();
@@ -158,7 +167,8 @@ fn statistics(index: &Index) -> Pairs {
         ])
     };
     let fields = index.schema.fields.iter().enumerate().map(|(at, field)| {
-        let (mut pairs, own) = (names(field), statistics.failures.get(&at));
+        let mut pairs = names(field);
+        let own = statistics.failures.get(&at);
         pairs.push(("Index Errors", errors(own.map_or(0, |own| own.count), own)));
         Map(pairs)
     });

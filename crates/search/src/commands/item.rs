@@ -31,7 +31,9 @@ impl Item {
             Real(x) => reply.double(x),
             List(items) => {
                 reply.array(items.len());
-                items.into_iter().for_each(|item| item.write(reply));
+                for item in items {
+                    item.write(reply);
+                }
             }
             Map(pairs) => {
                 reply.map(pairs.len());

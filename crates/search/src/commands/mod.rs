@@ -46,25 +46,25 @@ const NOT_IN_CLUSTER: &str = "ERR search indexes are not supported in cluster mo
 const NO_RIGHT: ReplyError =
     ReplyError::fixed("NOPERM User does not have the required permissions to query the index");
 
-/// The row of a command that reads only definitions.
-const fn looks(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+/// The spec of a command that reads only definitions.
+const fn catalog_read_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, Flags::READONLY, Group::Module, run).extent(Extent::Arguments)
 }
 
-/// The row of a command that reads an index, and may visit shards.
-const fn walks(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
-    looks(name, arity, run)
+/// The spec of a command that reads an index, and may visit shards.
+const fn index_read_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+    catalog_read_spec(name, arity, run)
         .with(Flags::WALKS_SHARDS.union(Flags::QUERY))
         .cluster_error(NOT_IN_CLUSTER)
 }
 
-/// The row of a query. Its extent makes it wait until the index in argument 1 is complete.
-const fn queries(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
-    walks(name, arity, run).extent(Extent::Whole)
+/// The spec of a query command, which waits until the index in argument 1 is complete.
+const fn query_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+    index_read_spec(name, arity, run).extent(Extent::Whole)
 }
 
-/// The row of a command that changes definitions. It holds all shards.
-const fn defines(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+/// The spec of a command that changes definitions. Such a command locks all shards.
+const fn catalog_write_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, Flags::WRITE.union(Flags::ALL_KEYS), Group::Module, run)
         .extent(Extent::Arguments)
         .cluster_error(NOT_IN_CLUSTER)
@@ -84,14 +84,19 @@ fn check_rights(ctx: &Ctx<'_>, schema: &Schema) -> Result {
 /// The index with this name or alias, if there is one. This counts as a use of a temporary index.
 fn find(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
     let index = peek(ctx, name)?;
-    index.iter().for_each(|index| index.touch());
+    if let Some(index) = &index {
+        index.touch();
+    }
     Ok(index)
 }
 
-/// Like [`find`], but no use.
+/// The index with this name or alias. Unlike [`find`], leaves the timer of a temporary index alone.
 fn peek(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
     let index = service(ctx)?.catalog().find(name).filter(|_| ctx.db() == 0).cloned();
-    index.map(|index| check_rights(ctx, &index.schema).map(|()| index)).transpose()
+    if let Some(index) = &index {
+        check_rights(ctx, &index.schema)?;
+    }
+    Ok(index)
 }
 
 /// The index that argument 1 names, with the error text of queries.

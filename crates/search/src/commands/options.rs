@@ -1,4 +1,4 @@
-//! The options that FT.SEARCH, FT.AGGREGATE and their kin share.
+//! The options that FT.SEARCH, FT.AGGREGATE and the other queries share.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use super::service;
 use crate::catalog::Index;
 use crate::hits::Request;
 use crate::query::profile::Profile;
-use crate::query::run::{Found, Limits, Stored, TIMED_OUT, Wanted};
+use crate::query::run::{Found, Limits, Page, Stored, TIMED_OUT, Wanted};
 use crate::query::score::Scorer;
 use crate::query::{self, Clause, Grammar, Query, Window};
 use crate::schema::FieldMask;
 use crate::text::Language;
 use crate::words::{Words, error, keyword, shown};
 
-/// Most parameters of a query.
+/// Maximum number of parameters of a query.
 const PARAMETERS_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -146,13 +146,13 @@ impl<'a> QueryOptions<'a> {
             limits: Limits { prefix_min, expansions_max },
             values,
             order: None,
-            page: (0, usize::MAX),
+            page: Page::first(usize::MAX),
         };
         Request { index: Arc::clone(index), query, wanted, timeout_ms }
     }
 }
 
-/// Runs a request. Fails if it is late, and the server is set to fail then.
+/// Runs a request. Fails on a timeout if the server is configured to treat that as an error.
 pub(super) fn find(
     ctx: &mut Ctx<'_>,
     request: &Request,
@@ -166,7 +166,8 @@ pub(super) fn find(
     Ok(found)
 }
 
-/// Fails if the server is set to answer a late query with an error, in place of some results.
+/// Fails if the server is configured to answer a timed-out query with an error instead of partial
+/// results.
 pub(crate) fn allow_timeout(data: &Data<'_>) -> Result {
     if data.env.limits.modules.fails_on_timeout {
         Err(ReplyError::fixed(TIMED_OUT))
@@ -182,7 +183,10 @@ fn parameters<'a>(words: &'a [&'a [u8]]) -> Result<&'a [[&'a [u8]; 2]]> {
     if pairs.len() > PARAMETERS_MAX {
         return Err(error!("Too many parameters"));
     }
-    let repeated =
-        (0..pairs.len()).find(|at| pairs[..*at].iter().any(|pair| pair[0] == pairs[*at][0]));
-    repeated.map_or(Ok(pairs), |at| Err(error!("Duplicate parameter `{}`", shown(pairs[at][0]))))
+    for (at, [name, _]) in pairs.iter().enumerate() {
+        if pairs[..at].iter().any(|[earlier, _]| earlier == name) {
+            return Err(error!("Duplicate parameter `{}`", shown(name)));
+        }
+    }
+    Ok(pairs)
 }

@@ -8,12 +8,12 @@ use ochre_command::spec::CommandSpec;
 
 use super::item::Item::{self, Count, List, Map, Real};
 use super::item::{flat, word};
-use super::{SINCE, aggregate, queries, results, search};
+use super::{SINCE, aggregate, query_spec, results, search};
 use crate::query::profile::{Part, Profile};
 use crate::words::{error, keyword};
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[queries("ft.profile", -5, profile).docs(
+pub(super) const COMMANDS: &[CommandSpec] = &[query_spec("ft.profile", -5, profile).docs(
     SINCE,
     "Runs a query, and reports the time and work of its parts.",
     "O(N) in the number of matches",
@@ -26,7 +26,8 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
     if keyword(ctx.arg(at - 1)) != "QUERY" || ctx.args.len() <= at {
         return Err(error!("The QUERY keyword is expected"));
     }
-    let (began_ns, is_resp3) = (ctx.data.env.server.ticks_ns(), ctx.reply.is_resp3());
+    let began_ns = ctx.data.env.server.ticks_ns();
+    let is_resp3 = ctx.reply.is_resp3();
     if !is_resp3 {
         ctx.reply.array(2);
     }
@@ -36,8 +37,8 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         "AGGREGATE" => aggregate::profiled(ctx, at, &mut profile)?,
         _ => return Err(error!("No `SEARCH` or `AGGREGATE` provided")),
     }
-    let (Profile { parsed_ns, settled_ns, root }, ended_ns) =
-        (profile.unwrap_or_default(), ctx.data.env.server.ticks_ns());
+    let Profile { parsed_ns, settled_ns, root } = profile.unwrap_or_default();
+    let ended_ns = ctx.data.env.server.ticks_ns();
     let rest_ns =
         (ended_ns - settled_ns).saturating_sub(root.as_ref().map_or(0, |root| root.time_ns));
     let roots = Vec::from_iter(root.map(|root| part(root, is_limited, is_resp3)));
@@ -66,7 +67,7 @@ fn time(ns: u64) -> Item {
     Real(ns as f64 / 1e6)
 }
 
-/// With `is_limited`, the words of a pattern are only counted.
+/// Describes a cursor and its children. With `is_limited`, the words of a pattern are only counted.
 fn part(cursor: Part, is_limited: bool, is_resp3: bool) -> Item {
     let mut pairs = vec![("Type", word(cursor.name))];
     pairs.extend(cursor.union_of.map(|name| ("Query type", word(name))));

@@ -9,11 +9,13 @@ use ochre_command::Reply;
 
 use crate::value::Value;
 
-/// Begins a reply of `count` results. Each has `elements` in RESP2. `more` pairs follow in RESP3.
+/// Begins a reply of `count` results. In RESP2, each result has `elements` elements. In RESP3, the
+/// map has `more` additional pairs.
 pub(crate) fn begin(
     reply: &mut Reply<'_>,
     total: usize,
-    (count, elements): (usize, usize),
+    count: usize,
+    elements: usize,
     more: usize,
 ) {
     if !reply.is_resp3() {
@@ -25,7 +27,9 @@ pub(crate) fn begin(
     reply.empty_array();
     reply.status("total_results");
     reply.integer(total as i64);
-    ["format", "STRING", "results"].into_iter().for_each(|word| reply.status(word));
+    for word in ["format", "STRING", "results"] {
+        reply.status(word);
+    }
     reply.array(count);
 }
 
@@ -61,6 +65,8 @@ pub(crate) fn end(reply: &mut Reply<'_>, warning: Option<&str>) {
     if reply.is_resp3() {
         reply.status("warning");
         reply.array(warning.iter().len());
-        warning.into_iter().for_each(|warning| reply.status(warning));
+        if let Some(warning) = warning {
+            reply.status(warning);
+        }
     }
 }

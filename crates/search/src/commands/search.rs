@@ -8,22 +8,22 @@ use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Cursor, Reply};
 
 use super::options::{self, QueryOptions};
-use super::{SINCE, looks, queried, queries, results};
+use super::{SINCE, catalog_read_spec, queried, query_spec, results};
 use crate::catalog::Index;
 use crate::highlight::{self, Highlighter};
 use crate::hits::{CHUNK, Request};
 use crate::query::explain::explain;
 use crate::query::profile::Profile;
-use crate::query::run::{Found, Hit, Stored, TIMED_OUT};
+use crate::query::run::{Found, Hit, Page, Stored, TIMED_OUT};
 use crate::query::{self, Clause, Query};
-use crate::schema::{Kind, Place, Schema};
+use crate::schema::{Kind, Schema, Selector};
 use crate::source::{Extra, Source};
 use crate::value::{Value, significant};
 use crate::words::{Words, bare, error, keyword, shown};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    queries("ft.search", -3, |ctx| search(ctx, 2, &mut None)).docs(
+    query_spec("ft.search", -3, |ctx| search(ctx, 2, &mut None)).docs(
         SINCE,
         "Finds the documents that match a query.",
         "O(N) in the number of matches",
@@ -31,13 +31,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
          [SORTBY field [ASC | DESC]] [LIMIT offset num] [TIMEOUT timeout] \
          [PARAMS count name value [name value ...]] [DIALECT dialect]",
     ),
-    looks("ft.explain", -3, |ctx| plan(ctx).map(|plan| ctx.reply.bulk(plan))).docs(
+    catalog_read_spec("ft.explain", -3, |ctx| plan(ctx).map(|plan| ctx.reply.bulk(plan))).docs(
         SINCE,
         "Shows how a query is understood.",
         "O(1)",
         "index query [DIALECT dialect]",
     ),
-    looks("ft.explaincli", -3, explain_in_lines).docs(
+    catalog_read_spec("ft.explaincli", -3, explain_in_lines).docs(
         SINCE,
         "Shows how a query is understood, as an array of lines.",
         "O(1)",
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// Most fields of RETURN.
+/// Maximum number of fields in RETURN.
 const RETURNED_MAX: usize = 1024;
 
 /// The options that only FT.SEARCH has.
@@ -57,22 +57,27 @@ struct Options<'a> {
     explains: bool,
     with_payloads: bool,
     with_sort_keys: bool,
-    /// A field, and whether it descends.
+    /// The SORTBY field, with `true` for descending order.
     sort: Option<(&'a [u8], bool)>,
-    page: (usize, usize),
+    page: Page,
     highlight: highlight::Options<'a>,
 }
 
+/// The parsed arguments of FT.SEARCH.
+struct Arguments<'a> {
+    query: Query,
+    /// The options that all queries have.
+    common: QueryOptions<'a>,
+    options: Options<'a>,
+}
+
 /// Parses the query in argument `at` with its options.
-fn parse<'a>(
-    ctx: &Ctx<'a>,
-    index: &Index,
-    at: usize,
-) -> Result<(Query, QueryOptions<'a>, Options<'a>)> {
-    let (mut common, mut own) =
-        (QueryOptions::new(ctx), Options { page: (0, 10), ..Options::default() });
-    let (mut args, mut conditions, mut has_no_content) =
-        (Cursor::new(ctx.args, at + 1), Vec::new(), false);
+fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
+    let mut common = QueryOptions::new(ctx);
+    let mut own = Options { page: Page::first(10), ..Options::default() };
+    let mut args = Cursor::new(ctx.args, at + 1);
+    let mut conditions = Vec::new();
+    let mut has_no_content = false;
     let field =
         |name, kind| index.schema.position(name).filter(|at| index.schema.fields[*at].kind == kind);
     while let Some(word) = args.take_next() {
@@ -84,15 +89,19 @@ fn parse<'a>(
             "WITHSORTKEYS" => own.with_sort_keys = true,
             "RETURN" => own.returned = Some(returned(args.list("RETURN")?)?),
             "SORTBY" => {
-                own.sort =
-                    Some((bare(args.word("SORTBY")?), !args.take("asc") && args.take("desc")));
+                let name = bare(args.word("SORTBY")?);
+                let is_descending = !args.take("asc") && args.take("desc");
+                own.sort = Some((name, is_descending));
             }
-            "LIMIT" => own.page = (args.count("LIMIT")?, args.count("LIMIT")?),
+            "LIMIT" => {
+                own.page = Page { skipped: args.count("LIMIT")?, count: args.count("LIMIT")? }
+            }
             "HIGHLIGHT" => own.highlight.parse_highlight(&mut args)?,
             "SUMMARIZE" => own.highlight.parse_summary(&mut args)?,
             "FILTER" => {
-                let (name, low, high) =
-                    (args.word("FILTER")?, args.word("FILTER")?, args.word("FILTER")?);
+                let name = args.word("FILTER")?;
+                let low = args.word("FILTER")?;
+                let high = args.word("FILTER")?;
                 let low = query::range_bound(low)
                     .ok_or_else(|| error!("Bad lower range: {}", shown(low)))?;
                 let high = query::range_bound(high)
@@ -114,9 +123,9 @@ fn parse<'a>(
         }
     }
     let max = common.settings.results_max;
-    if own.page.1 > max {
+    if own.page.count > max {
         return Err(error!("LIMIT exceeds maximum of {max}"));
-    } else if own.page.0 > max {
+    } else if own.page.skipped > max {
         return Err(error!("OFFSET exceeds maximum of {max}"));
     } else if own.explains && !own.with_scores {
         return Err(error!("EXPLAINSCORE must be accompanied with WITHSCORES"));
@@ -133,15 +142,22 @@ fn parse<'a>(
         Vec::from_iter(own.highlight.named().take(RETURNED_MAX).map(|name| (name, name)));
     named.sort_unstable();
     named.dedup();
-    own.returned =
-        has_no_content.then(Vec::new).or(own.returned).or(Some(named).filter(|it| !it.is_empty()));
+    if has_no_content {
+        own.returned = Some(Vec::new());
+    } else if own.returned.is_none() && !named.is_empty() {
+        // Without RETURN, the fields of HIGHLIGHT and SUMMARIZE select what is returned.
+        own.returned = Some(named);
+    }
     let mut query = common.query(index, ctx.arg(at))?;
-    conditions.into_iter().for_each(|condition| query.restrict(condition.into()));
-    Ok((query, common, own))
+    for condition in conditions {
+        query.restrict(condition.into());
+    }
+    Ok(Arguments { query, common, options: own })
 }
 
 fn returned<'a>(words: &'a [&'a [u8]]) -> Result<Vec<(&'a [u8], &'a [u8])>> {
-    let (mut words, mut all) = (Cursor::new(words, 0), Vec::new());
+    let mut words = Cursor::new(words, 0);
+    let mut all = Vec::new();
     while let Some(name) = words.take_next() {
         let alias = if words.take("as") { words.take_next() } else { Some(name) };
         let alias =
@@ -167,10 +183,10 @@ struct Shown {
 struct Projection<'a> {
     schema: &'a Schema,
     dialect: u8,
-    /// The names in the reply. Each is one of the hit's values, or one of `places`.
+    /// The names in the reply. Each is one of the hit's values, or one of `selectors`.
     computed: Vec<(&'a [u8], usize)>,
     loaded: Vec<&'a [u8]>,
-    places: Vec<Place>,
+    selectors: Vec<Selector>,
     shows_all: bool,
     highlighter: Option<Highlighter<'a>>,
 }
@@ -179,7 +195,7 @@ impl Projection<'_> {
     fn fields(&self, hit: &Hit, source: &Source) -> Result<Vec<(Vec<u8>, Value)>> {
         let computed =
             self.computed.iter().map(|(name, at)| (name.to_vec(), hit.values[*at].clone()));
-        let values = source.values(&hit.key, &self.places, self.dialect)?;
+        let values = source.values(&hit.key, &self.selectors, self.dialect)?;
         let loaded = self.loaded.iter().map(|name| name.to_vec()).zip(values);
         let mut fields = Vec::from_iter(computed.chain(loaded));
         if self.shows_all {
@@ -189,10 +205,10 @@ impl Projection<'_> {
         }
         fields.retain(|(_, value)| !matches!(value, Value::Missing));
         for (name, value) in &mut fields {
-            let is_it =
-                |field: &crate::schema::Field| field.name == *name || field.place.name == *name;
+            let has_name =
+                |field: &crate::schema::Field| field.name == *name || field.selector.name == *name;
             if let (Some(highlighter), Value::Text(text)) = (&self.highlighter, &*value)
-                && self.schema.any_text(!0, is_it)
+                && self.schema.any_text(crate::schema::FieldMask::MAX, has_name)
             {
                 *value = Value::text(highlighter.apply(name, text));
             }
@@ -204,11 +220,12 @@ impl Projection<'_> {
 /// Runs FT.SEARCH with the query in argument `at`. Fills in the profile, if there is one.
 pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
     let index = queried(ctx)?;
-    let (query, common, options) = parse(ctx, &index, at)?;
-    let (schema, synonyms) = (&*index.schema, index.synonyms());
+    let Arguments { query, common, options } = parse(ctx, &index, at)?;
+    let schema = &*index.schema;
+    let synonyms = index.synonyms();
     // The hits have the distances, and then the sort key.
     let values = Vec::from_iter((0..query.yields.len()).map(Stored::Distance));
-    let is_scored = options.page.1 > 0 && (options.with_scores || options.sort.is_none());
+    let is_scored = options.page.count > 0 && (options.with_scores || options.sort.is_none());
     let mut request = common.request(&index, query, is_scored, values);
     request.wanted.explains = options.explains;
     let mut found = find(ctx, &mut request, &options, profile)?;
@@ -229,7 +246,7 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
             .filter_map(|(name, alias)| Some((*alias, distance(name)?)))
             .collect(),
         loaded: loaded.clone().map(|(_, alias)| *alias).collect(),
-        places: loaded.map(|(name, _)| schema.place(name)).collect(),
+        selectors: loaded.map(|(name, _)| schema.selector(name)).collect(),
         shows_all: options.returned.is_none(),
         highlighter: Highlighter::new(&options.highlight, &request.query, &synonyms, language),
     };
@@ -237,13 +254,15 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
     let mut shown =
         show(ctx, &request, &mut found, &projection, has_content || options.with_payloads)?;
     if let Some((_, is_descending)) = options.sort {
-        // A document that has changed since the match may have another place.
-        shown.iter_mut().for_each(|it| it.sort_key = it.hit.values.pop().unwrap_or_default());
+        // A document that has changed since the match may sort differently now.
+        for it in &mut shown {
+            it.sort_key = it.hit.values.pop().unwrap_or_default();
+        }
         shown.sort_by(|a, b| a.sort_key.sort_order(&b.sort_key, is_descending));
     }
     let extras = [options.with_scores, options.with_payloads, options.with_sort_keys, has_content];
     let elements = 1 + extras.iter().filter(|is_shown| **is_shown).count();
-    results::begin(&mut ctx.reply, found.total, (shown.len(), elements), profile.is_some().into());
+    results::begin(&mut ctx.reply, found.total, shown.len(), elements, profile.is_some().into());
     for one in &shown {
         if ctx.reply.is_resp3() {
             ctx.reply.map(elements + 1);
@@ -261,9 +280,11 @@ fn find(
     options: &Options<'_>,
     profile: &mut Option<Profile>,
 ) -> Result<Found> {
-    let (schema, (skipped, count)) = (Arc::clone(&request.index.schema), options.page);
+    let schema = Arc::clone(&request.index.schema);
+    let Page { skipped, count } = options.page;
     let Some((name, is_descending)) = options.sort else {
-        (request.wanted.order, request.wanted.page) = (Some((Stored::Score, true)), options.page);
+        request.wanted.order = Some((Stored::Score, true));
+        request.wanted.page = options.page;
         return options::find(ctx, request, profile);
     };
     let stored = match (
@@ -275,22 +296,25 @@ fn find(
         (None, None) => return Err(error!("Property `{}` not loaded nor in schema", shown(name))),
     };
     if let Some(stored) = stored {
-        (request.wanted.order, request.wanted.page) = (Some((stored, is_descending)), options.page);
+        request.wanted.order = Some((stored, is_descending));
+        request.wanted.page = options.page;
         request.wanted.values.push(stored);
         return options::find(ctx, request, profile);
     }
     // The field is not sortable, so every match is read.
-    let (mut found, place) = (options::find(ctx, request, profile)?, schema.place(name));
+    let mut found = options::find(ctx, request, profile)?;
+    let selector = schema.selector(name);
     let mut rest = std::mem::take(&mut found.hits).into_iter();
     while rest.len() > 0 && count > 0 {
         token::check()?;
         for (mut hit, source) in
             request.read(&mut ctx.data, rest.by_ref().take(CHUNK).collect(), Extra::These(&[]))
         {
-            hit.values.push(source.value(&hit.key, &place, 1));
+            hit.values.push(source.value(&hit.key, &selector, 1));
             found.hits.push(hit);
         }
         let end = skipped.saturating_add(count);
+        // Trimming at twice the page bounds the memory without a sort for each chunk.
         if found.hits.len() > end.saturating_mul(2) || rest.len() == 0 {
             let key = |hit: &Hit| hit.values.last().cloned().unwrap_or_default();
             found.hits.sort_by(|a, b| key(a).sort_order(&key(b), is_descending));
@@ -314,7 +338,7 @@ fn show(
     if !reads {
         return Ok(rest.map(plain).collect());
     }
-    let extra = if projection.shows_all { Extra::All } else { Extra::These(&projection.places) };
+    let extra = if projection.shows_all { Extra::All } else { Extra::These(&projection.selectors) };
     let count = rest.len();
     let mut all = Vec::new();
     let deadline = Deadline::after_ms(request.timeout_ms);
@@ -339,6 +363,7 @@ fn show(
         found.warning = Some(TIMED_OUT);
     } else {
         outcome?;
+        // Documents that are gone, or no longer match, do not count.
         found.total -= count - all.len();
     }
     Ok(all)
@@ -353,7 +378,9 @@ fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_conten
             reply.array(2);
         }
         reply.double(shown.hit.score);
-        shown.hit.explanation.iter().for_each(|explanation| explanation.write(reply));
+        if let Some(explanation) = &shown.hit.explanation {
+            explanation.write(reply);
+        }
     }
     if options.with_payloads {
         results::label(reply, "payload");
@@ -373,12 +400,14 @@ fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_conten
 
 fn plan(ctx: &Ctx<'_>) -> Result<String> {
     let index = queried(ctx)?;
-    Ok(explain(&parse(ctx, &index, 2)?.0, &index.schema))
+    Ok(explain(&parse(ctx, &index, 2)?.query, &index.schema))
 }
 
 fn explain_in_lines(ctx: &mut Ctx<'_>) -> Result {
     let plan = plan(ctx)?;
     ctx.reply.array(plan.split('\n').count());
-    plan.split('\n').for_each(|line| ctx.reply.status(line));
+    for line in plan.split('\n') {
+        ctx.reply.status(line);
+    }
     Ok(())
 }

@@ -9,7 +9,9 @@ use ochre_command::spec::{CommandSpec, Flags};
 use ochre_command::{Ctx, Cursor, Reply};
 
 use super::options::QueryOptions;
-use super::{SINCE, UNKNOWN, changed, defines, find, looks, queries, service};
+use super::{
+    SINCE, UNKNOWN, catalog_read_spec, catalog_write_spec, changed, find, query_spec, service,
+};
 use crate::contents::Contents;
 use crate::query::Clause;
 use crate::schema::{FieldMask, Kind};
@@ -18,23 +20,30 @@ use crate::words::{Words, error, keyword, shown};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    queries("ft.spellcheck", -3, check).docs(
+    query_spec("ft.spellcheck", -3, check).docs(
         SINCE,
         "Suggests corrections for the words of a query that no document has.",
         "O(N) in the number of terms",
         "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] [DIALECT dialect]",
     ),
-    queries("ft.tagvals", 3, tags).docs(SINCE, "Lists the tags of a field.", "O(N)", "index field"),
-    defines("ft.dictadd", -3, |ctx| edit(ctx, |terms, term| terms.insert(term.to_vec())))
-        .with(Flags::DENYOOM)
-        .docs(SINCE, "Adds words to a dictionary.", "O(N)", "dictionary term [term ...]"),
-    defines("ft.dictdel", -3, |ctx| edit(ctx, |terms, term| terms.remove(term))).docs(
+    query_spec("ft.tagvals", 3, tags).docs(
+        SINCE,
+        "Lists the tags of a field.",
+        "O(N)",
+        "index field",
+    ),
+    catalog_write_spec("ft.dictadd", -3, |ctx| {
+        edit(ctx, |terms, term| terms.insert(term.to_vec()))
+    })
+    .with(Flags::DENYOOM)
+    .docs(SINCE, "Adds words to a dictionary.", "O(N)", "dictionary term [term ...]"),
+    catalog_write_spec("ft.dictdel", -3, |ctx| edit(ctx, |terms, term| terms.remove(term))).docs(
         SINCE,
         "Removes words from a dictionary.",
         "O(N)",
         "dictionary term [term ...]",
     ),
-    looks("ft.dictdump", 2, dump).docs(
+    catalog_read_spec("ft.dictdump", 2, dump).docs(
         SINCE,
         "Lists the words of a dictionary.",
         "O(N)",
@@ -42,16 +51,22 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// Most unknown words of a query that are corrected. Each costs a scan of the terms.
+/// Maximum number of unknown words corrected per query. Each costs a scan of the terms.
 const CORRECTED_MAX: usize = 64;
 
 type Dictionary = BTreeSet<Vec<u8>>;
 
 fn edit(ctx: &mut Ctx<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Result {
-    let (name, terms) = (ctx.arg(1), &ctx.args[2..]);
+    let name = ctx.arg(1);
+    let terms = &ctx.args[2..];
     let count = service(ctx)?.change(|catalog| {
         let dictionary = Arc::make_mut(catalog.dictionaries.entry(name.to_vec()).or_default());
-        let count = terms.iter().filter(|term| change(dictionary, term)).count();
+        let mut count = 0_usize;
+        for term in terms {
+            if change(dictionary, term) {
+                count += 1;
+            }
+        }
         catalog.dictionaries.retain(|_, dictionary| !dictionary.is_empty());
         count
     });
@@ -65,7 +80,9 @@ fn edit(ctx: &mut Ctx<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Result
 fn dump(ctx: &mut Ctx<'_>) -> Result {
     let terms = service(ctx)?.catalog().dictionaries.get(ctx.arg(1)).cloned().unwrap_or_default();
     ctx.reply.set(terms.len());
-    terms.iter().for_each(|term| ctx.reply.bulk(term));
+    for term in terms.iter() {
+        ctx.reply.bulk(term);
+    }
     Ok(())
 }
 
@@ -80,15 +97,21 @@ fn tags(ctx: &mut Ctx<'_>) -> Result {
     let tags =
         Vec::from_iter(contents.columns[at].tags.iter().filter(|(_, it)| contents.count(it) > 0));
     ctx.reply.set(tags.len());
-    tags.into_iter().for_each(|(tag, _)| ctx.reply.bulk(tag));
+    for (tag, _) in tags {
+        ctx.reply.bulk(tag);
+    }
     Ok(())
 }
 
 fn check(ctx: &mut Ctx<'_>) -> Result {
-    let (search, index) = (service(ctx)?, find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?);
-    let (catalog, mut options, mut args) =
-        (search.catalog(), QueryOptions::new(ctx), Cursor::new(ctx.args, 3));
-    let (mut distance, mut included, mut excluded) = (1, Vec::new(), Vec::new());
+    let search = service(ctx)?;
+    let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
+    let catalog = search.catalog();
+    let mut options = QueryOptions::new(ctx);
+    let mut args = Cursor::new(ctx.args, 3);
+    let mut distance = 1;
+    let mut included = Vec::new();
+    let mut excluded = Vec::new();
     while let Some(word) = args.take_next() {
         match &*keyword(word) {
             "DISTANCE" => {
@@ -111,8 +134,10 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
             _ => options.parse(word, &mut args, 3)?,
         }
     }
+    // Only the words as written are checked, not their stems or synonyms.
     options.is_verbatim = true;
-    let (query, mut words) = (options.query(&index, ctx.arg(2))?, Vec::new());
+    let query = options.query(&index, ctx.arg(2))?;
+    let mut words = Vec::new();
     query.root.each_wanted(&mut |clause| {
         if let Clause::Term { text, fields, .. } = clause {
             words.push((&text[..], *fields));
@@ -137,7 +162,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         token::check()?;
         let goes_on = |term: &&[u8]| token::goes_on(word.len() + term.len());
         let mut measure = Distance::new(word, distance);
-        let mut is_near = |term: &&[u8]| measure.to(term).0.is_some();
+        let mut is_near = |term: &&[u8]| measure.to(term).whole.is_some();
         let known = contents.terms.keys().map(|term| &**term).filter(|term| text::is_word(term));
         let known = known
             .take_while(goes_on)

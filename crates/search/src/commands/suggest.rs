@@ -6,7 +6,7 @@ use ochre_command::outcome::Result;
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Cursor};
 
-use super::{SINCE, looks};
+use super::{SINCE, catalog_read_spec};
 use crate::suggestions::Suggestions;
 use crate::words::{Words, error, keyword, shown};
 
@@ -29,18 +29,26 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(log(N))",
         "key string",
     ),
-    looks("ft.sugget", -3, get).keys(READS).extent(Extent::Whole).docs(
+    catalog_read_spec("ft.sugget", -3, get).keys(READS).extent(Extent::Whole).docs(
         SINCE,
         "Returns the best suggestions for a prefix.",
         "O(N)",
         "key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX max]",
     ),
-    looks("ft.suglen", 2, len).keys(READS).docs(SINCE, "Counts the suggestions.", "O(1)", "key"),
+    catalog_read_spec("ft.suglen", 2, len).keys(READS).docs(
+        SINCE,
+        "Counts the suggestions.",
+        "O(1)",
+        "key",
+    ),
 ];
 
 fn add(ctx: &mut Ctx<'_>) -> Result {
-    let (key, text, mut args) = (ctx.key(1), ctx.arg(2), Cursor::new(ctx.args, 4));
-    let (mut adds, mut payload) = (false, &[][..]);
+    let key = ctx.key(1);
+    let text = ctx.arg(2);
+    let mut args = Cursor::new(ctx.args, 4);
+    let mut adds = false;
+    let mut payload = &[][..];
     while let Some(word) = args.take_next() {
         match &*keyword(word) {
             "INCR" => adds = true,
@@ -62,7 +70,8 @@ fn add(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn del(ctx: &mut Ctx<'_>) -> Result {
-    let (key, text) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let text = ctx.arg(2);
     let outcome =
         ctx.data.edit_module(key, |all: &mut Suggestions| Ok((all.remove(text), all.len())))?;
     if let Some((true, left)) = outcome {
@@ -76,8 +85,13 @@ fn del(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn get(ctx: &mut Ctx<'_>) -> Result {
-    let (key, prefix, mut args) = (ctx.key(1), ctx.arg(2), Cursor::new(ctx.args, 3));
-    let (mut is_fuzzy, mut with_scores, mut with_payloads, mut count) = (false, false, false, 5);
+    let key = ctx.key(1);
+    let prefix = ctx.arg(2);
+    let mut args = Cursor::new(ctx.args, 3);
+    let mut is_fuzzy = false;
+    let mut with_scores = false;
+    let mut with_payloads = false;
+    let mut count = 5;
     while let Some(word) = args.take_next() {
         match &*keyword(word) {
             "FUZZY" => is_fuzzy = true,

@@ -6,7 +6,7 @@ use super::{Clause, Near, Node, Pattern, Query};
 use crate::schema::{FieldMask, Schema};
 use crate::words::shown;
 
-/// The query's tree, one part a line.
+/// Formats the query's tree, one node per line.
 pub(crate) fn explain(query: &Query, schema: &Schema) -> String {
     let mut printer = Printer { query, schema, out: String::new(), depth: 0 };
     match &query.knn {
@@ -37,7 +37,9 @@ impl Printer<'_> {
     fn block<'n>(&mut self, head: &str, children: impl IntoIterator<Item = &'n Node>, tail: &str) {
         self.line(&format!("{head}{{"));
         self.depth += 1;
-        children.into_iter().for_each(|child| self.node(child));
+        for child in children {
+            self.node(child);
+        }
         self.depth -= 1;
         self.line(&format!("}}{tail}"));
     }
@@ -99,7 +101,9 @@ impl Printer<'_> {
             Clause::Optional(child) => return self.block("OPTIONAL", [&**child], &tail),
             Clause::Tags(field, tags) => {
                 self.line(&format!("TAG:@{} {{", self.name(*field)));
-                tags.iter().for_each(|tag| self.line(&format!("  {}", pattern(tag))));
+                for tag in tags {
+                    self.line(&format!("  {}", pattern(tag)));
+                }
                 "}".to_owned()
             }
             Clause::Nothing => "<empty>".to_owned(),
@@ -110,7 +114,8 @@ impl Printer<'_> {
             }
             Clause::Words(words, fields) => self.fields(*fields) + &pattern(words),
             Clause::Range(field, low, high) => {
-                let ((low, above), (high, below)) = (bound(*low, -1.0), bound(*high, 1.0));
+                let (low, above) = bound(*low, -1.0);
+                let (high, below) = bound(*high, 1.0);
                 format!("NUMERIC {{{low:.6} {above} @{} {below} {high:.6}}}", self.name(*field))
             }
             Clause::Circle { field, center, meters } => format!(

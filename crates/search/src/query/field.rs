@@ -22,7 +22,7 @@ use crate::shapes::{Relation, Shape};
 use crate::text;
 use crate::words::{error, keyword, shown};
 
-/// Most tags in one condition.
+/// Maximum number of tags in one condition.
 const TAGS_MAX: usize = 65_536;
 
 /// Parses one end of a range. `(` excludes the number.
@@ -62,7 +62,7 @@ impl<'a> Parser<'a> {
 
     /// Takes a number, a keyword, a name or the value of a parameter.
     pub(super) fn operand_text(&mut self) -> Result<&'a [u8]> {
-        self.blanks();
+        self.skip_blanks();
         if let Some([_, value]) = self.parameter()? {
             return Ok(value);
         }
@@ -74,17 +74,22 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self) -> Result<f64> {
-        self.blanks();
+        self.skip_blanks();
+        // A literal has its own sign. A parameter can be negated as `-$name`.
         let sign = if self.rest().starts_with(b"-$") && self.take_here("-") { -1.0 } else { 1.0 };
-        let (start, is_parameter) = (self.at, self.rest().starts_with(b"$"));
+        let start = self.at;
+        let is_parameter = self.rest().starts_with(b"$");
         let text = self.operand_text()?;
-        parse_f64(text).map(|number| sign * number).ok_or_else(|| match is_parameter {
-            true => error!(
-                "Invalid numeric value ({}) for parameter `{}`",
-                shown(text),
-                shown(&self.text[start + 1..self.at])
-            ),
-            false => error!("Syntax error at offset {start} near {}", shown(text)),
+        parse_f64(text).map(|number| sign * number).ok_or_else(|| {
+            if is_parameter {
+                error!(
+                    "Invalid numeric value ({}) for parameter `{}`",
+                    shown(text),
+                    shown(&self.text[start + 1..self.at])
+                )
+            } else {
+                error!("Syntax error at offset {start} near {}", shown(text))
+            }
         })
     }
 
@@ -93,11 +98,15 @@ impl<'a> Parser<'a> {
         let numeric = self.indexed(at, |kind| kind == Kind::Numeric);
         let range =
             |low, high| numeric.map_or(Clause::Nothing, |(at, _)| Clause::Range(at, low, high));
-        self.blanks();
+        self.skip_blanks();
+        // `>=` and `<=` must be tried before `>` and `<`.
         let mut operators = ["==", "!=", ">=", "<=", ">", "<"].into_iter();
-        if let Some(operator) = operators.find(|it| !self.is_old() && self.take_here(it)) {
+        if !self.is_dialect_1()
+            && let Some(operator) = operators.find(|operator| self.take_here(operator))
+        {
             let number = self.number()?;
-            let (with, without) = (Included(number), Excluded(number));
+            let with = Included(number);
+            let without = Excluded(number);
             return Ok(Some(match operator {
                 "==" => range(with, with),
                 "!=" => Clause::Or(vec![
@@ -116,16 +125,17 @@ impl<'a> Parser<'a> {
         } else if !self.take("[") {
             return Ok(None);
         }
-        self.blanks();
+        self.skip_blanks();
         let clause = match &*keyword(&self.rest()[..text::word_len(self.rest())]) {
-            "VECTOR_RANGE" if !self.is_old() => self.within(at)?,
+            "VECTOR_RANGE" if !self.is_dialect_1() => self.within(at)?,
             "WITHIN" => self.shape(at, Relation::Within)?,
             "CONTAINS" => self.shape(at, Relation::Contains)?,
             "INTERSECTS" => self.shape(at, Relation::Intersects)?,
             "DISJOINT" => self.shape(at, Relation::Disjoint)?,
             _ => {
-                let (start, low) = (self.at, self.bound()?);
-                let high = if !self.is_old() && self.peek_plain() == Some(b']') {
+                let start = self.at;
+                let low = self.bound()?;
+                let high = if !self.is_dialect_1() && self.peek_plain() == Some(b']') {
                     low
                 } else {
                     self.bound()?
@@ -133,24 +143,26 @@ impl<'a> Parser<'a> {
                 if self.peek_plain() == Some(b']') {
                     range(low, high)
                 } else {
+                    // More than two values: this is a circle, so parse it again as one.
                     self.at = start;
                     let mut word =
                         || self.peek_plain().map_or(Ok(&[][..]), |_| self.operand_text());
                     let words = [word()?, word()?, word()?, word()?];
                     let geo = self.indexed(at, |kind| kind == Kind::Geo);
                     let circle = circle(at.unwrap_or(0), words)?;
-                    geo.map_or(Clause::Nothing, |_| circle)
+                    if geo.is_some() { circle } else { Clause::Nothing }
                 }
             }
         };
-        self.need("]").map(|()| Some(clause))
+        self.need("]")?;
+        Ok(Some(clause))
     }
 
     /// Skips white space and commas, but no sign.
     fn peek_plain(&mut self) -> Option<u8> {
-        self.blanks();
+        self.skip_blanks();
         self.take_here(",");
-        self.blanks();
+        self.skip_blanks();
         self.rest().first().copied()
     }
 
@@ -164,8 +176,11 @@ impl<'a> Parser<'a> {
         let fold = |tag: &[u8]| field.map_or_else(Vec::new, |(_, field)| tag_term(field, tag));
         let mut tags = Vec::new();
         while tags.is_empty() || self.take("|") {
-            self.blanks();
-            let pattern = self.wildcard(fold)?.map_or_else(|| self.tag(fold), Ok)?;
+            self.skip_blanks();
+            let pattern = match self.wildcard(fold)? {
+                Some(wildcard) => wildcard,
+                None => self.tag(fold)?,
+            };
             let is_empty = matches!(&pattern, Pattern::Exact(tag) if tag.is_empty());
             if is_empty && field.is_some_and(|(_, field)| !field.has(Flag::IndexEmpty)) {
                 return Err(NOT_INDEXING_EMPTY);
@@ -186,11 +201,16 @@ impl<'a> Parser<'a> {
         } else if let Some(quoted) = self.quoted()? {
             fold(&text::unescape(quoted))
         } else {
-            let (rest, mut len, mut end) = (self.rest(), 0, 0);
+            let rest = self.rest();
+            let mut len = 0;
+            let mut end = 0;
             while rest.get(len).is_some_and(|byte| !b"|}*".contains(byte)) {
                 let is_blank = rest[len].is_ascii_whitespace();
                 len = (len + if rest[len] == b'\\' { 2 } else { 1 }).min(rest.len());
-                end = if is_blank { end } else { len };
+                // Trailing blanks are not part of the tag.
+                if !is_blank {
+                    end = len;
+                }
             }
             if end == 0 {
                 return Err(self.syntax_error());
@@ -213,17 +233,18 @@ impl<'a> Parser<'a> {
         let schema = self.grammar.schema;
         let at =
             schema.position(&name).ok_or_else(|| error!("Field not found: {}", shown(&name)))?;
-        match schema.fields[at].has(Flag::IndexMissing) {
-            true => Ok(Clause::Missing(at)),
-            false => Err(error!(
+        if schema.fields[at].has(Flag::IndexMissing) {
+            Ok(Clause::Missing(at))
+        } else {
+            Err(error!(
                 "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
                 shown(&name)
-            )),
+            ))
         }
     }
 
     fn needed_parameter(&mut self) -> Result<[&'a [u8]; 2]> {
-        self.blanks();
+        self.skip_blanks();
         self.parameter()?.ok_or_else(|| self.syntax_error())
     }
 

@@ -25,16 +25,17 @@ pub(super) struct Matcher<'a> {
     pub(super) weight: f64,
     /// The current match; 0 before the first seek.
     pub(super) id: DocId,
-    /// At least as many as it has matches.
+    /// An upper bound for the number of matches.
     pub(super) estimate: usize,
-    /// For FT.PROFILE: its type, its matches so far, and the time of its seeks.
+    /// The cursor's type, for FT.PROFILE. `matches` and `time_ns` hold its match count and seek
+    /// time.
     pub(super) name: &'static str,
     pub(super) matches: usize,
     pub(super) time_ns: u64,
 }
 
 pub(super) enum Kind<'a> {
-    /// Every id before this one.
+    /// Matches every document id below this one.
     All(DocId),
     /// A term or a tag. `idf` is its rarity, as the query's scorer measures it.
     Term {
@@ -54,7 +55,7 @@ pub(super) enum Kind<'a> {
         end: DocId,
     },
     And(Vec<Matcher<'a>>, Window),
-    /// With `true`, only the first child that matches counts for the score.
+    /// A union. With `true`, only the first child that matches counts for the score.
     Or(Vec<Matcher<'a>>, bool),
     Not(Box<Matcher<'a>>, DocId),
     Optional(Box<Matcher<'a>>, DocId),
@@ -72,7 +73,9 @@ impl<'a> Matcher<'a> {
             let began_ns = timer.measures.then(timer.clock);
             self.id = if token::goes_on(1) { self.find(target, timer) } else { END };
             self.matches += usize::from(self.id != END);
-            self.time_ns += began_ns.map_or(0, |began_ns| (timer.clock)() - began_ns);
+            if let Some(began_ns) = began_ns {
+                self.time_ns += (timer.clock)() - began_ns;
+            }
         }
         self.id
     }
@@ -105,13 +108,12 @@ impl<'a> Matcher<'a> {
                 children.iter_mut().map(|child| child.seek(target, timer)).min().unwrap_or(END)
             }
             Kind::Not(child, end) => first(*end, &mut |id| child.seek(id, timer) != id),
+            // Every id matches. The child only has to keep up, for the score.
             Kind::Optional(child, end) => first(*end, &mut |id| child.seek(id, timer) >= id),
             Kind::And(children, window) => loop {
-                match children
-                    .iter_mut()
-                    .map(|child| child.seek(target, timer))
-                    .find(|id| *id != target)
-                {
+                // The first child that skips the target sets the next one, until all agree.
+                let mut ids = children.iter_mut().map(|child| child.seek(target, timer));
+                match ids.find(|id| *id != target) {
                     Some(END) => return END,
                     Some(later) => target = later,
                     None if fits(children, *window) => return target,
@@ -138,7 +140,9 @@ impl<'a> Matcher<'a> {
         match &self.kind {
             Kind::Term { reader, .. } => out.extend(reader.posting.positions()),
             Kind::Or(children, _) => {
-                children.iter().filter(|it| it.id == self.id).for_each(|it| it.add_positions(out));
+                for it in children.iter().filter(|it| it.id == self.id) {
+                    it.add_positions(out);
+                }
             }
             _ => self.matching().for_each(|child| child.add_positions(out)),
         }
@@ -162,26 +166,45 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
     let lists = Vec::from_iter(lists.take_while(|list| token::goes_on(list.len())));
     let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
     let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
-    let from = |list: &[u32], start: u32| list.get(list.partition_point(|at| *at < start)).copied();
-    let goes_on = |_: &&u32| token::goes_on(lists.len());
     if window.in_order {
-        let end =
-            |start| others.iter().try_fold(start, |at: u32, list| from(list, at.checked_add(1)?));
-        return first
-            .iter()
-            .take_while(goes_on)
-            .any(|start| end(*start).is_some_and(|end| end - start <= span_max));
+        for &start in first {
+            if !token::goes_on(lists.len()) {
+                break;
+            }
+            let end = others.iter().try_fold(start, |previous, list| next_after(list, previous));
+            if end.is_some_and(|end| end - start <= span_max) {
+                return true;
+            }
+        }
+        return false;
     }
-    lists.iter().enumerate().any(|(leader, starts)| {
-        let others = lists.iter().enumerate().filter(|(at, _)| *at != leader);
-        let end = |start: u32| {
-            others
-                .clone()
-                .try_fold(start, |end, (_, list)| Some(end.max(from(list, start.checked_add(1)?)?)))
-        };
-        starts
-            .iter()
-            .take_while(goes_on)
-            .any(|start| end(*start).is_some_and(|end| end - start <= span_max))
-    })
+    // Any of the words may come first, so each is tried as the start of the window.
+    for (leader, starts) in lists.iter().enumerate() {
+        for &start in starts {
+            if !token::goes_on(lists.len()) {
+                break;
+            }
+            if window_end(&lists, leader, start).is_some_and(|end| end - start <= span_max) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// The first word number in a sorted list that is greater than `position`.
+fn next_after(list: &[u32], position: u32) -> Option<u32> {
+    list.get(list.partition_point(|at| *at <= position)).copied()
+}
+
+/// The end of the shortest window that begins at `start` in list `leader`, and has a word of
+/// each other list.
+fn window_end(lists: &[Vec<u32>], leader: usize, start: u32) -> Option<u32> {
+    let mut end = start;
+    for (at, list) in lists.iter().enumerate() {
+        if at != leader {
+            end = end.max(next_after(list, start)?);
+        }
+    }
+    Some(end)
 }

@@ -86,7 +86,7 @@ pub(crate) enum Clause {
 /// The required distance and order of the words in an intersection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Window {
-    /// Most other words between them; `None` for any number.
+    /// Maximum number of other words between the matched words; `None` for any number.
     pub(crate) slop: Option<u32>,
     pub(crate) in_order: bool,
     /// Whether the words stood in quotes. Such words are not expanded.
@@ -147,19 +147,21 @@ impl Pattern {
             Self::Infix(text) => term.windows(text.len().max(1)).any(|part| part == text),
             Self::Wildcard(glob) => glob::matches(glob, term, Case::Sensitive),
             Self::Fuzzy(..) => {
-                distance.as_mut().is_some_and(|distance| distance.to(term).0.is_some())
+                distance.as_mut().is_some_and(|distance| distance.to(term).whole.is_some())
             }
         }
     }
 }
 
 impl Node {
-    /// Visits this node and all below it, but for negated ones.
+    /// Visits this node and all below it, except negated ones.
     pub(crate) fn each_wanted<'a>(&'a self, visit: &mut impl FnMut(&'a Clause)) {
         visit(&self.clause);
         match &self.clause {
             Clause::And(children, _) | Clause::Or(children) => {
-                children.iter().for_each(|child| child.each_wanted(visit));
+                for child in children {
+                    child.each_wanted(visit);
+                }
             }
             Clause::Optional(child) => child.each_wanted(visit),
             _ => {}

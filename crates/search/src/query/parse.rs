@@ -26,19 +26,19 @@ const TEXT_MAX: usize = 1 << 20;
 const DEPTH_MAX: usize = 64;
 const NODES_MAX: usize = 4096;
 
-/// All that the meaning of a query depends on.
+/// The schema and the options under which a query is parsed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grammar<'a> {
     pub(crate) schema: &'a Schema,
     pub(crate) synonyms: &'a Synonyms,
-    /// From 1 to 4.
+    /// The query dialect, from 1 to 4.
     pub(crate) dialect: u8,
     /// The names and values of PARAMS.
     pub(crate) parameters: &'a [[&'a [u8]; 2]],
     /// The language for stems; `None` with VERBATIM, which expands no word.
     pub(crate) language: Option<Language>,
     pub(crate) keeps_stop_words: bool,
-    /// INFIELDS.
+    /// The TEXT fields to search, from INFIELDS.
     pub(crate) fields: FieldMask,
     /// SLOP and INORDER.
     pub(crate) window: Window,
@@ -49,7 +49,8 @@ pub(crate) fn parse(text: &[u8], grammar: Grammar<'_>) -> Result<Query> {
     if text.len() > TEXT_MAX {
         return Err(error!("The query is longer than 1 MB"));
     }
-    let (yields, fields) = (Vec::new(), grammar.fields);
+    let yields = Vec::new();
+    let fields = grammar.fields;
     let mut parser = Parser {
         text,
         at: 0,
@@ -62,7 +63,7 @@ pub(crate) fn parse(text: &[u8], grammar: Grammar<'_>) -> Result<Query> {
         is_in_field: false,
     };
     let root = if parser.peek().is_none() { None } else { parser.any()? };
-    let knn = if !parser.is_old() && parser.take("=>") { Some(parser.knn()?) } else { None };
+    let knn = if !parser.is_dialect_1() && parser.take("=>") { Some(parser.knn()?) } else { None };
     if parser.peek().is_some() {
         return Err(parser.syntax_error());
     }
@@ -90,7 +91,7 @@ pub(super) struct Parser<'a> {
 type Parsed = Result<Option<Node>>;
 
 impl<'a> Parser<'a> {
-    pub(super) fn is_old(&self) -> bool {
+    pub(super) fn is_dialect_1(&self) -> bool {
         self.grammar.dialect == 1
     }
 
@@ -109,7 +110,7 @@ impl<'a> Parser<'a> {
         loop {
             match *self.rest() {
                 [b'=', b'>', ..] | [b'\'', b'\'', ..] => break,
-                [b'\'', ref after @ ..] if !self.is_old() && after.contains(&b'\'') => break,
+                [b'\'', ref after @ ..] if !self.is_dialect_1() && after.contains(&b'\'') => break,
                 [next, ..] if text::is_separator(next) && !b"()|{}[]@:;-~*%\"$".contains(&next) => {
                     self.at += 1;
                 }
@@ -119,14 +120,16 @@ impl<'a> Parser<'a> {
         self.rest().first().copied()
     }
 
-    /// Takes a token that follows at once.
+    /// Consumes `token` if it is at the current position.
     pub(super) fn take_here(&mut self, token: &str) -> bool {
         let is_next = self.rest().starts_with(token.as_bytes());
-        self.at += if is_next { token.len() } else { 0 };
+        if is_next {
+            self.at += token.len();
+        }
         is_next
     }
 
-    pub(super) fn blanks(&mut self) {
+    pub(super) fn skip_blanks(&mut self) {
         self.at = self.text.len() - self.rest().trim_ascii_start().len();
     }
 
@@ -145,7 +148,7 @@ impl<'a> Parser<'a> {
         self.last
     }
 
-    /// Takes the word that follows at once, with its escapes.
+    /// Consumes the word at the current position, with its escapes.
     pub(super) fn word(&mut self) -> Result<&'a [u8]> {
         match text::word_len(self.rest()) {
             0 => Err(self.syntax_error()),
@@ -153,11 +156,11 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes `$name` if it follows at once, and returns the name and the value.
+    /// Consumes a `$name` at the current position, and returns the name and the value.
     pub(super) fn parameter(&mut self) -> Result<Option<[&'a [u8]; 2]>> {
         if self.rest().first() != Some(&b'$') {
             return Ok(None);
-        } else if self.is_old() {
+        } else if self.is_dialect_1() {
             return Err(self.syntax_error());
         }
         self.at += 1;
@@ -167,7 +170,8 @@ impl<'a> Parser<'a> {
         Ok(Some([name, value]))
     }
 
-    /// The value of a parameter. Each use may copy it, and so asks for the command's budget.
+    /// The value of a parameter. Each use may copy the value, so it checks the command's memory
+    /// budget.
     fn value_of(&self, name: &[u8]) -> Result<Option<&'a [u8]>> {
         let parameters = self.grammar.parameters;
         let value = parameters.iter().find(|[known, _]| *known == name).map(|[_, value]| *value);
@@ -177,7 +181,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// Takes text in quotes if it follows at once, and returns it with its escapes.
+    /// Consumes quoted text at the current position, and returns it with its escapes.
     pub(super) fn quoted(&mut self) -> Result<Option<&'a [u8]>> {
         let [quote @ (b'"' | b'\''), ref inner @ ..] = *self.rest() else { return Ok(None) };
         let mut len = 0;
@@ -188,17 +192,19 @@ impl<'a> Parser<'a> {
         Ok(Some(&inner[..len]))
     }
 
-    /// Takes `w'glob'` if it follows at once. `fold` brings text into the index's case.
+    /// Consumes a `w'glob'` at the current position. `fold` converts text to the index's case.
     pub(super) fn wildcard(&mut self, fold: impl Fn(&[u8]) -> Vec<u8>) -> Result<Option<Pattern>> {
-        if self.is_old() || !self.rest().starts_with(b"w'") {
+        if self.is_dialect_1() || !self.rest().starts_with(b"w'") {
             return Ok(None);
         }
         self.at += 1;
         let start = self.at;
         let mut glob = self.quoted()?.unwrap_or_default();
         if glob.starts_with(b"$") {
+            // Go back behind the opening quote, to read the parameter.
             let end = std::mem::replace(&mut self.at, start + 1);
-            (glob, self.at) = (self.parameter()?.map_or(glob, |[_, value]| value), end);
+            glob = self.parameter()?.map_or(glob, |[_, value]| value);
+            self.at = end;
         }
         // Brackets are plain characters here.
         let pieces = fold(glob);
@@ -207,7 +213,7 @@ impl<'a> Parser<'a> {
         )))
     }
 
-    /// Counts a node against the limit.
+    /// Creates a query node, and counts it against the limit on nodes.
     pub(super) fn node(&mut self, clause: Clause) -> Parsed {
         self.nodes += 1;
         if self.nodes > NODES_MAX {
@@ -221,7 +227,8 @@ impl<'a> Parser<'a> {
     }
 
     fn any(&mut self) -> Parsed {
-        let (mut alternatives, mut all) = (Vec::new(), Vec::new());
+        let mut alternatives = Vec::new();
+        let mut all = Vec::new();
         loop {
             all.push(self.factor()?);
             if self.take("|") {
@@ -236,7 +243,7 @@ impl<'a> Parser<'a> {
     /// Parses a part, or in dialect 1 a union of parts.
     fn factor(&mut self) -> Parsed {
         let mut either = vec![self.part()?];
-        while self.is_old() && self.take("|") {
+        while self.is_dialect_1() && self.take("|") {
             either.push(self.part()?);
         }
         Ok(union(either))
@@ -263,6 +270,7 @@ impl<'a> Parser<'a> {
         if self.depth > DEPTH_MAX {
             return Err(error!("The query is nested more than {DEPTH_MAX} levels deep"));
         }
+        // The minus of a number is no negation.
         let node = if self.peek() == Some(b'-') && self.number_len() == 0 {
             self.at += 1;
             self.operand(b"~-\"")?.map(|inner| match inner.clause {
@@ -279,10 +287,11 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// Parses what `-` or `~` applies to. In dialect 1, that goes on until a part begins with one of `ends`.
+    /// Parses the operand of `-` or `~`. In dialect 1, the operand extends until a clause begins
+    /// with one of `ends`.
     fn operand(&mut self, ends: &[u8]) -> Parsed {
         let mut parts = vec![self.factor()?];
-        while self.is_old()
+        while self.is_dialect_1()
             && self.has_part()
             && self.peek().is_some_and(|next| !ends.contains(&next))
         {
@@ -293,7 +302,7 @@ impl<'a> Parser<'a> {
 
     /// Parses an atom, or in dialect 1 a run of plain words.
     fn run(&mut self) -> Parsed {
-        let is_run = self.is_old() && self.has_plain_word();
+        let is_run = self.is_dialect_1() && self.has_plain_word();
         let mut words = vec![self.atom()?];
         while is_run && self.has_plain_word() {
             words.push(self.atom()?);
@@ -307,7 +316,7 @@ impl<'a> Parser<'a> {
         len > 0 && self.rest().get(len) != Some(&b'*')
     }
 
-    /// Length of the number that follows at once, if it has a sign or a fraction; otherwise 0.
+    /// Length of the number at the current position, if it has a sign or a fraction; otherwise 0.
     fn number_len(&self) -> usize {
         let rest = self.rest();
         let digits =
@@ -322,7 +331,7 @@ impl<'a> Parser<'a> {
     }
 
     fn field(&mut self) -> Parsed {
-        if self.is_in_field && !self.is_old() {
+        if self.is_in_field && !self.is_dialect_1() {
             return Err(self.syntax_error());
         }
         self.at += 1;
@@ -337,10 +346,13 @@ impl<'a> Parser<'a> {
         }
         let bits =
             names.iter().filter_map(|name| Some(schema.fields[schema.position(name)?].bit()));
-        let outer = (self.fields, self.is_in_field);
-        (self.fields, self.is_in_field) = (self.fields & bits.fold(0, |all, bit| all | bit), true);
+        let outer_fields = self.fields;
+        let was_in_field = self.is_in_field;
+        self.fields &= bits.fold(0, |all, bit| all | bit);
+        self.is_in_field = true;
         let node = self.factor();
-        (self.fields, self.is_in_field) = outer;
+        self.fields = outer_fields;
+        self.is_in_field = was_in_field;
         node
     }
 
@@ -348,30 +360,43 @@ impl<'a> Parser<'a> {
         let fields = self.fields;
         if self.take("(") {
             let inner = self.any()?;
-            return self.need(")").map(|()| inner);
+            self.need(")")?;
+            return Ok(inner);
         } else if let Some(phrase) = self.quoted()? {
             return self.phrase(phrase);
         } else if let Some(pattern) = self.wildcard(text::lower)? {
             return self.node(Clause::Words(pattern, fields));
-        } else if !self.is_old() && self.take_here("ismissing(") {
+        } else if !self.is_dialect_1() && self.take_here("ismissing(") {
             let clause = self.missing()?;
             return self.node(clause);
         } else if let len @ 1.. = self.number_len() {
             let text = self.advance(len).to_vec();
             return self.node(Clause::Term { text, fields, is_expansion: false });
         }
-        let distance = (0..3).take_while(|_| self.take_here("%")).count();
+        // Each `%` around a word allows one edit.
+        let mut distance = 0;
+        while distance < 3 && self.take_here("%") {
+            distance += 1;
+        }
         let is_suffix = distance == 0 && self.take_here("*");
         if is_suffix && text::word_len(self.rest()) == 0 && !self.rest().starts_with(b"$") {
-            let is_allowed = !self.is_old() || self.text.trim_ascii() == b"*";
+            let is_allowed = !self.is_dialect_1() || self.text.trim_ascii() == b"*";
             return if is_allowed { self.node(Clause::All) } else { Err(self.syntax_error()) };
         }
         let given = self.parameter()?.map(|[_, value]| value);
-        let raw = given.map_or_else(|| self.word(), Ok)?;
+        let raw = match given {
+            Some(value) => value,
+            None => self.word()?,
+        };
         let word = if given.is_some() { text::lower(raw) } else { text::term(raw) };
-        (0..distance).try_for_each(|_| self.need("%"))?;
-        let pattern = match (is_suffix, distance == 0 && self.take_here("*")) {
-            _ if distance > 0 => Pattern::Fuzzy(word, distance),
+        for _ in 0..distance {
+            self.need("%")?;
+        }
+        if distance > 0 {
+            return self.node(Clause::Words(Pattern::Fuzzy(word, distance), fields));
+        }
+        let is_prefix = self.take_here("*");
+        let pattern = match (is_suffix, is_prefix) {
             (true, true) => Pattern::Infix(word),
             (true, false) => Pattern::Suffix(word),
             (false, true) => Pattern::Prefix(word),
@@ -406,10 +431,17 @@ impl<'a> Parser<'a> {
     fn words(&mut self, text: &[u8], window: Window) -> Parsed {
         let mut ranges = Vec::new();
         let language = self.grammar.language.unwrap_or(self.grammar.schema.language);
-        language.split(text, |range, is_part| ranges.extend((!is_part).then_some(range)));
-        let terms =
-            ranges.into_iter().filter_map(|range| self.term(text::term(&text[range])).transpose());
-        let mut terms = terms.collect::<Result<Vec<_>>>()?;
+        language.split(text, |range, is_part| {
+            if !is_part {
+                ranges.push(range);
+            }
+        });
+        let mut terms = Vec::new();
+        for range in ranges {
+            if let Some(term) = self.term(text::term(&text[range]))? {
+                terms.push(term);
+            }
+        }
         Ok(match terms.len() {
             0 => None,
             1 if !window.is_phrase => terms.pop(),
@@ -419,7 +451,8 @@ impl<'a> Parser<'a> {
 
     /// Takes `=> { $name: value; .. }` if it follows, and returns the pairs.
     pub(super) fn attribute_list(&mut self) -> Result<Vec<(String, &'a [u8])>> {
-        let (start, mut all) = (self.at, Vec::new());
+        let start = self.at;
+        let mut all = Vec::new();
         if !(self.take("=>") && self.take("{")) {
             self.at = start;
             return Ok(all);
@@ -483,7 +516,10 @@ fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
     let (word, fields) = match &mut node.clause {
         Clause::Term { text, fields, .. } if !text.is_empty() => (&*text, *fields),
         Clause::And(children, Window { is_phrase: false, .. }) | Clause::Or(children) => {
-            return children.iter_mut().for_each(|child| expand(child, grammar, language));
+            for child in children {
+                expand(child, grammar, language);
+            }
+            return;
         }
         _ => return,
     };
@@ -494,9 +530,12 @@ fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
         terms.extend(text::sound(word));
     }
     let is_stemmed = grammar.schema.any_text(fields, |field| !field.has(Flag::NoStem));
-    if let Some(stem) = language.stem(word).filter(|_| is_stemmed) {
+    if is_stemmed && let Some(stem) = language.stem(word) {
         terms.push(text::marked(text::STEM, &stem));
-        terms.extend(Some(stem).filter(|stem| stem != word));
+        // A word that is its own stem is indexed without the mark.
+        if stem != *word {
+            terms.push(stem);
+        }
     }
     if !terms.is_empty() {
         let expansions =

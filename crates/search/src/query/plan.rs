@@ -17,11 +17,11 @@ use crate::postings::Postings;
 use crate::schema::{self, FieldMask, Schema, Vector};
 use crate::text;
 
-/// A range with more than this share of the documents is found by a scan of its column.
+/// A range that matches more than 1/`SCAN_SHARE` of the documents is found by a scan of its column.
 const SCAN_SHARE: usize = 16;
 /// A little less than the length of one degree of latitude, in meters.
 const DEGREE: f64 = 111_000.0;
-/// Most terms and tags that one query reads.
+/// Maximum number of terms and tags that one query reads.
 const READERS_MAX: usize = 100_000;
 
 pub(super) struct Planner<'a, 't> {
@@ -40,7 +40,8 @@ pub(super) struct Planner<'a, 't> {
 impl<'a> Planner<'a, '_> {
     pub(super) fn plan(&mut self, node: &'a Node) -> Matcher<'a> {
         let contents = self.contents;
-        let (end, count) = (contents.docs.len() as DocId, contents.docs.len());
+        let end = contents.docs.len() as DocId;
+        let count = contents.docs.len();
         let cell = move |field: usize, id: DocId| &contents.columns[field].cells[id as usize];
         let mut matcher = match &node.clause {
             Clause::Nothing => ids(Vec::new(), 0),
@@ -57,12 +58,12 @@ impl<'a> Planner<'a, '_> {
                     }
                     _ => text::is_word,
                 };
-                any(self.expand(&contents.terms, pattern, (*fields, accepts)), true)
+                any(self.expand(&contents.terms, pattern, *fields, accepts), true)
             }
             Clause::Tags(field, patterns) => {
                 let tags = &contents.columns[*field].tags;
                 let mut found = Vec::from_iter(
-                    patterns.iter().flat_map(|it| self.expand(tags, it, (1, |_| true))),
+                    patterns.iter().flat_map(|it| self.expand(tags, it, 1, |_| true)),
                 );
                 if found.len() == 1 { found.remove(0) } else { any(found, false) }
             }
@@ -75,6 +76,7 @@ impl<'a> Planner<'a, '_> {
             Clause::And(children, window) => {
                 let mut children = Vec::from_iter(children.iter().map(|child| self.plan(child)));
                 let estimate = children.iter().map(|child| child.estimate).min().unwrap_or(0);
+                // The rarest child leads, unless the words must keep their order.
                 if !window.in_order {
                     children.sort_by_key(|child| child.estimate);
                 }
@@ -86,14 +88,15 @@ impl<'a> Planner<'a, '_> {
             }
             &Clause::Range(field, low, high) => {
                 let test = move |id| cell(field, id).numbers().any(|x| (low, high).contains(&x));
-                self.range(field, (low, high), test)
+                self.range(field, low, high, test)
             }
             &Clause::Circle { field, center, meters } => {
-                let band =
-                    [-1.0, 1.0].map(|side| Included(center.latitude + side * meters / DEGREE));
+                // Points are indexed by latitude, so the candidates are a band around the globe.
+                let south = Included(center.latitude - meters / DEGREE);
+                let north = Included(center.latitude + meters / DEGREE);
                 let is_near =
                     move |at: &geohash::Position| geohash::distance(center, *at) <= meters;
-                self.range(field, band.into(), move |id| {
+                self.range(field, south, north, move |id| {
                     cell(field, id).points().iter().any(is_near)
                 })
             }
@@ -124,12 +127,13 @@ impl<'a> Planner<'a, '_> {
         Matcher::new(Kind::Term { text, reader: postings.reader(), fields, idf }, postings.len())
     }
 
-    /// The cursors of the terms that fit a pattern and that `accepts`.
+    /// The cursors of the terms that fit a pattern and pass the test `accepts`.
     fn expand(
         &mut self,
         terms: &'a Terms,
         pattern: &Pattern,
-        (fields, accepts): (FieldMask, fn(&[u8]) -> bool),
+        fields: FieldMask,
+        accepts: fn(&[u8]) -> bool,
     ) -> Vec<Matcher<'a>> {
         let head = pattern.head();
         let mut fits = pattern.tester();
@@ -162,14 +166,17 @@ impl<'a> Planner<'a, '_> {
     fn range(
         &self,
         field: usize,
-        (low, high): (Bound<f64>, Bound<f64>),
+        low: Bound<f64>,
+        high: Bound<f64>,
         test: impl Fn(DocId) -> bool + 'a,
     ) -> Matcher<'a> {
         let number = |bound, or| match bound {
             Bound::Included(x) | Bound::Excluded(x) => ordered(x),
             Unbounded => or,
         };
-        let (low, high, count) = (number(low, 0), number(high, u64::MAX), self.contents.docs.len());
+        let low = number(low, 0);
+        let high = number(high, u64::MAX);
+        let count = self.contents.docs.len();
         let numbers = self.contents.columns[field].numbers.range((low, 0)..);
         let mut within = numbers.take_while(|(x, _)| (*x, 0) <= (high, END) && token::goes_on(1));
         let mut found =
@@ -177,6 +184,7 @@ impl<'a> Planner<'a, '_> {
         if within.next().is_some() {
             return Matcher::new(Kind::Scan { test: Box::new(test), end: count as DocId }, count);
         }
+        // The tree was read with inclusive bounds, and for a circle by latitude only.
         found.retain(|id| test(*id));
         ids(found, 1)
     }
@@ -206,9 +214,10 @@ impl<'a> Planner<'a, '_> {
 
     fn within(&mut self, radius: f64, near: &Near) -> Vec<DocId> {
         let Some((field, vector)) = self.vector(near) else { return Vec::new() };
-        let vectors =
-            self.contents.columns[field].vectors.as_ref().filter(|_| token::look().is_ok());
-        let Some(vectors) = vectors else { return Vec::new() };
+        let Some(vectors) = &self.contents.columns[field].vectors else { return Vec::new() };
+        if token::look().is_err() {
+            return Vec::new();
+        }
         let nodes = vectors.within(
             &vectors.query(&near.blob),
             radius,

@@ -5,13 +5,14 @@ use super::{Clause, Pattern};
 
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
-    /// The monotonic times at which the query was parsed, and the index was settled.
+    /// The monotonic time at which the query was parsed. `settled_ns` is the time at which the
+    /// index was up to date.
     pub(crate) parsed_ns: u64,
     pub(crate) settled_ns: u64,
     pub(crate) root: Option<Part>,
 }
 
-/// One cursor.
+/// The profile of one query cursor.
 #[derive(Debug)]
 pub(crate) struct Part {
     /// The cursor's type, as RediSearch names it.
@@ -21,7 +22,7 @@ pub(crate) struct Part {
     /// A term or tag, with the number of its postings.
     pub(crate) term: Option<(Vec<u8>, usize)>,
     pub(crate) matches: usize,
-    /// The time of its seeks, with those of its children.
+    /// The time spent in the cursor's seeks, including those of its children.
     pub(crate) time_ns: u64,
     pub(crate) children: Vec<Part>,
 }
@@ -39,7 +40,8 @@ impl Part {
                 part.term = Some((text.to_vec(), matcher.estimate));
             }
             Kind::Or(children, _) => {
-                (part.name, part.union_of) = ("UNION", Some(name));
+                part.name = "UNION";
+                part.union_of = Some(name);
                 part.children.extend(children.iter().map(Self::of));
             }
             Kind::And(children, _) => part.children.extend(children.iter().map(Self::of)),
@@ -49,7 +51,7 @@ impl Part {
         part
     }
 
-    /// The part for a KNN clause.
+    /// The profile of a KNN clause.
     pub(super) fn nearest(matches: usize, time_ns: u64, filter: Option<Self>) -> Self {
         Self {
             name: "VECTOR",

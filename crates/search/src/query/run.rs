@@ -29,7 +29,7 @@ const EXACT_SHARE: usize = 20;
 pub(crate) struct Limits {
     /// Shortest prefix, suffix or infix in bytes. A shorter one matches nothing.
     pub(crate) prefix_min: usize,
-    /// Most words that one pattern stands for.
+    /// Maximum number of words that one pattern expands to.
     pub(crate) expansions_max: usize,
 }
 
@@ -45,19 +45,42 @@ pub(crate) enum Stored {
     ListScore(usize),
 }
 
-/// What the caller needs of a query's results.
+/// A range of sorted results, as LIMIT gives it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Page {
+    /// Number of results before the page.
+    pub(crate) skipped: usize,
+    /// Maximum number of results on the page.
+    pub(crate) count: usize,
+}
+
+impl Page {
+    pub(crate) fn first(count: usize) -> Self {
+        Self { skipped: 0, count }
+    }
+}
+
+/// An index as one query sees it.
+#[derive(Clone, Copy)]
+pub(crate) struct IndexView<'a> {
+    pub(crate) schema: &'a Schema,
+    pub(crate) contents: &'a Contents,
+    /// Documents that have expired by this time are left out.
+    pub(crate) now: Millis,
+}
+
+/// The scores, values, order and page that the caller needs of a query's results.
 #[derive(Debug)]
 pub(crate) struct Wanted {
-    /// `None` leaves all scores 0.
+    /// The scoring function. `None` leaves all scores 0.
     pub(crate) scorer: Option<Scorer>,
     pub(crate) explains: bool,
     pub(crate) payload: Vec<u8>,
     pub(crate) limits: Limits,
     pub(crate) values: Vec<Stored>,
-    /// The value to sort by, and whether it descends.
+    /// The value to sort by, with `true` for descending order.
     pub(crate) order: Option<(Stored, bool)>,
-    /// The number of results to skip, and the most to keep after them.
-    pub(crate) page: (usize, usize),
+    pub(crate) page: Page,
 }
 
 /// One result.
@@ -92,17 +115,19 @@ struct Match {
     order: Value,
 }
 
-/// Runs a query. Documents that have expired by `now` are left out. The search for matches
-/// ends after `timeout_ms`, unless that is 0.
+/// Runs a query. The search for matches ends after `timeout_ms`, unless that is 0.
 pub(crate) fn run(
-    (schema, contents): (&Schema, &Contents),
-    (query, wanted): (&Query, &Wanted),
-    now: Millis,
+    index: IndexView<'_>,
+    query: &Query,
+    wanted: &Wanted,
     timeout_ms: u64,
-    (timer, profile): (&Timer<'_>, Option<&mut Profile>),
+    timer: &Timer<'_>,
+    profile: Option<&mut Profile>,
 ) -> Found {
-    let (scorer, limits, distances) =
-        (wanted.scorer, wanted.limits, vec![HashMap::new(); query.yields.len()]);
+    let IndexView { schema, contents, now } = index;
+    let scorer = wanted.scorer;
+    let limits = wanted.limits;
+    let distances = vec![HashMap::new(); query.yields.len()];
     let planner = Planner {
         schema,
         contents,
@@ -126,10 +151,12 @@ pub(crate) fn run(
         }
         None => run.matches(query),
     };
+    // The deadline ends here, so that the matches found so far are still ranked and returned.
     let is_late = deadline.is_some_and(Deadline::end);
     let total = matches.len();
     if let Some(profile) = profile {
-        let (time_ns, filter) = ((timer.clock)() - began_ns, run.root.as_ref().map(Part::of));
+        let time_ns = (timer.clock)() - began_ns;
+        let filter = run.root.as_ref().map(Part::of);
         profile.root =
             if query.knn.is_some() { Some(Part::nearest(total, time_ns, filter)) } else { filter };
     }
@@ -139,8 +166,14 @@ pub(crate) fn run(
     if wanted.explains {
         run.explain(query, &matches, &mut hits);
     }
-    let cut_short = run.planner.is_cut_short.then_some("Max prefix expansions limit was reached");
-    Found { total, hits, warning: is_late.then_some(TIMED_OUT).or(cut_short) }
+    let warning = if is_late {
+        Some(TIMED_OUT)
+    } else if run.planner.is_cut_short {
+        Some("Max prefix expansions limit was reached")
+    } else {
+        None
+    };
+    Found { total, hits, warning }
 }
 
 struct Run<'a, 't> {
@@ -166,8 +199,9 @@ impl<'a> Run<'a, '_> {
 
     /// All matches, in the order of their ids.
     fn matches(&mut self, query: &'a Query) -> Vec<Match> {
-        let (mut root, timer, mut all) =
-            (self.planner.plan(&query.root), self.planner.timer, Vec::new());
+        let mut root = self.planner.plan(&query.root);
+        let timer = self.planner.timer;
+        let mut all = Vec::new();
         while root.seek(root.id + 1, timer) != END && token::goes_on(1) {
             if let Some(doc) = self.live(root.id) {
                 let score = self.score(&root, doc, None);
@@ -180,8 +214,11 @@ impl<'a> Run<'a, '_> {
             }
         }
         if self.wanted.scorer == Some(Scorer::Bm25Norm) {
+            // The positive start avoids a division by zero.
             let best = all.iter().map(|found| found.score).fold(f64::MIN_POSITIVE, f64::max);
-            all.iter_mut().for_each(|found| found.score /= best);
+            for found in &mut all {
+                found.score /= best;
+            }
         }
         self.root = Some(root);
         all
@@ -193,7 +230,8 @@ impl<'a> Run<'a, '_> {
         let Some((field, vector)) = self.planner.vector(near) else { return Vec::new() };
         let column = &contents.columns[field];
         let Some(vectors) = &column.vectors else { return Vec::new() };
-        let (query, count) = (vectors.query(&near.blob), count.min(vectors.len()));
+        let query = vectors.query(&near.blob);
+        let count = count.min(vectors.len());
         let among = |all: &[Match], id| all.binary_search_by_key(&id, |found| found.id).ok();
         let few = EXACT_COUNT.max(vectors.len() / EXACT_SHARE).max(count);
         let mut found = Vec::new();
@@ -211,7 +249,8 @@ impl<'a> Run<'a, '_> {
                 (id, None) => self.live(id).is_some(),
             };
             // A document may have several vectors.
-            let (mut nodes_wanted, mut has_more) = (count, true);
+            let mut nodes_wanted = count;
+            let mut has_more = true;
             while has_more && found.len() < count {
                 let ef = near.ef_runtime.unwrap_or(vector.ef_runtime).max(nodes_wanted);
                 let nodes = vectors.nearest(&query, nodes_wanted, ef, &accepts);
@@ -252,13 +291,18 @@ impl<'a> Run<'a, '_> {
 
     /// Sorts the matches, and keeps the wanted page.
     fn rank(&self, matches: &mut Vec<Match>) {
-        let (skipped, count) = self.wanted.page;
+        let Page { skipped, count } = self.wanted.page;
         let is_descending = self.wanted.order.is_some_and(|(_, is_descending)| is_descending);
-        if let Some((stored, _)) = self.wanted.order.filter(|_| count > 0) {
-            matches.iter_mut().for_each(|found| found.order = self.value(stored, found));
+        if count > 0
+            && let Some((stored, _)) = self.wanted.order
+        {
+            for found in matches.iter_mut() {
+                found.order = self.value(stored, found);
+            }
         }
         let key = |found: &Match| self.planner.contents.doc(found.id).map(|doc| &doc.key);
-        keep_first(matches, if count == 0 { 0 } else { skipped.saturating_add(count) }, |a, b| {
+        let end = if count == 0 { 0 } else { skipped.saturating_add(count) };
+        keep_first(matches, end, |a, b| {
             let order = a.order.sort_order(&b.order, is_descending);
             order.then(a.write.cmp(&b.write)).then_with(|| key(a).cmp(&key(b)))
         });
@@ -280,12 +324,15 @@ impl<'a> Run<'a, '_> {
     /// Matches the results once more, to explain their scores.
     fn explain(&mut self, query: &'a Query, matches: &[Match], hits: &mut [Hit]) {
         let mut pairs = Vec::from_iter(matches.iter().map(|found| found.id).zip(hits));
+        // A matcher only moves forward.
         pairs.sort_by_key(|(id, _)| *id);
         self.planner.readers = 0;
         let mut root = self.planner.plan(&query.root);
         for (id, hit) in pairs {
             let note = hit.explanation.insert(Box::default());
-            if let Some(doc) = self.live(id).filter(|_| root.seek(id, self.planner.timer) == id) {
+            if let Some(doc) = self.live(id)
+                && root.seek(id, self.planner.timer) == id
+            {
                 self.score(&root, doc, Some(note));
             }
         }

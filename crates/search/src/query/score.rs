@@ -18,7 +18,7 @@ use super::matcher::{Kind, Matcher};
 use crate::contents::Doc;
 use crate::words::{keyword, shown};
 
-/// The reference computes with this constant in single precision.
+/// The k of BM25. RediSearch has it in single precision.
 const K: f64 = 1.2_f32 as f64;
 const B: f64 = 0.5;
 /// The score at which BM25STD.TANH gives tanh(1).
@@ -36,23 +36,28 @@ pub(crate) enum Scorer {
     Bm25Tanh,
     DisMax,
     DocScore,
-    /// By the bits in which the query's payload differs from the document's.
+    /// Scores by the number of bits in which the query's payload differs from the document's.
     Hamming,
 }
 
 /// One line of EXPLAINSCORE, with the lines that it is made of.
 #[derive(Debug, Default)]
-pub(crate) struct Explanation(String, Vec<Explanation>);
+pub(crate) struct Explanation {
+    text: String,
+    children: Vec<Explanation>,
+}
 
 impl Explanation {
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
-        if self.1.is_empty() {
-            return reply.status(&self.0);
+        if self.children.is_empty() {
+            return reply.status(&self.text);
         }
         reply.array(2);
-        reply.status(&self.0);
-        reply.array(self.1.len());
-        self.1.iter().for_each(|child| child.write(reply));
+        reply.status(&self.text);
+        reply.array(self.children.len());
+        for child in &self.children {
+            child.write(reply);
+        }
     }
 }
 
@@ -78,10 +83,12 @@ impl Scorer {
 
     /// The rarity of a term that `with_term` of `all` documents contain.
     pub(super) fn idf(self, all: usize, with_term: usize) -> f64 {
-        let (all, with_term) = (all as f64, with_term.max(1) as f64);
-        match self.is_standard() {
-            true => ((all - with_term + 0.5) / (with_term + 0.5)).ln_1p(),
-            false => (1.0 + (all + 1.0) / with_term).log2().floor(),
+        let all = all as f64;
+        let with_term = with_term.max(1) as f64;
+        if self.is_standard() {
+            ((all - with_term + 0.5) / (with_term + 0.5)).ln_1p()
+        } else {
+            (1.0 + (all + 1.0) / with_term).log2().floor()
         }
     }
 }
@@ -98,7 +105,8 @@ pub(super) struct Rating<'a> {
 impl Rating<'_> {
     /// The score of the matcher's current match. Fills in the explanation if there is one.
     pub(super) fn score(&self, root: &Matcher<'_>, note: Option<&mut Explanation>) -> f64 {
-        let (own, mut words) = (f64::from(self.doc.score), Explanation::default());
+        let own = f64::from(self.doc.score);
+        let mut words = Explanation::default();
         let sum = self.sum(root, note.is_some().then_some(&mut words));
         let (name, norm, slop) = match self.scorer {
             Scorer::TfIdf => ("TFIDF", Some(self.doc.frequency_max), Some(slop(root))),
@@ -106,7 +114,9 @@ impl Rating<'_> {
             Scorer::Bm25 => ("BM25", None, Some(slop(root))),
             Scorer::Bm25Std | Scorer::Bm25Norm | Scorer::Bm25Tanh => ("BM25", None, None),
             Scorer::DisMax => {
-                note.into_iter().for_each(|note| *note = std::mem::take(&mut words));
+                if let Some(note) = note {
+                    *note = words;
+                }
                 return sum;
             }
             Scorer::DocScore => {
@@ -121,18 +131,21 @@ impl Rating<'_> {
             }
         };
         if let Some(note) = note {
-            let divisors = [("norm", norm), ("slop", slop)];
-            let divisors =
-                divisors.iter().filter_map(|(name, by)| Some(format!(" / {name} {}", (*by)?)));
-            let head = format!("Final {name} : words {name} {sum:.2} * document score {own:.2}");
-            *note = Explanation(head + &String::from_iter(divisors), vec![words]);
+            let mut text =
+                format!("Final {name} : words {name} {sum:.2} * document score {own:.2}");
+            if let Some(norm) = norm {
+                text += &format!(" / norm {norm}");
+            }
+            if let Some(slop) = slop {
+                text += &format!(" / slop {slop}");
+            }
+            *note = Explanation { text, children: vec![words] };
         }
-        match (own * sum / f64::from(norm.unwrap_or(1)) / f64::from(slop.unwrap_or(1)), self.scorer)
-        {
-            _ if norm == Some(0) => 0.0,
-            (score, Scorer::Bm25Tanh) => (score / TANH_SCALE).tanh(),
-            (score, _) => score,
+        if norm == Some(0) {
+            return 0.0;
         }
+        let score = own * sum / f64::from(norm.unwrap_or(1)) / f64::from(slop.unwrap_or(1));
+        if self.scorer == Scorer::Bm25Tanh { (score / TANH_SCALE).tanh() } else { score }
     }
 
     fn sum(&self, node: &Matcher<'_>, mut note: Option<&mut Explanation>) -> f64 {
@@ -147,7 +160,8 @@ impl Rating<'_> {
             Kind::Not(..) | Kind::Optional(..) => (None, 0),
             Kind::And(..) | Kind::Or(..) => {
                 let scores = node.matching().map(|child| {
-                    let note = note.as_mut().map(|note| note.1.push_mut(Explanation::default()));
+                    let note =
+                        note.as_mut().map(|note| note.children.push_mut(Explanation::default()));
                     self.sum(child, note)
                 });
                 let is_largest = self.scorer == Scorer::DisMax && matches!(node.kind, Kind::Or(..));
@@ -178,7 +192,9 @@ impl Rating<'_> {
         weight: f64,
         note: Option<&mut Explanation>,
     ) -> f64 {
-        let (f, average, len) = (f64::from(count), self.average_len, self.doc.len);
+        let f = f64::from(count);
+        let average = self.average_len;
+        let len = self.doc.len;
         let idf = term.map_or(1.0, |(_, idf)| idf);
         match (self.scorer, term) {
             (Scorer::DisMax, _) => noted(note, weight * f, || {
@@ -221,12 +237,13 @@ impl Rating<'_> {
 
 fn noted(note: Option<&mut Explanation>, score: f64, text: impl FnOnce() -> String) -> f64 {
     if let Some(note) = note {
-        note.0 = text();
+        note.text = text();
     }
     score
 }
 
-/// The root of the summed squares of the least distances between the words of neighbouring parts.
+/// Measures how far apart the matched words are. Takes the least distance between each two
+/// neighbouring clauses, and returns the root of the summed squares.
 fn slop(root: &Matcher<'_>) -> u32 {
     let count = root.matching().count() as u32;
     if count <= 1 {

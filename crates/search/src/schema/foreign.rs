@@ -50,7 +50,8 @@ type Result<T> = std::result::Result<T, Corrupt>;
 
 /// Translates the module data into records.
 pub(crate) fn records(parts: &[Part<'static>]) -> Result<Vec<Record>> {
-    let (mut input, mut records) = (Input(parts.iter()), Vec::new());
+    let mut input = Input(parts.iter());
+    let mut records = Vec::new();
     input.integer()?;
     for _ in 0..input.integer()? {
         input.index(&mut records)?;
@@ -60,9 +61,11 @@ pub(crate) fn records(parts: &[Part<'static>]) -> Result<Vec<Record>> {
 
 /// Translates the dictionaries: `when [count (name count (term score)..)..]`.
 pub(crate) fn dictionaries(parts: &[Part<'static>]) -> Result<Vec<Record>> {
-    let (mut input, mut records) = (Input(parts.iter()), Vec::new());
+    let mut input = Input(parts.iter());
+    let mut records = Vec::new();
     input.integer()?;
-    for _ in 0..if parts.len() > 1 { input.integer()? } else { 0 } {
+    let count = if parts.len() > 1 { input.integer()? } else { 0 };
+    for _ in 0..count {
         let mut record = vec![catalog::DICTIONARY.to_vec(), input.string()?];
         for _ in 0..input.integer()? {
             record.push(input.string()?);
@@ -102,7 +105,7 @@ impl Input<'_> {
         (0..self.integer()?).map(|_| self.string()).collect()
     }
 
-    /// Copies a counted list behind its option.
+    /// Appends `option` to `words`, followed by a counted list from the module data.
     fn list(&mut self, option: &str, words: &mut Record) -> Result<()> {
         let all = self.strings()?;
         push(words, &format!("{option} {}", all.len()));
@@ -111,22 +114,32 @@ impl Input<'_> {
     }
 
     fn index(&mut self, records: &mut Vec<Record>) -> Result<()> {
-        let (name, flags, mut fields) = (self.string()?, self.integer()?, Record::new());
-        (0..self.integer()?).try_for_each(|_| self.field(&mut fields))?;
+        let name = self.string()?;
+        let flags = self.integer()?;
+        let mut fields = Record::new();
+        for _ in 0..self.integer()? {
+            self.field(&mut fields)?;
+        }
         let mut words = vec![catalog::INDEX.to_vec(), name.clone(), b"ON".to_vec(), self.string()?];
         self.list("PREFIX", &mut words)?;
         for option in ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"] {
-            words.extend(self.optional()?.into_iter().flat_map(|value| [option.into(), value]));
+            if let Some(value) = self.optional()? {
+                words.extend([option.into(), value]);
+            }
         }
-        let (score, language) = (self.part()?.double()?, self.integer()?);
+        let score = self.part()?.double()?;
+        let language = self.integer()?;
         let language = Language::numbered(language).ok_or(Corrupt)?.name();
         push(&mut words, &format!("SCORE {score} LANGUAGE {language}"));
-        CLEARED.iter().filter(|(bit, _)| flags & bit == 0).for_each(|(_, it)| push(&mut words, it));
+        for (_, it) in CLEARED.iter().filter(|(bit, _)| flags & bit == 0) {
+            push(&mut words, it);
+        }
         if flags & HAS_STOP_WORDS != 0 {
             self.list("STOPWORDS", &mut words)?;
         }
         let at = records.len();
-        for _ in 0..if flags & HAS_SYNONYMS != 0 { self.integer()? } else { 0 } {
+        let synonyms = if flags & HAS_SYNONYMS != 0 { self.integer()? } else { 0 };
+        for _ in 0..synonyms {
             let head = vec![catalog::SYNONYM.to_vec(), name.clone(), self.string()?];
             records.push([head, self.strings()?].concat());
         }
@@ -135,6 +148,7 @@ impl Input<'_> {
             push(&mut words, &format!("TEMPORARY {}", timeout_ms / 1000));
         }
         push(&mut words, "SCHEMA");
+        // The index must be loaded before its synonyms.
         records.insert(at, [words, fields].concat());
         let aliases = self.strings()?.into_iter();
         records.extend(aliases.map(|alias| vec![catalog::ALIAS.to_vec(), alias, name.clone()]));
@@ -143,12 +157,17 @@ impl Input<'_> {
 
     fn field(&mut self, words: &mut Record) -> Result<()> {
         let name = self.string()?;
-        words.extend(self.optional()?.into_iter().flat_map(|path| [path, b"AS".to_vec()]));
+        if let Some(path) = self.optional()? {
+            words.extend([path, b"AS".to_vec()]);
+        }
         words.push(name);
-        let (kind, options, _) = (self.integer()?, self.integer()?, self.integer()?);
+        let kind = self.integer()?;
+        let options = self.integer()?;
+        let _sort_index = self.integer()?;
         match kind {
             1 => {
-                let (_, weight) = (self.integer()?, self.part()?.double()?);
+                let _id = self.integer()?;
+                let weight = self.part()?.double()?;
                 let phonetic = if options & PHONETIC != 0 { " PHONETIC dm:en" } else { "" };
                 push(words, &format!("TEXT WEIGHT {weight}{phonetic}"));
             }
@@ -156,15 +175,20 @@ impl Input<'_> {
             4 => push(words, "GEO"),
             8 => {
                 push(words, if self.integer()? & 1 != 0 { "TAG CASESENSITIVE" } else { "TAG" });
-                let separator = Some(self.string()?).filter(|separator| !separator.is_empty());
-                words.extend(separator.into_iter().flat_map(|it| [b"SEPARATOR".to_vec(), it]));
+                let separator = self.string()?;
+                if !separator.is_empty() {
+                    words.extend([b"SEPARATOR".to_vec(), separator]);
+                }
             }
             16 => push(words, &self.vector()?),
             32 => push(words, if self.integer()? == 0 { "GEOSHAPE FLAT" } else { "GEOSHAPE" }),
             _ => return Err(Corrupt),
         }
-        let flags = FIELD_FLAGS.iter().filter(|(bit, _)| options & bit != 0);
-        flags.for_each(|(_, flag)| push(words, &flag.name()));
+        for (bit, flag) in FIELD_FLAGS {
+            if options & bit != 0 {
+                push(words, &flag.name());
+            }
+        }
         Ok(())
     }
 
@@ -174,16 +198,18 @@ impl Input<'_> {
     }
 
     fn vector(&mut self) -> Result<String> {
-        let is_flat = self.integers::<2>()?[1] == 0;
+        let [_bytes, algorithm] = self.integers()?;
+        let is_flat = algorithm == 0;
         if !is_flat {
-            self.integers::<2>()?;
+            let [_algorithm, _threshold] = self.integers()?;
         }
-        let [element, dim, metric, _, _] = self.integers()?;
+        let [element, dim, metric, _multi, _capacity] = self.integers()?;
         let element = Vector::ELEMENTS.get(element as usize).ok_or(Corrupt)?.0;
         let metric = Vector::METRICS.get(metric as usize).ok_or(Corrupt)?.0;
         let space = format!("TYPE {element} DIM {dim} DISTANCE_METRIC {metric}");
         if is_flat {
-            return self.integer().map(|_| format!("VECTOR FLAT 6 {space}"));
+            let _block_size = self.integer()?;
+            return Ok(format!("VECTOR FLAT 6 {space}"));
         }
         let [m, build, run] = self.integers()?;
         Ok(format!("VECTOR HNSW 12 {space} M {m} EF_CONSTRUCTION {build} EF_RUNTIME {run}"))

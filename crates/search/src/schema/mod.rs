@@ -8,11 +8,13 @@ mod parse;
 
 use std::collections::BTreeSet;
 
+use ochre_command::ReplyError;
 use ochre_json::path::Path;
 use ochre_vector::index::{GraphOptions, Space};
 
 use crate::aggregate::expression::Expression;
 use crate::text::Language;
+use crate::words::error;
 
 /// A set of TEXT fields, one bit each.
 pub(crate) type FieldMask = u128;
@@ -26,11 +28,11 @@ pub(crate) struct Schema {
     pub(crate) prefixes: Vec<Vec<u8>>,
     pub(crate) filter: Option<Filter>,
     pub(crate) language: Language,
-    pub(crate) language_field: Option<Place>,
+    pub(crate) language_field: Option<Selector>,
     /// The score of a document without a score field, from 0 to 1.
     pub(crate) score: f64,
-    pub(crate) score_field: Option<Place>,
-    pub(crate) payload_field: Option<Place>,
+    pub(crate) score_field: Option<Selector>,
+    pub(crate) payload_field: Option<Selector>,
     pub(crate) stop_words: BTreeSet<Vec<u8>>,
     pub(crate) has_own_stop_words: bool,
     /// The options that FT.INFO lists, such as NOOFFSETS. They save memory in RediSearch only.
@@ -38,9 +40,33 @@ pub(crate) struct Schema {
     pub(crate) skips_scan: bool,
     /// TEMPORARY: the milliseconds without a use after which the index and its documents are deleted.
     pub(crate) idle_max_ms: Option<i64>,
-    /// The position of SCHEMA among the words.
+    /// The position of SCHEMA among the arguments.
     pub(crate) options_end: usize,
     pub(crate) fields: Vec<Field>,
+}
+
+/// The reason why the arguments of FT.CREATE or FT.ALTER are not a schema.
+#[derive(Debug)]
+pub(crate) enum SchemaError {
+    /// Two fields have this name. A repeated FT.ALTER fails in this way.
+    DuplicateField(String),
+    /// An error other than a duplicate field, with its reply.
+    Invalid(ReplyError),
+}
+
+impl From<ReplyError> for SchemaError {
+    fn from(error: ReplyError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+impl From<SchemaError> for ReplyError {
+    fn from(error: SchemaError) -> Self {
+        match error {
+            SchemaError::DuplicateField(name) => error!("Duplicate field in schema - {name}"),
+            SchemaError::Invalid(error) => error,
+        }
+    }
 }
 
 /// The FILTER of an index.
@@ -49,12 +75,12 @@ pub(crate) struct Filter {
     pub(crate) text: Vec<u8>,
     pub(crate) expression: Expression,
     /// The source of each of the expression's columns.
-    pub(crate) inputs: Vec<Place>,
+    pub(crate) inputs: Vec<Selector>,
 }
 
-/// Where a value is in a document, and how it is read.
+/// Selects a value in a document: a hash field or a JSON path.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct Selector {
     /// The name of a hash's field, or a JSON path.
     pub(crate) name: Vec<u8>,
     /// The parsed path; `None` for hashes, and for a path that is invalid and so finds nothing.
@@ -71,9 +97,9 @@ pub(crate) const KEY: &[u8] = b"__key";
 pub(crate) struct Field {
     /// The name in queries.
     pub(crate) name: Vec<u8>,
-    pub(crate) place: Place,
+    pub(crate) selector: Selector,
     pub(crate) kind: Kind,
-    /// Its options without a value.
+    /// The options that take no value, such as SORTABLE.
     pub(crate) flags: Vec<Flag>,
 }
 
@@ -91,7 +117,7 @@ pub(crate) enum Kind {
 pub(crate) struct Vector {
     pub(crate) algorithm: &'static str,
     pub(crate) space: Space,
-    /// `None` for FLAT.
+    /// The options of the HNSW graph; `None` for FLAT.
     pub(crate) graph: Option<GraphOptions>,
     /// The default length of a query's candidate list.
     pub(crate) ef_runtime: usize,
@@ -152,26 +178,26 @@ impl Schema {
         self.fields.iter().any(|field| field.bit() & mask != 0 && test(field))
     }
 
-    /// The place of a field of the schema, or else of any hash field or JSON path.
-    pub(crate) fn place(&self, name: &[u8]) -> Place {
+    /// The selector of a field of the schema, or else of any hash field or JSON path.
+    pub(crate) fn selector(&self, name: &[u8]) -> Selector {
         match self.position(name) {
-            Some(at) => self.fields[at].place.clone(),
-            None => self.raw_place(name),
+            Some(at) => self.fields[at].selector.clone(),
+            None => self.raw_selector(name),
         }
     }
 
-    fn raw_place(&self, name: &[u8]) -> Place {
+    fn raw_selector(&self, name: &[u8]) -> Selector {
         let path = if self.is_json { Path::parse(name).ok() } else { None };
-        Place { name: name.to_vec(), path, is_numeric: false }
+        Selector { name: name.to_vec(), path, is_numeric: false }
     }
 
-    /// Every place that indexing reads.
-    pub(crate) fn places(&self) -> impl Iterator<Item = &Place> + Clone {
+    /// Every selector that indexing reads.
+    pub(crate) fn selectors(&self) -> impl Iterator<Item = &Selector> + Clone {
         let special = [&self.language_field, &self.score_field, &self.payload_field];
         let filter = self.filter.iter().flat_map(|filter| &filter.inputs);
         self.fields
             .iter()
-            .map(|field| &field.place)
+            .map(|field| &field.selector)
             .chain(special.into_iter().flatten())
             .chain(filter)
     }

@@ -4,7 +4,7 @@ use ochre_command::Cursor;
 use ochre_command::outcome::Result;
 use ochre_vector::index::{Element, GraphOptions, Metric, Space};
 
-use super::{Field, FieldMask, Filter, Flag, Kind, Place, Schema, Vector};
+use super::{Field, FieldMask, Filter, Flag, Kind, Schema, SchemaError, Selector, Vector};
 use crate::aggregate::expression::Expression;
 use crate::text::{self, Language};
 use crate::words::{Words, error, keyword, shown};
@@ -15,7 +15,7 @@ const DIM_MAX: usize = 32_768;
 const M_MAX: usize = 512;
 
 impl Vector {
-    /// Longest candidate list.
+    /// Maximum length of a vector search's candidate list.
     pub(crate) const EF_MAX: usize = 4096;
 
     /// The element types by their names, in the order of their numbers in RediSearch's files.
@@ -28,48 +28,59 @@ impl Vector {
         ("UINT8", Element::U8),
     ];
 
-    /// The metrics, likewise.
+    /// The metrics by their names, in the order of their numbers in RediSearch's files.
     pub(crate) const METRICS: [(&str, Metric); 3] =
         [("L2", Metric::L2), ("IP", Metric::Ip), ("COSINE", Metric::Cosine)];
 }
 
 impl Schema {
     /// Parses the arguments of FT.CREATE after the name.
-    pub(crate) fn parse(words: &[&[u8]]) -> Result<Self> {
+    pub(crate) fn parse(words: &[&[u8]]) -> std::result::Result<Self, SchemaError> {
         let mut schema = Self {
             words: words.iter().map(|word| word.to_vec()).collect(),
+            // The empty prefix covers every key.
             prefixes: vec![Vec::new()],
             score: 1.0,
             stop_words: text::STOP_WORDS.split(' ').map(Vec::from).collect(),
             ..Self::default()
         };
         let mut args = Cursor::new(words, 0);
-        let (mut filter, mut special) = (None, [None; 3]);
+        let mut filter = None;
+        let mut language_field = None;
+        let mut score_field = None;
+        let mut payload_field = None;
         loop {
             let word = args.take_next().ok_or_else(|| error!("No schema found"))?;
             match &*keyword(word) {
                 "SCHEMA" => break,
                 "FILTER" => filter = Some(args.word("FILTER")?),
-                "LANGUAGE_FIELD" => special[0] = Some(args.word("LANGUAGE_FIELD")?),
-                "SCORE_FIELD" => special[1] = Some(args.word("SCORE_FIELD")?),
-                "PAYLOAD_FIELD" => special[2] = Some(args.word("PAYLOAD_FIELD")?),
+                "LANGUAGE_FIELD" => language_field = Some(args.word("LANGUAGE_FIELD")?),
+                "SCORE_FIELD" => score_field = Some(args.word("SCORE_FIELD")?),
+                "PAYLOAD_FIELD" => payload_field = Some(args.word("PAYLOAD_FIELD")?),
                 _ => schema.option(word, &mut args)?,
             }
         }
         schema.options_end = words.len() - args.left() - 1;
-        [schema.language_field, schema.score_field, schema.payload_field] =
-            special.map(|name| name.map(|name| schema.raw_place(name)));
+        // These depend on ON HASH or ON JSON, which may be the last option.
+        schema.language_field = language_field.map(|name| schema.raw_selector(name));
+        schema.score_field = score_field.map(|name| schema.raw_selector(name));
+        schema.payload_field = payload_field.map(|name| schema.raw_selector(name));
         if args.left() == 0 {
-            return Err(error!("Fields arguments are missing"));
+            return Err(error!("Fields arguments are missing").into());
         }
         while let Some(identifier) = args.take_next() {
-            let field = schema.field(identifier, &mut args)?;
+            let name = if args.take("as") { args.word("AS")? } else { identifier };
+            if schema.position(name).is_some() {
+                return Err(SchemaError::DuplicateField(shown(name).into_owned()));
+            }
+            let field = schema.field(identifier, name, &mut args)?;
             schema.fields.push(field);
         }
+        // The filter may name fields of the schema, so it is parsed after them.
         if let Some(text) = filter {
             let mut inputs = Vec::new();
             let expression = Expression::parse(text, &mut |name| {
-                inputs.push(schema.place(name));
+                inputs.push(schema.selector(name));
                 Ok(inputs.len() - 1)
             })?;
             schema.filter = Some(Filter { text: text.to_vec(), expression, inputs });
@@ -77,7 +88,8 @@ impl Schema {
         Ok(schema)
     }
 
-    /// Whether the documents end with the index. RediSearch ends `TEMPORARY 0` before it has any.
+    /// Whether the documents are deleted with the index. RediSearch drops a `TEMPORARY 0` index
+    /// before it has any documents.
     pub(crate) fn owns_documents(&self) -> bool {
         self.idle_max_ms.is_some_and(|ms| ms > 0)
     }
@@ -125,12 +137,10 @@ impl Schema {
         Ok(())
     }
 
-    fn field(&self, identifier: &[u8], args: &mut Cursor<'_>) -> Result<Field> {
-        let name = if args.take("as") { args.word("AS")? } else { identifier };
+    /// Parses the type and options of a field. Documents call it `identifier`, queries `name`.
+    fn field(&self, identifier: &[u8], name: &[u8], args: &mut Cursor<'_>) -> Result<Field> {
         let shown = shown(name);
-        if self.position(name).is_some() {
-            return Err(error!("Duplicate field in schema - {shown}"));
-        } else if self.fields.len() >= FIELDS_MAX {
+        if self.fields.len() >= FIELDS_MAX {
             return Err(error!("Schema is limited to {FIELDS_MAX} fields"));
         }
         let kind =
@@ -164,8 +174,9 @@ impl Schema {
         }
         flags.sort();
         flags.dedup();
-        let place = Place { is_numeric: kind == Kind::Numeric, ..self.raw_place(identifier) };
-        Ok(Field { name: name.to_vec(), place, kind, flags })
+        let selector =
+            Selector { is_numeric: kind == Kind::Numeric, ..self.raw_selector(identifier) };
+        Ok(Field { name: name.to_vec(), selector, kind, flags })
     }
 }
 
@@ -180,9 +191,12 @@ fn field_option(kind: &mut Kind, flags: &mut Vec<Flag>, args: &mut Cursor<'_>) -
         Kind::Text { is_phonetic, .. } if args.take("phonetic") => {
             *is_phonetic =
                 matches!(args.word("PHONETIC")?, b"dm:en" | b"dm:fr" | b"dm:pt" | b"dm:es");
-            return is_phonetic.then_some(true).ok_or_else(|| {
-                error!("Matcher Format: <2 chars algorithm>:<2 chars language>. Use dm:en, dm:fr, dm:pt or dm:es")
-            });
+            if !*is_phonetic {
+                return Err(error!(
+                    "Matcher Format: <2 chars algorithm>:<2 chars language>. Use dm:en, dm:fr, dm:pt or dm:es"
+                ));
+            }
+            return Ok(true);
         }
         Kind::Tag { separator } if args.take("separator") => {
             let given = args.word("SEPARATOR")?;
@@ -215,9 +229,12 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
     let algorithm = algorithm
         .ok_or_else(|| error!("Bad arguments for vector similarity algorithm: Unknown argument"))?;
     let mut pairs = Cursor::new(args.list("vector similarity number of parameters")?, 0);
-    let (mut element, mut metric, mut dim) = (None, None, None);
+    let mut element = None;
+    let mut metric = None;
+    let mut dim = None;
     let mut graph = GraphOptions { m: 16, ef_construction: 200 };
-    let (mut ef_runtime, mut epsilon) = (10, 0.01);
+    let mut ef_runtime = 10;
+    let mut epsilon = 0.01;
     while let Some(word) = pairs.take_next() {
         let name = keyword(word);
         let option = format!("vector similarity {algorithm} index {name}");

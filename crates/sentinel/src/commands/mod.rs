@@ -101,12 +101,11 @@ impl Sentinel {
         run_id: &str,
         reply: &mut Reply<'_>,
     ) {
-        let (port, epoch) = (parse_i64(port), parse_i64(epoch));
-        let (Some(port), Some(epoch)) = (port, epoch) else {
-            reply.error("ERR value is not an integer or out of range");
-            return;
-        };
-        let (port, epoch) = (u16::try_from(port).unwrap_or(0), u64::try_from(epoch).unwrap_or(0));
+        const NO_INTEGER: &str = "ERR value is not an integer or out of range";
+        let Some(port) = parse_i64(port) else { return reply.error(NO_INTEGER) };
+        let Some(epoch) = parse_i64(epoch) else { return reply.error(NO_INTEGER) };
+        let port = u16::try_from(port).unwrap_or(0);
+        let epoch = u64::try_from(epoch).unwrap_or(0);
         let core = &mut self.core;
         let asked = core.addr(host, port);
         let is_it = |primary: &&mut Primary| {
@@ -115,13 +114,15 @@ impl Sentinel {
                 && (addr.host == host || asked.as_ref().is_some_and(|asked| asked.is_same(addr)))
         };
         let mut down = false;
-        let (mut leader, mut leader_epoch) = ("*".to_owned(), 0);
+        let mut leader = "*".to_owned();
+        let mut leader_epoch = 0;
         if let Some(primary) = self.primaries.values_mut().find(is_it) {
             down = core.tilt_since.is_none() && primary.node.is_down();
             if run_id != "*" && run_id.len() <= crate::TEXT_MAX {
                 let (voted, at) = election::vote(core, primary, epoch, run_id);
                 if !voted.is_empty() {
-                    (leader, leader_epoch) = (voted, at);
+                    leader = voted;
+                    leader_epoch = at;
                 }
             }
         }
@@ -282,35 +283,35 @@ pub struct Status {
 /// A watched primary.
 #[derive(Debug)]
 pub struct Watched {
-    /// The name under which it is monitored.
+    /// The name under which the primary is monitored.
     pub name: String,
     /// `ok`, `sdown` or `odown`.
     pub state: &'static str,
     /// The primary's host and port.
     pub address: String,
-    /// Number of its known replicas.
+    /// Number of known replicas of the primary.
     pub replicas: usize,
-    /// Number of its known sentinels, this one included.
+    /// Number of known sentinels of the primary, this one included.
     pub sentinels: usize,
 }
 
 fn check_quorum(primary: &Primary, reply: &mut Reply<'_>) {
     let voters = primary.sentinels.len() + 1;
     let usable = 1 + primary.sentinels.values().filter(|peer| !peer.node.is_down()).count();
-    let quorum = usable < primary.options.quorum as usize;
-    let majority = usable < voters / 2 + 1;
-    if !quorum && !majority {
+    let lacks_quorum = usable < primary.options.quorum as usize;
+    let lacks_majority = usable < voters / 2 + 1;
+    if !lacks_quorum && !lacks_majority {
         reply.status(format!(
             "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
         ));
         return;
     }
     let mut reasons = Vec::new();
-    if quorum {
+    if lacks_quorum {
         reasons
             .push("Not enough available Sentinels to reach the specified quorum for this master");
     }
-    if majority {
+    if lacks_majority {
         reasons
             .push("Not enough available Sentinels to reach the majority and authorize a failover");
     }

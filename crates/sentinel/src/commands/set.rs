@@ -7,10 +7,28 @@ use ochre_resp::Reply;
 
 use super::{NO_SUCH, text};
 use crate::TEXT_MAX;
-use crate::config::{LOG_LEVELS, Refusal, yes_no};
+use crate::config::{LOG_LEVELS, yes_no};
 use crate::machine::{Sentinel, Timing};
 use crate::output::Level;
 use crate::primary::Primary;
+
+/// An invalid argument of SENTINEL CONFIG SET, SET or MONITOR. The text is the error reply.
+#[derive(Debug, thiserror::Error)]
+enum ArgumentError {
+    #[error(
+        "ERR Invalid argument at index {index} for SENTINEL {subcommand}: control characters are \
+         not allowed"
+    )]
+    ControlCharacter { index: usize, subcommand: &'static str },
+    #[error("ERR Missing argument '{option}' value")]
+    MissingValue { option: String },
+    #[error("ERR Duplicate argument '{option}' to SENTINEL CONFIG SET")]
+    Duplicate { option: String },
+    #[error("ERR Invalid value '{value}' to SENTINEL CONFIG SET '{option}'")]
+    InvalidValue { option: String, value: String },
+    #[error("ERR Invalid argument '{option}' to SENTINEL CONFIG SET")]
+    UnknownOption { option: String },
+}
 
 impl Sentinel {
     pub(super) fn monitor_command(
@@ -22,7 +40,7 @@ impl Sentinel {
         reply: &mut Reply<'_>,
     ) {
         if let Err(error) = check_printable("MONITOR", 2, &[name.as_bytes(), host.as_bytes()]) {
-            return reply.error(error);
+            return reply.error(error.to_string());
         }
         let Some(quorum) = parse_i64(quorum) else {
             reply.error("ERR Invalid quorum");
@@ -44,11 +62,8 @@ impl Sentinel {
             reply.error("ERR Invalid IP address or hostname specified");
             return;
         };
-        match self.monitor(name, addr, quorum) {
-            Ok(()) => {}
-            Err(Refusal::Duplicate) => return reply.error("ERR Duplicate master name."),
-            Err(Refusal::Name) => return reply.error("ERR Invalid master name."),
-            Err(Refusal::TooMany) => return reply.error("ERR Too many masters."),
+        if let Err(refusal) = self.monitor(name, addr, quorum) {
+            return reply.error(format!("ERR {refusal}"));
         }
         if let Some(primary) = self.primaries.get_mut(name) {
             // This sentinel may have voted in this epoch when it monitored the same name earlier.
@@ -63,7 +78,7 @@ impl Sentinel {
 
     pub(super) fn set_command(&mut self, name: &str, options: &[&[u8]], reply: &mut Reply<'_>) {
         if let Err(error) = check_printable("SET", 3, options) {
-            return reply.error(error);
+            return reply.error(error.to_string());
         }
         let Some(mut primary) = self.primaries.remove(name) else {
             reply.error(NO_SUCH);
@@ -83,7 +98,8 @@ impl Sentinel {
         options: &[&[u8]],
         reply: &mut Reply<'_>,
     ) -> usize {
-        let (mut at, mut changed) = (0, 0);
+        let mut at = 0;
+        let mut changed = 0;
         while at < options.len() {
             let option = text(options[at]).to_ascii_lowercase();
             let count = if option == "rename-command" { 2 } else { 1 };
@@ -210,7 +226,7 @@ impl Sentinel {
                 let before = self.core.globals.clone();
                 if let Err(error) = self.config_set_all(pairs) {
                     self.core.globals = before;
-                    return reply.error(error);
+                    return reply.error(error.to_string());
                 }
                 self.core.persist();
                 reply.ok();
@@ -245,16 +261,16 @@ impl Sentinel {
         }
     }
 
-    fn config_set_all(&mut self, pairs: &[&[u8]]) -> Result<(), String> {
+    fn config_set_all(&mut self, pairs: &[&[u8]]) -> Result<(), ArgumentError> {
         check_printable("CONFIG SET", 3, pairs)?;
         let mut seen: Vec<&str> = Vec::new();
         for pair in pairs.chunks(2) {
             let option = text(pair[0]);
             let [_, value] = pair else {
-                return Err(format!("ERR Missing argument '{option}' value"));
+                return Err(ArgumentError::MissingValue { option: option.to_owned() });
             };
             if seen.iter().any(|other| other.eq_ignore_ascii_case(option)) {
-                return Err(format!("ERR Duplicate argument '{option}' to SENTINEL CONFIG SET"));
+                return Err(ArgumentError::Duplicate { option: option.to_owned() });
             }
             seen.push(option);
             self.config_set(option, text(value))?;
@@ -262,8 +278,9 @@ impl Sentinel {
         Ok(())
     }
 
-    fn config_set(&mut self, option: &str, value: &str) -> Result<(), String> {
-        let invalid = || format!("ERR Invalid value '{value}' to SENTINEL CONFIG SET '{option}'");
+    fn config_set(&mut self, option: &str, value: &str) -> Result<(), ArgumentError> {
+        let invalid =
+            || ArgumentError::InvalidValue { option: option.to_owned(), value: value.to_owned() };
         if !may_be_kept(value) {
             return Err(invalid());
         }
@@ -294,9 +311,11 @@ impl Sentinel {
                     .values()
                     .flat_map(|primary| primary.sentinels.values().map(|peer| peer.node.link))
                     .collect();
-                links.into_iter().for_each(|link| core.cut(link));
+                for link in links {
+                    core.cut(link);
+                }
             }
-            _ => return Err(format!("ERR Invalid argument '{option}' to SENTINEL CONFIG SET")),
+            _ => return Err(ArgumentError::UnknownOption { option: option.to_owned() }),
         }
         Ok(())
     }
@@ -314,7 +333,7 @@ impl Sentinel {
         for pair in args.chunks(2) {
             let name = String::from_utf8_lossy(pair[0]);
             let row = TIMES.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
-            let (Some((_, field)), [_, value]) = (row, pair) else {
+            let Some(((_, field), value)) = row.zip(pair.get(1)) else {
                 reply.error(format!(
                     "ERR Unknown option or number of arguments for SENTINEL DEBUG '{name}'"
                 ));
@@ -356,14 +375,15 @@ fn may_be_kept(value: &str) -> bool {
     value.len() <= TEXT_MAX && !value.contains('\u{fffd}') && !has_control(value)
 }
 
-/// Fails if a word has a control character. `first` is the index of `words[0]` in the request.
-fn check_printable(subcommand: &str, first: usize, words: &[&[u8]]) -> Result<(), String> {
+/// Fails if an argument has a control character. `first` is the index of `words[0]` in the request.
+fn check_printable(
+    subcommand: &'static str,
+    first: usize,
+    words: &[&[u8]],
+) -> Result<(), ArgumentError> {
     let Some(at) = words.iter().position(|word| has_control(text(word))) else { return Ok(()) };
     let index = first + at;
-    Err(format!(
-        "ERR Invalid argument at index {index} for SENTINEL {subcommand}: control characters are not \
-         allowed"
-    ))
+    Err(ArgumentError::ControlCharacter { index, subcommand })
 }
 
 fn has_control(value: &str) -> bool {

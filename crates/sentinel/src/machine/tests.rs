@@ -51,7 +51,7 @@ fn ask(one: &mut Sentinel, epoch: &str, candidate: &str) -> String {
 
 /// One vote per epoch, persisted before the reply. Older epochs get no vote.
 #[test]
-fn a_vote_is_cast_once_and_written_first() {
+fn a_vote_is_cast_once_and_persisted_before_it_is_sent() {
     let mut one = sentinel();
     one.outputs();
     assert_eq!(ask(&mut one, "3", "bbbb"), "*3\r\n:0\r\n$4\r\nbbbb\r\n:3\r\n");
@@ -93,7 +93,7 @@ fn a_vote_outlasts_remove_and_monitor() {
 
 /// Silence causes SDOWN for all instances but no ODOWN, because no other sentinel agrees.
 #[test]
-fn silence_is_down_for_one_only() {
+fn silence_causes_sdown_but_no_odown_without_a_quorum() {
     let mut one = sentinel();
     let mut told = Vec::new();
     for ms in (100..2000).step_by(100) {
@@ -106,7 +106,7 @@ fn silence_is_down_for_one_only() {
 
 /// A clock jump puts the sentinel into TILT mode temporarily.
 #[test]
-fn tilt() {
+fn a_stall_begins_tilt_mode_and_a_stable_period_ends_it() {
     let mut one = sentinel();
     one.outputs();
     one.tick(now(5000));
@@ -137,9 +137,10 @@ fn a_forced_failover_is_announced_only_after_tilt() {
 
 /// Replicas rank by priority, offset and run ID. Priority 0 is never promoted.
 #[test]
-fn the_best_replica() {
+fn replicas_rank_by_priority_offset_and_run_id() {
     let mut one = sentinel();
-    let (x, y) = ("10.0.0.2:6379", "10.0.0.3:6379");
+    let x = "10.0.0.2:6379";
+    let y = "10.0.0.3:6379";
     let Sentinel { core, primaries } = &mut one;
     let primary = primaries.get_mut("m").unwrap();
     assert_eq!(best_replica(core, primary), None);
@@ -152,7 +153,8 @@ fn the_best_replica() {
     ] {
         for (key, priority, offset, run_id) in [(x, p1, o1, r1), (y, p2, o2, r2)] {
             let replica = primary.replicas.get_mut(key).unwrap();
-            (replica.priority, replica.offset) = (priority, offset);
+            replica.priority = priority;
+            replica.offset = offset;
             run_id.clone_into(&mut replica.node.run_id);
             replica.node.info_at = Some(core.now);
         }
@@ -170,7 +172,8 @@ fn the_best_replica() {
         primary.node.sdown_since = is_down.then_some(core.now);
         for (key, priority, offset) in [(x, p1, o1), (y, p2, o2)] {
             let replica = primary.replicas.get_mut(key).unwrap();
-            (replica.priority, replica.offset) = (priority, offset);
+            replica.priority = priority;
+            replica.offset = offset;
             replica.node.run_id = key.to_owned();
         }
         assert_eq!(best_replica(core, primary).as_deref(), Some(best));
@@ -179,7 +182,7 @@ fn the_best_replica() {
 
 /// Malformed hello messages and unknown primaries are ignored; a newer configuration is adopted.
 #[test]
-fn hello_messages() {
+fn only_valid_hello_messages_add_sentinels_and_switch_the_primary() {
     let mut one = sentinel();
     let mut hear = |text: &str| {
         let mut out = Vec::new();
@@ -218,7 +221,7 @@ fn hello(one: &mut Sentinel, run_id: &str, current: u64, primary: &str, config: 
 /// After an epoch collision, the smaller run ID moves to a new epoch. The maximum epoch is handled
 /// safely.
 #[test]
-fn configurations_of_one_epoch_are_settled() {
+fn conflicting_configurations_of_one_epoch_are_resolved() {
     for (current, settled) in [(5, 6), (u64::MAX, u64::MAX)] {
         let mut one = sentinel();
         hello(&mut one, "bbbb", current, "10.0.0.2", 5);
@@ -240,7 +243,7 @@ fn configurations_of_one_epoch_are_settled() {
 /// A flood of hello messages causes one write. A write for each would stall the sentinel into TILT
 /// mode.
 #[test]
-fn a_flood_of_hello_messages_is_written_once() {
+fn a_flood_of_hello_messages_causes_one_config_write() {
     let mut one = sentinel();
     one.outputs();
     let known = one.primaries()["m"].sentinels.len();

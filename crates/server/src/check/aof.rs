@@ -10,10 +10,10 @@
 //! The output format matches `redis-check-aof`, for scripts that parse it.
 
 use std::ffi::OsString;
-use std::io::{BufRead, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use ochre_aof::manifest::Manifest;
+use ochre_aof::manifest::{Invalid, Manifest, ShortBase};
 use ochre_aof::verify::{Tail, verify};
 use ochre_aof::walk::{Step, Walk};
 use ochre_disk::{self as disk, File};
@@ -27,6 +27,38 @@ const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $time
                      <file.manifest|file.aof>";
 /// Commands per batch.
 const RUN: usize = 1024;
+
+/// The reason that the AOF is neither valid nor repaired. It is the last line of the report.
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    #[error("Cannot open file {name}: {}", reason(.error))]
+    Open { name: String, error: io::Error },
+    #[error("AOF manifest {path}: {invalid}")]
+    Manifest { path: PathBuf, invalid: Invalid },
+    #[error("The AOF manifest names no file")]
+    NoFiles,
+    #[error("{0}")]
+    ShortBase(ShortBase),
+    #[error("RDB preamble of AOF file is not sane, aborting.")]
+    BadPreamble,
+    #[error("AOF {name} is not valid. Use the --fix option to try fixing it.")]
+    NotValid { name: String },
+    #[error("AOF {name} has nothing before timestamp {time}, aborting...")]
+    NothingEarlier { name: String, time: i64 },
+    #[error(
+        "Failed to truncate AOF {name} to timestamp {time} to offset {later} because it is not \
+         the last file."
+    )]
+    TimeInEarlierFile { name: String, time: i64, later: u64 },
+    #[error("Failed to truncate AOF {name} because it is not the last file")]
+    DamageInEarlierFile { name: String },
+    #[error("Aborting...")]
+    NotConfirmed,
+    #[error("Failed to truncate AOF {name}: {}", reason(.error))]
+    Truncate { name: String, error: io::Error },
+}
 
 /// The action requested on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +99,7 @@ pub(super) fn run<W: Write>(
     match result {
         Ok(()) => true,
         Err(why) => {
-            report.line(&why);
+            report.line(&why.to_string());
             false
         }
     }
@@ -101,8 +133,8 @@ struct Found {
 }
 
 impl<W: Write, A: BufRead> Check<'_, W, A> {
-    fn all(&mut self, path: &Path) -> Result<(), String> {
-        let cannot = |error| format!("Cannot open file {}: {}", path.display(), reason(&error));
+    fn all(&mut self, path: &Path) -> Result<(), CheckError> {
+        let cannot = |error| CheckError::Open { name: path.display().to_string(), error };
         let mut start = Vec::new();
         let file = File::open(path).map_err(cannot)?;
         file.take(5).read_to_end(&mut start).map_err(cannot)?;
@@ -117,15 +149,15 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
     }
 
     /// Checks the files listed in a manifest.
-    fn parts(&mut self, path: &Path) -> Result<(), String> {
+    fn parts(&mut self, path: &Path) -> Result<(), CheckError> {
         self.report.line("Start checking Multi Part AOF");
         let text = disk::read_text(path)
-            .map_err(|error| format!("Cannot open file {}: {}", path.display(), reason(&error)))?;
+            .map_err(|error| CheckError::Open { name: path.display().to_string(), error })?;
         let manifest = Manifest::parse(&text)
-            .map_err(|invalid| format!("AOF manifest {}: {invalid}", path.display()))?;
+            .map_err(|invalid| CheckError::Manifest { path: path.to_owned(), invalid })?;
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
         let last = manifest.increments.last().or(manifest.base.as_ref());
-        let last = last.ok_or("The AOF manifest names no file")?.name.clone();
+        let last = last.ok_or(CheckError::NoFiles)?.name.clone();
         let part = |name: &String, label| Part {
             path: folder.join(name),
             name: name.clone(),
@@ -134,10 +166,11 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         };
         if let Some(base) = &manifest.base {
             let base = part(&base.name, "BASE AOF");
-            let form = if self.magic(&base)?.1 { "RDB" } else { "RESP" };
+            let (_, has_snapshot) = self.open(&base)?;
+            let form = if has_snapshot { "RDB" } else { "RESP" };
             self.report.line(&format!("Start to check BASE AOF ({form} format)."));
-            let bytes = disk::metadata(&base.path).map_err(|error| reason(&error))?.bytes;
-            manifest.check_base(bytes).map_err(|short| short.to_string())?;
+            let bytes = disk::metadata(&base.path)?.bytes;
+            manifest.check_base(bytes).map_err(CheckError::ShortBase)?;
             self.part(&base)?;
         }
         if !manifest.increments.is_empty() {
@@ -151,18 +184,15 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
     }
 
     /// Checks one file and applies the requested action.
-    fn part(&mut self, part: &Part) -> Result<(), String> {
-        let found = self.look(part)?;
+    fn part(&mut self, part: &Part) -> Result<(), CheckError> {
+        let found = self.scan(part)?;
         let name = &part.name;
         if let (Task::CutTo(time), Some(later)) = (self.task, found.later) {
             if !part.is_last {
-                return Err(format!(
-                    "Failed to truncate AOF {name} to timestamp {time} to offset {later} because it is \
-                     not the last file."
-                ));
+                return Err(CheckError::TimeInEarlierFile { name: name.clone(), time, later });
             }
             if later == 0 {
-                return Err(format!("AOF {name} has nothing before timestamp {time}, aborting..."));
+                return Err(CheckError::NothingEarlier { name: name.clone(), time });
             }
             self.cut(part, later)?;
             self.report.line(&format!("Successfully truncated AOF {name} to timestamp {time}"));
@@ -184,10 +214,10 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             return Ok(());
         }
         if self.task != Task::Fix {
-            return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
+            return Err(CheckError::NotValid { name: name.clone() });
         }
         if !part.is_last {
-            return Err(format!("Failed to truncate AOF {name} because it is not the last file"));
+            return Err(CheckError::DamageInEarlierFile { name: name.clone() });
         }
         self.report.line(&format!(
             "This will shrink the AOF {name} from {bytes} bytes, with {} bytes, to {good} bytes",
@@ -198,15 +228,15 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         // A read error counts as "no".
         drop(self.answers.read_line(&mut answer));
         if !answer.trim_start().starts_with(['y', 'Y']) {
-            return Err("Aborting...".to_owned());
+            return Err(CheckError::NotConfirmed);
         }
         self.cut(part, good)?;
         self.report.line(&format!("Successfully truncated AOF {name}"));
         Ok(())
     }
 
-    fn cut(&mut self, part: &Part, bytes: u64) -> Result<(), String> {
-        let failed = |error| format!("Failed to truncate AOF {}: {}", part.name, reason(&error));
+    fn cut(&mut self, part: &Part, bytes: u64) -> Result<(), CheckError> {
+        let failed = |error| CheckError::Truncate { name: part.name.clone(), error };
         let copy = keep::cut_tail(&part.path, bytes).map_err(failed)?;
         File::adopt(&part.path, bytes).map_err(failed)?;
         self.report.line(&format!("The bytes that were cut off are kept in {}", copy.display()));
@@ -214,24 +244,24 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
     }
 
     /// Opens a file and reports whether it starts with an RDB preamble.
-    fn magic(&self, part: &Part) -> Result<(File, bool), String> {
-        let cannot = |error| format!("Cannot open file {}: {}", part.name, reason(&error));
+    fn open(&self, part: &Part) -> Result<(File, bool), CheckError> {
+        let cannot = |error| CheckError::Open { name: part.name.clone(), error };
         let mut file = File::open(&part.path).map_err(cannot)?;
         let has_snapshot = begins_with_snapshot(&mut file).map_err(cannot)?;
         Ok((file, has_snapshot))
     }
 
     /// Scans a file up to its end, the first error, or the requested timestamp.
-    fn look(&mut self, part: &Part) -> Result<Found, String> {
-        let cannot = |error| format!("Cannot open file {}: {}", part.name, reason(&error));
-        let (mut file, has_snapshot) = self.magic(part)?;
+    fn scan(&mut self, part: &Part) -> Result<Found, CheckError> {
+        let cannot = |error| CheckError::Open { name: part.name.clone(), error };
+        let (mut file, has_snapshot) = self.open(part)?;
         let bytes = file.metadata().map_err(cannot)?.bytes;
         let mut at = 0;
         if has_snapshot {
             self.report.line("The AOF appears to start with an RDB preamble.");
             self.report.line("Checking the RDB preamble to start:");
             let (ahead, _) = rdb::check(&mut file, bytes, &part.name, self.report)
-                .ok_or("RDB preamble of AOF file is not sane, aborting.")?;
+                .ok_or(CheckError::BadPreamble)?;
             at = file.stream_position().map_err(cannot)? - ahead.len() as u64;
             self.report.line("RDB preamble is OK, proceeding with AOF tail...");
         }

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use ochre_cluster::handle::{Answerer, Request};
 use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Mutation, Output, Server, View};
 use ochre_config::Settings;
@@ -84,9 +85,9 @@ pub(crate) struct Driver {
 
 impl Driver {
     /// Reads nodes.conf and listens. Nothing is sent before [`Driver::start`].
-    pub(crate) fn new(parts: Parts) -> Result<Self, String> {
+    pub(crate) fn new(parts: Parts) -> anyhow::Result<Self> {
         let (settings_version, settings) = (parts.settings)();
-        let bus_port = settings::bus_port(&settings).ok_or(
+        let bus_port = settings::bus_port(&settings).context(
             "Redis port number too high for cluster mode. Cluster bus port number is calculated by adding \
              10,000 to the port number. Set port lower than 55536, or set cluster-port.",
         )?;
@@ -94,7 +95,7 @@ impl Driver {
         let config = settings::config(&settings, bus_port);
         let mut machine = Machine::new(config, text.as_deref(), parts.seed, parts.clock.now())
             .map_err(|error| {
-                format!("Unrecoverable error: corrupted cluster config file: {error}")
+                anyhow!("Unrecoverable error: corrupted cluster config file: {error}")
             })?;
         machine.plant(ochre_os::simulation::planted().and_then(Mutation::named));
         let id = machine.view().me().id;
@@ -102,7 +103,7 @@ impl Driver {
             Some(_) => format!("Node configuration loaded, I'm {id}"),
             None => format!("No cluster configuration found, I'm {id}"),
         });
-        let failed = |error: io::Error| format!("The cluster bus cannot start: {}", reason(&error));
+        let failed = |error: io::Error| anyhow!("The cluster bus cannot start: {}", reason(&error));
         let poll = Poll::new().map_err(failed)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(failed)?);
         let names = Names::start(Arc::clone(&waker)).map_err(failed)?;
@@ -185,7 +186,8 @@ impl Driver {
         let (version, settings) = (self.parts.settings)();
         if version != self.settings_version {
             let config = settings::config(&settings, self.bus_port);
-            (self.settings_version, self.settings) = (version, settings);
+            self.settings_version = version;
+            self.settings = settings;
             self.pass(Input::Config(Box::new(config)));
         }
     }
@@ -206,13 +208,16 @@ impl Driver {
     }
 
     fn report_queues(&mut self) {
-        let changed = |(id, link): (&LinkId, &mut Link)| {
-            let bytes = link.queued_bytes;
-            (std::mem::replace(&mut link.reported_bytes, bytes) != bytes).then_some((*id, bytes))
-        };
-        let changed: Vec<(LinkId, u64)> = self.links.iter_mut().filter_map(changed).collect();
-        for (link, bytes) in changed {
-            self.pass(Input::Queued { link, bytes });
+        let mut changed = Vec::new();
+        for (id, link) in &mut self.links {
+            if link.reported_bytes != link.queued_bytes {
+                link.reported_bytes = link.queued_bytes;
+                changed.push(Input::Queued { link: *id, bytes: link.queued_bytes });
+            }
+        }
+        // The state machine may close links, so it runs only after the loop over them.
+        for input in changed {
+            self.pass(input);
         }
     }
 
@@ -228,9 +233,13 @@ impl Driver {
                 }
                 Request::Replicated(news) => self.pass(Input::Replicated(news)),
                 Request::Publish { kind, channel, message } => {
-                    self.server.iter_mut().for_each(|server| server.secure_writes());
+                    // The message may tell of a write, which must be in the AOF first.
+                    if let Some(server) = &mut self.server {
+                        server.secure_writes();
+                    }
                     self.pass(Input::Publish { kind, channel: &channel, message: &message });
                 }
+                // The state machine needs the final offset before it learns of the pause.
                 Request::WritesPaused => {
                     self.report_facts();
                     self.pass(Input::WritesPaused);
@@ -261,6 +270,7 @@ impl Driver {
                 continue;
             }
             let id = self.next_inbound;
+            // Inbound links have even IDs. The state machine assigns the odd ones.
             self.next_inbound += 2;
             if let Err(error) = self.welcome(id, socket) {
                 log::verbose(&format!("Error accepting cluster node: {}", reason(&error)));
@@ -281,27 +291,18 @@ impl Driver {
         Ok(())
     }
 
+    fn connect(&self, id: LinkId, ip: &str, port: u16) -> io::Result<Link> {
+        let connector =
+            if self.settings.tls.cluster { Some(self.parts.tls.connector(ip)?) } else { None };
+        let source = self.settings.bind_source.as_deref();
+        let mut link = Link::connect(ip, port, source, connector.as_ref(), self.now_ms())?;
+        link.register(self.poll.registry(), Token(id as usize))?;
+        Ok(link)
+    }
+
     fn open(&mut self, id: LinkId, ip: &str, port: u16) {
-        let connector = match self.settings.tls.cluster {
-            true => self.parts.tls.connector(ip).map(Some),
-            false => Ok(None),
-        };
-        let now_ms = self.now_ms();
-        let link = connector
-            .and_then(|connector| {
-                Link::connect(
-                    ip,
-                    port,
-                    self.settings.bind_source.as_deref(),
-                    connector.as_ref(),
-                    now_ms,
-                )
-            })
-            .and_then(|mut link| {
-                link.register(self.poll.registry(), Token(id as usize))?;
-                Ok(link)
-            });
-        match link {
+        debug_assert!(!id.is_multiple_of(2), "even IDs belong to inbound links");
+        match self.connect(id, ip, port) {
             Ok(link) => drop(self.links.insert(id, link)),
             Err(error) => {
                 log::debug(&format!(
@@ -355,8 +356,10 @@ impl Driver {
     /// outbound ones.
     fn close_overdue(&mut self) {
         let oldest = self.now_ms() - HANDSHAKE;
-        self.links
-            .retain(|id, link| !id.is_multiple_of(2) || link.is_open() || link.began_ms >= oldest);
+        self.links.retain(|id, link| {
+            let is_outbound = !id.is_multiple_of(2);
+            is_outbound || link.is_open() || link.began_ms >= oldest
+        });
     }
 
     // Outputs of the state machine.
@@ -374,7 +377,9 @@ impl Driver {
     fn report_lost(&mut self) {
         while let Some(link) = self.lost.pop_front() {
             let outputs = self.machine.handle(self.parts.clock.now(), Input::Closed { link });
-            outputs.into_iter().for_each(|output| self.carry_out(output));
+            for output in outputs {
+                self.carry_out(output);
+            }
         }
     }
 
@@ -427,7 +432,7 @@ impl Driver {
     fn publish(&mut self, view: Arc<View>) {
         let is_new = view.version != self.handle.version();
         self.handle.publish_view(Arc::clone(&view));
-        if let Some(server) = self.server.as_mut().filter(|_| is_new) {
+        if is_new && let Some(server) = &mut self.server {
             server.view_changed(&view);
         }
     }
@@ -452,7 +457,7 @@ fn instruct(server: &mut dyn Server, output: Output) {
 }
 
 /// Listens on the bus port of each `bind` address.
-fn listen(settings: &Settings, port: u16, poll: &Poll) -> Result<Vec<Listener>, String> {
+fn listen(settings: &Settings, port: u16, poll: &Poll) -> anyhow::Result<Vec<Listener>> {
     let mut listeners = Vec::new();
     for word in &settings.bind {
         let listener = match BindAddr::resolve(word) {
@@ -468,14 +473,12 @@ fn listen(settings: &Settings, port: u16, poll: &Poll) -> Result<Vec<Listener>, 
             Err(_) if BindAddr::is_optional(word) => {}
             Err(error) => {
                 let reason = reason(&error);
-                return Err(format!(
-                    "Failed listening on port {port} (cluster), aborting: {word}: {reason}"
-                ));
+                bail!("Failed listening on port {port} (cluster), aborting: {word}: {reason}");
             }
         }
     }
-    match listeners.is_empty() {
-        true => Err(format!("Failed listening on port {port} (cluster), aborting.")),
-        false => Ok(listeners),
+    if listeners.is_empty() {
+        bail!("Failed listening on port {port} (cluster), aborting.");
     }
+    Ok(listeners)
 }

@@ -7,6 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
 use ochre_disk::{self as disk, File};
 
 use crate::process::reason;
@@ -21,17 +22,17 @@ pub(super) struct NodesFile {
 
 impl NodesFile {
     /// Locks the file and returns its contents, or `None` if it does not exist yet.
-    pub(super) fn open(path: &Path) -> Result<(Self, Option<String>), String> {
+    pub(super) fn open(path: &Path) -> anyhow::Result<(Self, Option<String>)> {
         let path = &ochre_os::process::locate(path);
         let shown = path.display();
-        let failed = |error: io::Error| format!("Can't open {shown}: {}", reason(&error));
+        let failed = |error: io::Error| anyhow!("Can't open {shown}: {}", reason(&error));
         // This also makes the name of nodes.conf durable, if a killed process has just replaced it.
         let lock = File::create_log(&path.with_added_extension("lock")).map_err(failed)?;
         if !lock.try_lock().map_err(failed)? {
-            return Err(format!(
+            bail!(
                 "Sorry, the cluster configuration file {shown} is already used by a different node. \
                  Please make sure that different nodes use different cluster configuration files."
-            ));
+            );
         }
         let text = match disk::read_text(path) {
             Ok(text) => Some(text),

@@ -21,7 +21,7 @@ pub(super) type Found = (String, Vec<IpAddr>);
 #[derive(Debug)]
 pub(super) struct Names {
     asked: Sender<String>,
-    /// Names that were asked for, and whose answers were not taken yet.
+    /// Number of lookups whose results have not been taken yet.
     waiting: usize,
     found: Receiver<Found>,
 }

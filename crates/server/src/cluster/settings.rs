@@ -33,7 +33,8 @@ fn seed(word: &String) -> Option<(String, u16)> {
 
 /// Converts the settings to the state machine's configuration.
 pub(super) fn config(settings: &Settings, bus_port: u16) -> Config {
-    let (cluster, announced) = (&settings.cluster, &settings.cluster.announced);
+    let cluster = &settings.cluster;
+    let announced = &settings.cluster.announced;
     Config {
         port: settings.port,
         tls_port: settings.tls.port,

@@ -70,7 +70,7 @@ fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-fn driver(folder: &std::path::Path, bus_port: u16) -> Result<Driver, String> {
+fn driver(folder: &std::path::Path, bus_port: u16) -> anyhow::Result<Driver> {
     let surroundings = Surroundings { cores: 1, folder: folder.to_owned() };
     let mut settings = ochre_config::Settings::of(&Config::new(&surroundings));
     settings.bind = vec!["127.0.0.1".into()];
@@ -88,7 +88,8 @@ fn driver(folder: &std::path::Path, bus_port: u16) -> Result<Driver, String> {
 
 impl Node {
     fn start() -> Self {
-        let (folder, bus_port) = (scratch_folder("cluster"), free_port());
+        let folder = scratch_folder("cluster");
+        let bus_port = free_port();
         let driver = driver(&folder, bus_port).unwrap();
         assert!(super::file::NodesFile::open(&folder.join("nodes.conf")).is_err(), "it is locked");
         let (teller, told) = channel();
@@ -150,7 +151,8 @@ struct Redis {
 impl Redis {
     /// Starts redis-server. Panics if it is not installed.
     fn start() -> Self {
-        let (port, bus_port) = (free_port(), free_port());
+        let port = free_port();
+        let bus_port = free_port();
         let options = [("port", port), ("cluster-port", bus_port), ("cluster-node-timeout", 5000)];
         let mut command = std::process::Command::new("redis-server");
         for (name, value) in options {
@@ -212,9 +214,9 @@ fn a_node_joins_a_cluster_of_redis() {
 }
 
 #[test]
-fn a_file_that_is_wrong_stops_the_start() {
+fn a_corrupt_nodes_conf_fails_startup() {
     let folder = scratch_folder("cluster");
     std::fs::write(folder.join("nodes.conf"), "x\n").unwrap();
-    let error = driver(&folder, free_port()).err().unwrap();
+    let error = driver(&folder, free_port()).err().unwrap().to_string();
     assert!(error.ends_with("line 1 of the cluster config file: fewer than 8 fields"), "{error}");
 }

@@ -46,14 +46,26 @@ interface. To connect from other hosts, either set a password (directive require
 that nobody can reach this server from outside, disable protected mode: with 'CONFIG SET protected-mode no' \
 from the same host, followed by CONFIG REWRITE to keep it so, or with '--protected-mode no' at the start.\r\n";
 
-/// A new connection, with its identity if it comes from inside the process.
-pub(super) type Arrival = (Socket, Option<Guest>);
+/// A new connection that no event loop has admitted yet.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    pub(super) socket: Socket,
+    /// The identity of a connection from inside the process.
+    pub(super) guest: Option<Guest>,
+}
+
+/// The content of an [`Intake`].
+#[derive(Debug, Default)]
+struct Queue {
+    arrivals: Vec<Arrival>,
+    returned: Vec<Returned>,
+}
 
 /// An event loop's inbox of new sockets and of state returned by other threads, with its connection
 /// count.
 #[derive(Debug)]
 pub(crate) struct Intake {
-    queue: Mutex<(Vec<Arrival>, Vec<Returned>)>,
+    queue: Mutex<Queue>,
     waker: LoopWaker,
     /// Owned plus queued connections: the acceptor's measure of load.
     load: AtomicU32,
@@ -66,13 +78,13 @@ impl Intake {
 
     pub(super) fn hand_over(&self, arrival: Arrival) {
         self.load.fetch_add(1, Ordering::Relaxed);
-        self.queue.lock().0.push(arrival);
+        self.queue.lock().arrivals.push(arrival);
         self.waker.wake();
     }
 
     /// Returns the state that a thread held when its event loop was taken over.
     pub(super) fn give_back(&self, returned: Returned) {
-        self.queue.lock().1.push(returned);
+        self.queue.lock().returned.push(returned);
         self.waker.wake();
     }
 
@@ -101,7 +113,8 @@ impl Entrance for Shared {
     fn connect(&self, guest: Guest) -> io::Result<UnixStream> {
         let (near, far) = UnixStream::pair()?;
         far.set_nonblocking(true)?;
-        self.distribute((Socket::Unix(ochre_os::net::Socket::from(far).into()), Some(guest)));
+        let socket = Socket::Unix(ochre_os::net::Socket::from(far).into());
+        self.distribute(Arrival { socket, guest: Some(guest) });
         Ok(near)
     }
 }
@@ -115,13 +128,14 @@ impl EventLoop {
     pub(super) fn accept(&mut self, token: usize) {
         self.io.unaccepted.retain(|(other, _)| *other != token);
         let settings = &self.worker.runtime.settings;
-        let share = match self.shared.listening.is_tls(token) {
-            true => settings.tls.accepts_per_turn,
-            false => settings.accepts_per_turn,
+        let quota = if self.shared.listening.is_tls(token) {
+            settings.tls.accepts_per_turn
+        } else {
+            settings.accepts_per_turn
         };
-        for _ in 0..share {
+        for _ in 0..quota {
             match self.shared.listening.accept(token) {
-                Ok(Some(socket)) => self.shared.distribute((socket, None)),
+                Ok(Some(socket)) => self.shared.distribute(Arrival { socket, guest: None }),
                 Ok(None) => return,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -148,7 +162,7 @@ impl EventLoop {
 
     pub(super) fn take_intake(&mut self) {
         let intake = self.own_intake();
-        let (arrivals, returned) = std::mem::take(&mut *intake.queue.lock());
+        let Queue { arrivals, returned } = std::mem::take(&mut *intake.queue.lock());
         for returned in returned {
             self.take_back(returned);
         }
@@ -162,7 +176,8 @@ impl EventLoop {
         }
     }
 
-    fn admit(&mut self, (mut socket, guest): Arrival) -> io::Result<()> {
+    fn admit(&mut self, arrival: Arrival) -> io::Result<()> {
+        let Arrival { mut socket, guest } = arrival;
         let settings = &self.worker.runtime.settings;
         socket.prepare(settings.tcp_keepalive_s)?;
         let is_tls = socket.is_tls();
@@ -174,7 +189,8 @@ impl EventLoop {
         let mut info = client_info(self.engine, &self.worker, &socket, addr, laddr);
         info.is_local = is_local;
         if let Some(guest) = &guest {
-            ((info.addr, info.laddr), info.is_unix) = (guest.addresses.clone(), false);
+            (info.addr, info.laddr) = guest.addresses.clone();
+            info.is_unix = false;
             info.change_names(|names| names.name = guest.name.to_owned());
         }
         let info = Arc::new(info);
@@ -243,7 +259,8 @@ impl EventLoop {
     pub(super) fn refuse_handshake(&mut self, index: usize, why: &str) {
         let Some(connection) = self.io.connections.here(index) else { return };
         let info = &connection.session.info;
-        let (addr, laddr) = (&info.addr, &info.laddr);
+        let addr = &info.addr;
+        let laddr = &info.laddr;
         crate::process::log::warning(&format!(
             "Error accepting a client connection: {why} (addr={addr} laddr={laddr})"
         ));
@@ -254,9 +271,10 @@ impl EventLoop {
     /// Admits a client after its handshake, as the user named by its certificate, if any.
     fn welcome(&mut self, index: usize) {
         let Some(connection) = self.io.connections.here(index) else { return };
-        let (settings, open) = (&self.worker.runtime.settings, self.engine.acl.needs_no_password());
-        let (denied, user) =
-            (is_denied(settings, open, connection.socket.is_local()), settings.tls.user);
+        let settings = &self.worker.runtime.settings;
+        let open = self.engine.acl.needs_no_password();
+        let denied = is_denied(settings, open, connection.socket.is_local());
+        let user = settings.tls.user;
         let mut stats = self.engine.stats(self.worker.index);
         if denied {
             stats.rejected_connections += 1;

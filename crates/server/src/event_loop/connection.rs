@@ -37,7 +37,7 @@ const SLACK: usize = 4;
 /// Query buffer limit of an unauthenticated client, as in Redis.
 const UNAUTHENTICATED_MAX: u64 = 1 << 20;
 /// Per-client overhead in the event loop's and the server's lists, in bytes.
-const BOOKS: usize = 128;
+const LIST_OVERHEAD: usize = 128;
 
 /// A client connection: socket, query buffer, session and pending output.
 #[derive(Debug)]
@@ -173,6 +173,7 @@ impl Connection {
                 self.unread = true;
                 return Ok(Next::Stay);
             }
+            // Without pending input, the commands run straight from the shared buffer.
             let was_empty = self.input.is_empty();
             let got = match ahead.take() {
                 Some(got) => got?,
@@ -254,7 +255,8 @@ impl Connection {
     ) -> (usize, usize) {
         self.session.info.query_bytes.store(bytes.len() as u64, Ordering::Relaxed);
         let ThreadResources { engine, shared, worker, traffic, .. } = resources;
-        let (mut at, mut window) = (0, WINDOW);
+        let mut at = 0;
+        let mut window = WINDOW;
         loop {
             let end = bytes.len().min(at + window);
             let part = &mut bytes[at..end];
@@ -331,19 +333,23 @@ impl Connection {
     /// Writes pending output until it is gone or the socket is full. This is the one place where
     /// output leaves the process, and where it is held back.
     pub(crate) fn flush(&mut self, _: &Durable, traffic: &mut Traffic) -> Next {
+        // An administrative command must not answer before it has taken effect everywhere (G5).
         if matches!(self.session.wait, Some(Wait::Barrier(_))) {
             return Next::Stay;
         }
-        self.write_output(traffic).unwrap_or_else(|_| {
-            (self.output, self.stuck) = (Output::default(), false);
-            // The commands that have arrived still run, so the socket is read to its end.
-            (self.cannot_write, self.hung_up, self.unread) = (true, true, true);
-            let session = &self.session;
-            let has_ended = session.close_after_reply
-                || session.blocked().is_some()
-                || session.replica.is_some();
-            if has_ended { Next::Close } else { Next::Stay }
-        })
+        if let Ok(next) = self.write_output(traffic) {
+            return next;
+        }
+        self.output = Output::default();
+        self.stuck = false;
+        // The commands that have arrived still run, so the socket is read to its end.
+        self.cannot_write = true;
+        self.hung_up = true;
+        self.unread = true;
+        let session = &self.session;
+        let has_ended =
+            session.close_after_reply || session.blocked().is_some() || session.replica.is_some();
+        if has_ended { Next::Close } else { Next::Stay }
     }
 
     fn write_output(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
@@ -401,7 +407,8 @@ impl Connection {
         let ranges = self.parser.held();
         // The large strings in the output are shared with the keys.
         self.uncounted.set(occupied(input) + occupied(self.output.capacity()) + ranges);
-        let fixed = size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + BOOKS;
+        let fixed =
+            size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + LIST_OVERHEAD;
         fixed + self.socket.held() + input + ranges + self.output.held() + lists
     }
 

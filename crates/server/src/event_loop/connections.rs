@@ -16,7 +16,7 @@ use slab::Slab;
 
 use crate::event_loop::connection::Connection;
 
-/// The events that have arrived for a connection while it is away.
+/// The events that have arrived for a connection while it was taken out to run commands.
 #[derive(Debug, Default)]
 pub(super) struct Away {
     pub(super) messages: VecDeque<Message>,
@@ -33,7 +33,7 @@ enum Entry {
 }
 
 /// The result of looking a connection up.
-pub(super) enum Place<'c> {
+pub(super) enum Presence<'c> {
     Here(&'c mut Connection),
     Away(&'c mut Away),
     Gone,
@@ -44,7 +44,7 @@ pub(super) enum Place<'c> {
 pub(super) struct Connections {
     entries: Slab<Entry>,
     by_client: HashMap<u64, usize, BuildHasherDefault<KeyHasher>>,
-    /// IDs of the clients whose connections are away.
+    /// IDs of the clients whose connections are taken out to run commands.
     away: Vec<u64>,
 }
 
@@ -59,9 +59,9 @@ impl Connections {
         self.entries.insert(Entry::Here(connection));
     }
 
-    /// Removes a connection. One that is away is closed when it returns.
+    /// Removes a connection. One that is taken out to run commands is closed when it returns.
     pub(super) fn remove(&mut self, index: usize) -> Option<Box<Connection>> {
-        if let Place::Away(away) = self.place(index) {
+        if let Presence::Away(away) = self.presence(index) {
             away.closes_on_return = true;
             return None;
         }
@@ -80,24 +80,25 @@ impl Connections {
         self.entries.iter().map(|(index, _)| index).collect()
     }
 
-    /// IDs of the clients whose connections are away.
+    /// IDs of the clients whose connections are taken out to run commands.
     pub(super) fn away(&self) -> &[u64] {
         &self.away
     }
 
     #[inline]
-    pub(super) fn place(&mut self, index: usize) -> Place<'_> {
+    pub(super) fn presence(&mut self, index: usize) -> Presence<'_> {
         match self.entries.get_mut(index) {
-            Some(Entry::Here(connection)) => Place::Here(connection),
-            Some(Entry::Away(away)) => Place::Away(away),
-            None => Place::Gone,
+            Some(Entry::Here(connection)) => Presence::Here(connection),
+            Some(Entry::Away(away)) => Presence::Away(away),
+            None => Presence::Gone,
         }
     }
 
-    /// The connection if it is here. Only for work that the review of a returning connection repeats.
+    /// The connection, unless it is taken out to run commands. Use it only for work that is
+    /// repeated when a connection returns.
     #[inline]
     pub(super) fn here(&mut self, index: usize) -> Option<&mut Connection> {
-        if let Place::Here(connection) = self.place(index) { Some(connection) } else { None }
+        if let Presence::Here(connection) = self.presence(index) { Some(connection) } else { None }
     }
 
     /// Takes a connection out to run its commands.

@@ -30,20 +30,22 @@ use crate::process::usage::resident_anonymous;
 
 /// Time after which a step pauses. The unit of work that is in progress still completes.
 const STEP_NS: u64 = 30_000;
-/// Time between two steps of the survey, and between two attempts of a pass that is blocked.
+/// Time between two steps of the fragmentation survey, and between two attempts of a blocked
+/// defragmentation pass.
 const IDLE_NS: u64 = 100_000_000;
 /// Number of steps into which a survey of all shards is divided.
 const SURVEY_STEPS: usize = 10;
 /// Maximum large values sampled per survey and database number.
 const SURVEY_SAMPLES: usize = 1024;
-/// Time after which unchanged waste starts another pass.
+/// Time after which another defragmentation pass starts although the wasted memory is unchanged.
 const RETRY_NS: u64 = 60_000_000_000;
 
-/// Time between two looks at resident memory. It doubles after each urgent pass that has not helped.
+/// Interval between checks of resident memory. It doubles after each urgent defragmentation pass
+/// that has not helped.
 const LOOK_NS: u64 = 5_000_000;
 /// The share of the event loop's time that a pass takes while resident memory is above its bound.
 const URGENT_PERCENT: u64 = 80;
-/// Time that an event loop gives to a pass at once, while writers outrun it.
+/// Time that an event loop defragments without a break while writes outpace defragmentation.
 const BACK_PRESSURE_NS: u64 = 2_000_000;
 /// Resident bytes that the process needs beside its allocations.
 const OVERHEAD: usize = 10 << 20;
@@ -58,7 +60,7 @@ pub(crate) struct Defragmenter {
     last_pass: Option<LastPass>,
     /// Time of the next step of a pass. It lies in the past while the pass has unused time.
     due_ns: u64,
-    /// Time of the next look at resident memory, and the time between two of them.
+    /// Time of the next check of resident memory. `look_ns` is the interval between checks.
     look_due_ns: u64,
     look_ns: u64,
     /// Resident bytes when the last pass became urgent.
@@ -121,8 +123,8 @@ impl Defragmenter {
         }
     }
 
-    /// Keeps resident memory near `maxmemory`, which is not 0. `began_ns` is the time before the caller
-    /// has waited for the task. Returns the time of its next call.
+    /// Keeps resident memory near `maxmemory`, which must not be 0. `began_ns` is the time before
+    /// the caller waited for the defragmenter. Returns when to call again.
     pub(crate) fn bound_resident(
         &mut self,
         engine: &Engine,
@@ -134,7 +136,7 @@ impl Defragmenter {
             return u64::MAX;
         }
         let settings = &runtime.settings.defrag;
-        if began_ns >= self.look_due_ns || self.is_outrun && self.pass.is_none() {
+        if began_ns >= self.look_due_ns || (self.is_outrun && self.pass.is_none()) {
             let may_pass = settings.is_on && !engine.loading.is_on();
             self.look(runtime.maxmemory, may_pass, began_ns);
             self.look_due_ns = began_ns + self.look_ns;
@@ -150,7 +152,7 @@ impl Defragmenter {
         now_ns + BACK_PRESSURE_NS * (100 - URGENT_PERCENT) / URGENT_PERCENT
     }
 
-    /// Measures resident memory, and begins or ends the urgency of a pass.
+    /// Measures resident memory, and switches urgent defragmentation on or off.
     fn look(&mut self, maxmemory: usize, may_pass: bool, now_ns: u64) {
         let Some(resident) = resident_above_bound(maxmemory) else {
             if let Some(pass) = &mut self.pass {
@@ -282,7 +284,8 @@ fn resident_above_bound(maxmemory: usize) -> Option<usize> {
     }
     allocator::purge();
     // Some room must be gained, or the next purge would follow at once.
-    Some(resident_anonymous()).filter(|resident| *resident > bound - maxmemory / 32)
+    let resident = resident_anonymous();
+    (resident > bound - maxmemory / 32).then_some(resident)
 }
 
 impl Survey {
@@ -301,8 +304,11 @@ impl Survey {
             });
         }
         self.next_shard = end;
+        if end < count {
+            return None;
+        }
         let next = Self { round: self.round + 1, ..Self::default() };
-        (end == count).then(|| std::mem::replace(self, next))
+        Some(std::mem::replace(self, next))
     }
 }
 
@@ -318,7 +324,10 @@ impl Pass {
             match outcome {
                 Some(Defragged::Paused | Defragged::Blocked) => return outcome,
                 Some(Defragged::Done) if self.db < DbIndex::MAX => self.db += 1,
-                _ => (self.shard, self.db) = (self.shard + 1, 0),
+                _ => {
+                    self.shard += 1;
+                    self.db = 0;
+                }
             }
             self.cursor = DbCursor::default();
             if step.check_time().is_err() {
@@ -358,7 +367,8 @@ mod tests {
             });
         }
         let before = waste(&shards);
-        let (mut pass, mut step) = (Pass::default(), Defrag::new(None, &|| true));
+        let mut pass = Pass::default();
+        let mut step = Defrag::new(None, &|| true);
         shards.visit(0, |_| assert_eq!(pass.step(&shards, &mut step), None));
         while pass.step(&shards, &mut step) != Some(Defragged::Done) {}
         assert!(waste(&shards) < before / 8, "{} of {before}", waste(&shards));

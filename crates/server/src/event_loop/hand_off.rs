@@ -53,8 +53,8 @@ const LOOK: Duration = Duration::from_millis(4);
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 /// CPU nanoseconds since the first check that distinguish a slow command from a preempted thread.
 const WORK_NS: u64 = 500_000;
-/// Checks after which a run counts as slow without using CPU, as when blocked on a lock or the
-/// disk.
+/// Number of watchdog checks after which a command counts as slow even if it uses no CPU, as when
+/// blocked on a lock or the disk.
 const PATIENCE: u32 = 5;
 /// Consecutive checks without client commands before the watchdog sleeps.
 const QUIET: u32 = 25;
@@ -150,11 +150,15 @@ impl ThreadPool {
     /// Arranges for the next client command to wake the watchdog. Returns false if a command is
     /// running.
     fn may_rest(&self) -> bool {
-        self.loops.iter().all(|event_loop| {
+        for event_loop in &self.loops {
             // Order matters: a command that starts now either sees the flag or is seen here.
             event_loop.unwatched.store(true, Ordering::SeqCst);
-            !event_loop.slot.look().1
-        })
+            let (_, is_parked) = event_loop.slot.look();
+            if is_parked {
+                return false;
+            }
+        }
+        true
     }
 }
 
@@ -170,10 +174,17 @@ pub(crate) struct ThreadResources<'t> {
 /// State that a thread returns to an event loop after a takeover.
 #[derive(Default)]
 pub(super) struct Returned {
-    /// The connection's index, the connection, and whether to close it.
-    connection: Option<(usize, Box<Connection>, bool)>,
+    connection: Option<ReturnedConnection>,
     maintenance: Option<Box<Maintenance>>,
     own_keys: OwnKeys,
+}
+
+/// A connection whose commands were running at a takeover.
+struct ReturnedConnection {
+    index: usize,
+    connection: Box<Connection>,
+    /// The commands have ended the connection, or reading from it has failed.
+    close: bool,
 }
 
 impl std::fmt::Debug for Returned {
@@ -187,9 +198,9 @@ impl std::fmt::Debug for Returned {
 struct Seen {
     runs: u64,
     client_runs: u64,
-    /// Number of repeated sightings of the same run.
+    /// Number of repeated watchdog checks that found the same run of commands.
     looks: u32,
-    /// The thread's CPU time at the first of those sightings, in nanoseconds.
+    /// The thread's CPU time at the first repeated check of the same run, in nanoseconds.
     used_ns: u64,
 }
 
@@ -199,7 +210,7 @@ fn processor_time(thread: i32) -> u64 {
     text.ok().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
 }
 
-fn own_number() -> i32 {
+fn own_thread_id() -> i32 {
     rustix::thread::gettid().as_raw_nonzero().get()
 }
 
@@ -229,7 +240,7 @@ impl EventLoop {
         let pool = &self.shared.pool;
         loop {
             if self.has_loop() {
-                self.loop_slot().thread.store(own_number(), Ordering::Relaxed);
+                self.loop_slot().thread.store(own_thread_id(), Ordering::Relaxed);
                 if let Err(error) = self.run() {
                     *pool.failure.lock() = Some(error);
                     self.engine.stopping.store(true, Ordering::Relaxed);
@@ -269,6 +280,7 @@ impl EventLoop {
         let others = pool.spares.fetch_sub(1, Ordering::Relaxed) - 1;
         // Each loop may begin one more slow command before admission sees the limit.
         let may_grow = pool.count.load(Ordering::Relaxed) < 2 * pool.loops.len() + SLOW_MAX;
+        // This thread was the last spare. Without a new one there would be no watchdog.
         if taken && others == 0 && may_grow {
             let seed = self.worker.work.rng.next_u64();
             let worker = Worker::new(self.engine, 0, self.worker.bin.clone(), seed);
@@ -305,7 +317,8 @@ impl EventLoop {
                 if now.client_runs != seen.client_runs || is_busy {
                     quiet = 0;
                 }
-                if !(is_busy && (says_long || now.runs == seen.runs)) {
+                let may_be_slow = is_busy && (says_long || now.runs == seen.runs);
+                if !may_be_slow {
                     *seen = now;
                     continue;
                 }
@@ -318,6 +331,7 @@ impl EventLoop {
                     seen.used_ns = used_ns;
                 }
                 seen.looks += 1;
+                // A thread that has used no CPU may only be preempted, so it gets more time.
                 let works = used_ns.saturating_sub(seen.used_ns) >= WORK_NS;
                 let is_long = says_long || works || seen.looks >= PATIENCE;
                 if is_long
@@ -335,6 +349,7 @@ impl EventLoop {
     pub(super) fn take_over(&mut self, index: usize, run: u64) -> bool {
         let slot = &self.shared.pool.loops[index].slot;
         let Some(owner) = slot.take_over(&mut self.parked, run) else { return false };
+        debug_assert!(!self.has_loop(), "a thread owns at most one event loop");
         self.owner = owner;
         std::mem::swap(&mut self.io, &mut self.parked);
         self.worker.index = index as u16;
@@ -353,6 +368,7 @@ impl EventLoop {
         let event_loop = self.loop_slot();
         std::mem::swap(&mut self.io, &mut self.parked);
         event_loop.is_long.store(false, Ordering::Relaxed);
+        debug_assert!(self.parked.poll.is_some(), "only the owner parks an event loop");
         event_loop.slot.park(&mut self.parked);
         if is_for_client {
             // Only the owning thread writes this counter.
@@ -374,8 +390,9 @@ impl EventLoop {
         Ok(result)
     }
 
-    /// Runs a closure on a connection that is here, with the event loop parked, and then reviews the
-    /// connection. After a takeover, the loop's new owner gets the connection and reviews it.
+    /// Runs a closure on a connection with the event loop parked, then updates the loop's lists for
+    /// it. Does nothing if the connection is already taken out. After a takeover, the loop's new
+    /// owner gets the connection and does the update.
     pub(super) fn with_connection(
         &mut self,
         index: usize,
@@ -395,7 +412,7 @@ impl EventLoop {
                 self.review(index, !stays);
             }
             Err(stays) => {
-                let connection = Some((index, connection, !stays));
+                let connection = Some(ReturnedConnection { index, connection, close: !stays });
                 self.give_back(Returned { connection, ..Returned::default() });
             }
         }
@@ -431,9 +448,12 @@ impl EventLoop {
         if returned.maintenance.is_some() {
             self.io.maintenance = returned.maintenance;
         }
-        let Some((index, mut connection, close)) = returned.connection else { return };
+        let Some(ReturnedConnection { index, mut connection, close }) = returned.connection else {
+            return;
+        };
         // The event loop may have drained its lists while the connection was away.
-        (connection.dirty, connection.is_listed_as_paused) = (false, false);
+        connection.dirty = false;
+        connection.is_listed_as_paused = false;
         let Connection { session, output, .. } = &mut *connection;
         for push in self.mailbox().take_pushes_of(session.id()) {
             inbox::write(self.engine, session, &push, output.buffer());

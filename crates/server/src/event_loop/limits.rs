@@ -77,10 +77,12 @@ impl EventLoop {
     pub(super) fn is_over_output_limit(&mut self, index: usize) -> bool {
         let Some(connection) = self.io.connections.here(index) else { return false };
         let listens = connection.session.info.has_flag(FLAG_PUBSUB);
-        let class = match (listens, connection.session.replica.is_some()) {
-            (_, true) => CLASS_REPLICA,
-            (true, _) => CLASS_PUBSUB,
-            _ => CLASS_NORMAL,
+        let class = if connection.session.replica.is_some() {
+            CLASS_REPLICA
+        } else if listens {
+            CLASS_PUBSUB
+        } else {
+            CLASS_NORMAL
         };
         let limit = &self.worker.runtime.settings.output_limits[class];
         let pending = connection.output.pending() as u64;
@@ -156,6 +158,7 @@ impl EventLoop {
                 return;
             }
             excess -= bytes as i64;
+            // Another event loop may have chosen the same client.
             if info.is_killed.swap(true, Ordering::Relaxed) {
                 continue;
             }
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_soft_limit_acts_after_its_seconds_without_a_break() {
+    fn the_soft_limit_acts_only_when_exceeded_for_its_whole_period() {
         let limit = OutputLimit { hard_bytes: 1000, soft_bytes: 100, soft_seconds: 3 };
         let mut since = None;
         assert!(!is_over(&limit, 200, &mut since, 10));

@@ -14,7 +14,7 @@ use ochre_engine::maintenance::eviction::{Room, make_room};
 use ochre_engine::maintenance::{expiry, field_expiry};
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::Worker;
-use ochre_keyspace::expire::Expired;
+use ochre_keyspace::expire::{Expired, LoopShare};
 use ochre_os::sync::Mutex;
 
 use crate::event_loop::defrag::Defragmenter;
@@ -50,7 +50,7 @@ pub(crate) struct Maintenance {
     defrag: &'static Mutex<Defragmenter>,
     /// Time of the next step of defragmentation. Only loop 0 has one.
     defrag_due_ns: Option<u64>,
-    /// Time of the next look at resident memory.
+    /// Time of the next check of resident memory.
     resident_due_ns: u64,
     huge_pages: HugePages,
 }
@@ -80,16 +80,19 @@ impl Maintenance {
     }
 
     /// Tick interval when no work is due, in milliseconds.
-    fn look_ms(worker: &Worker) -> u64 {
+    fn tick_ms(worker: &Worker) -> u64 {
         1000 / u64::from(worker.runtime.settings.hz.max(1))
     }
 
     /// Longest time to wait for events, in milliseconds.
     pub(crate) fn wait_ms(&self, worker: &Worker, clock: &Clock) -> u64 {
-        let ms = match self.more {
-            true if self.credit_ns >= STEP_NS => 0,
-            true => 1,
-            false => Self::look_ms(worker),
+        let ms = if !self.more {
+            Self::tick_ms(worker)
+        } else if self.credit_ns >= STEP_NS {
+            0
+        } else {
+            // Work is left, but the time budget must first grow to one step.
+            1
         };
         self.defrag_wait_ns(clock).map_or(ms, |ns| ms.min(ns.div_ceil(1_000_000)))
     }
@@ -125,9 +128,10 @@ impl Maintenance {
 
     fn is_look_due(&self, worker: &Worker, clock: &Clock) -> bool {
         let now_ns = clock.ticks_ns();
-        match self.more {
-            true => self.earned_ns(worker, now_ns) >= STEP_NS,
-            false => now_ns - self.last_ns >= Self::look_ms(worker) * 1_000_000,
+        if self.more {
+            self.earned_ns(worker, now_ns) >= STEP_NS
+        } else {
+            now_ns - self.last_ns >= Self::tick_ms(worker) * 1_000_000
         }
     }
 
@@ -152,7 +156,9 @@ impl Maintenance {
             self.defrag_due_ns = defrag.step_due_ns();
         }
         // Data that is being loaded neither expires nor is evicted.
-        self.more &= !engine.loading.is_on();
+        if engine.loading.is_on() {
+            self.more = false;
+        }
         if engine.loading.is_on() || !self.is_look_due(worker, clock) {
             return;
         }
@@ -167,13 +173,16 @@ impl Maintenance {
     fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
         self.more = false;
-        let is_tick = now_ns - self.tick_ns >= Self::look_ms(worker) * 1_000_000;
+        let is_tick = now_ns - self.tick_ns >= Self::tick_ms(worker) * 1_000_000;
         if is_tick {
-            (self.tick_ns, self.has_keys_left, self.has_fields_left) = (now_ns, true, true);
+            self.tick_ns = now_ns;
+            self.has_keys_left = true;
+            self.has_fields_left = true;
         }
         // Steps run back to back; query the kernel only once per tick.
         if self.owner == 0 && is_tick {
-            let (used, resident) = (ochre_base::memory::used() as u64, resident() as u64);
+            let used = ochre_base::memory::used() as u64;
+            let resident = resident() as u64;
             self.huge_pages.look(worker.runtime.settings.huge_pages, used, resident);
         }
         // A replica leaves expiry to its primary, and the log must not grow during a failover.
@@ -191,7 +200,9 @@ impl Maintenance {
         if engine.active_expire.load(Ordering::Relaxed) && !paused {
             ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
-        self.more |= over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting);
+        if over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting) {
+            self.more = true;
+        }
         if self.owner == 0 {
             engine.over_maxmemory.lock().sample(over_maxmemory(worker), worker.now.steady_ms);
         }
@@ -205,15 +216,16 @@ impl Maintenance {
         began_ns: u64,
         step_ns: u64,
     ) {
-        let share = (self.owner, self.loops);
+        let share = LoopShare { owner: self.owner, loops: self.loops };
         let out_of_time = || clock.ticks_ns() - began_ns >= step_ns;
         let mut done = Expired::default();
         if self.has_keys_left {
             done = expiry::run(engine, worker, share, out_of_time);
             self.has_keys_left = done.out_of_time;
         }
-        self.has_fields_left =
-            self.has_fields_left && field_expiry::run(engine, worker, share, out_of_time);
+        if self.has_fields_left {
+            self.has_fields_left = field_expiry::run(engine, worker, share, out_of_time);
+        }
         let elapsed_us = (clock.ticks_ns() - began_ns) / 1000;
         let elapsed_ms = elapsed_us / 1000;
         let threshold_ms = worker.runtime.settings.latency_monitor_threshold_ms;

@@ -52,7 +52,7 @@ use ochre_os::sync::Mutex;
 use ochre_os::thread;
 use ochre_resp::request::ArgRange;
 
-use self::connections::{Connections, Place};
+use self::connections::{Connections, Presence};
 use crate::event_loop::connection::{Connection, Next, Traffic};
 use crate::event_loop::maintenance::Maintenance;
 use crate::persist::aof::{Aof, Durable};
@@ -69,13 +69,13 @@ const WAKER: Token = Token(usize::MAX);
 /// Maximum events per iteration. Bounds how long the first client waits for the last.
 const EVENTS: usize = 256;
 /// Time allowed at shutdown for clients to read their pending replies.
-const FAREWELL: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time between two inspections of all clients, in milliseconds.
 const INSPECTION_MS: i64 = 1000;
 /// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
 const AWAY_MS: u64 = 100;
 /// Retry interval for flushing replies at shutdown.
-const FAREWELL_STEP: Duration = Duration::from_millis(2);
+const DRAIN_STEP: Duration = Duration::from_millis(2);
 
 /// Process state shared by all event loops.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ pub(crate) struct Shared {
     pub(crate) unix_path: String,
     /// The thread pool of the event loops.
     pub(crate) pool: ThreadPool,
-    /// The defragmentation task. Its holder waits for no shard.
+    /// The defragmentation task. The thread that holds this lock never waits for a shard.
     pub(crate) defrag: Mutex<defrag::Defragmenter>,
 }
 
@@ -183,7 +183,8 @@ struct Io {
     ready: VecDeque<Ready>,
     /// Messages not yet handled.
     messages: VecDeque<Message>,
-    /// Clients whose waits and subscriptions a change of the role or the slot map may have ended.
+    /// Clients whose blocking commands and subscriptions must be rechecked after a change of the
+    /// role or the slot map.
     outdated: Vec<u64>,
     /// Keyspace maintenance state; `None` while another thread holds it.
     maintenance: Option<Box<Maintenance>>,
@@ -221,8 +222,8 @@ struct Ready {
 
 impl Io {
     fn registry(&self) -> io::Result<&Registry> {
-        let hollow = || io::Error::other("this thread no longer owns the event loop");
-        self.poll.as_ref().map(LoopPoll::registry).ok_or_else(hollow)
+        let not_owner = || io::Error::other("this thread no longer owns the event loop");
+        self.poll.as_ref().map(LoopPoll::registry).ok_or_else(not_owner)
     }
 
     /// Waits for events.
@@ -351,6 +352,7 @@ impl EventLoop {
     /// Serves the connections that are ready.
     fn handle(&mut self) {
         let mut looked_at = 0;
+        // After a takeover this thread has an empty `Io`, which ends the loop.
         while !self.io.ready.is_empty() {
             if looked_at == 0 {
                 looked_at = self.read_ahead();
@@ -362,16 +364,16 @@ impl EventLoop {
                 self.accept(index);
                 continue;
             }
-            match self.io.connections.place(index) {
+            match self.io.connections.presence(index) {
                 // No further event follows a hang-up, so the socket is read to its end.
-                Place::Here(connection) => connection.hung_up |= ready.closed,
-                Place::Away(away) => {
+                Presence::Here(connection) => connection.hung_up |= ready.closed,
+                Presence::Away(away) => {
                     away.read |= ready.read;
                     away.write |= ready.write;
                     away.closed |= ready.closed;
                     continue;
                 }
-                Place::Gone => continue,
+                Presence::Gone => continue,
             }
             if ready.write {
                 self.writable(index);
@@ -432,10 +434,10 @@ impl EventLoop {
                 pending |= self.io.connections.here(index).is_some_and(|left| left.has_output());
             }
             let waited = Duration::from_nanos(self.shared.clock.ticks_ns() - began);
-            if !pending || waited > FAREWELL {
+            if !pending || waited > DRAIN_TIMEOUT {
                 return;
             }
-            thread::sleep(FAREWELL_STEP);
+            thread::sleep(DRAIN_STEP);
         }
     }
 
@@ -470,16 +472,19 @@ impl EventLoop {
     }
 
     /// Brings the loop's lists up to date with a connection whose commands have run.
-    fn review(&mut self, index: usize, close: bool) {
+    fn review(&mut self, index: usize, mut close: bool) {
         let Some(connection) = self.io.connections.here(index) else { return };
-        let (client, mut close) = (connection.session.id(), close);
+        let client = connection.session.id();
+
         match &connection.session.wait {
             None if connection.unread && !connection.session.close_after_reply => {
                 self.io.unread.push(index);
             }
             Some(Wait::Blocked(_)) if connection.hung_up => close = true,
             Some(Wait::Blocked(blocked)) => {
-                self.io.timers.extend(blocked.deadline.map(|at| (at, client)));
+                if let Some(deadline) = blocked.deadline {
+                    self.io.timers.insert((deadline, client));
+                }
             }
             Some(Wait::Paused) if !connection.is_listed_as_paused => {
                 connection.is_listed_as_paused = true;
@@ -551,7 +556,9 @@ impl EventLoop {
     }
 
     fn flush_all(&mut self) {
-        let (mut dirty, durable) = (std::mem::take(&mut self.io.dirty), self.secure_log());
+        let mut dirty = std::mem::take(&mut self.io.dirty);
+        // One write of the AOF covers the replies of all connections.
+        let durable = self.secure_log();
         for index in dirty.drain(..) {
             self.flush_secured(index, &durable);
         }
@@ -572,7 +579,9 @@ impl EventLoop {
 
     fn receive(&mut self, message: Message) {
         let index = message.client().and_then(|client| self.io.connections.index_of(client));
-        if let Some(Place::Away(away)) = index.map(|index| self.io.connections.place(index)) {
+        if let Some(index) = index
+            && let Presence::Away(away) = self.io.connections.presence(index)
+        {
             return away.messages.push_back(message);
         }
         match (message, index) {

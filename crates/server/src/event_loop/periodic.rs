@@ -44,7 +44,8 @@ impl EventLoop {
 
     /// Runs keyspace maintenance if it is due.
     pub(super) fn work_on_data(&mut self) {
-        let (engine, worker) = (self.engine, &self.worker);
+        let engine = self.engine;
+        let worker = &self.worker;
         let Some(maintenance) = &self.io.maintenance else { return };
         let ends = engine.failover.is_on() || engine.shutdown.is_on();
         if maintenance.is_due(worker, &self.shared.clock) || (worker.index == 0 && ends) {
@@ -103,16 +104,19 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
 
 /// About once a second: switches the append-only file on or off as configured, and rewrites it when that is due.
 fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
-    let (settings, aof) = (&worker.runtime.settings, &shared.aof);
+    let settings = &worker.runtime.settings;
+    let aof = &shared.aof;
     if aof.is_on() && !settings.append_only {
         aof.switch_off(engine);
         return;
     }
-    let (saves, now_s) = (engine.saves.state(), worker.now.steady_ms / 1000);
+    let saves = engine.saves.state();
+    let now_s = worker.now.steady_ms / 1000;
     let has_gaps = aof.is_on() && engine.saves.aof_gaps.load(Ordering::Relaxed) > 0;
-    let wanted = (settings.append_only && aof.needs_rewrite())
-        || saves.rewrite_scheduled
-        || (has_gaps || aof.is_rewrite_due(settings)) && now_s >= saves.rewrite_not_before_s;
+    // A missing AOF and a scheduled rewrite do not wait for the delay after a failed rewrite.
+    let is_urgent = (settings.append_only && aof.needs_rewrite()) || saves.rewrite_scheduled;
+    let may_retry = now_s >= saves.rewrite_not_before_s;
+    let wanted = is_urgent || ((has_gaps || aof.is_rewrite_due(settings)) && may_retry);
     if wanted && let Some(claim) = engine.saves.try_claim(Work::Rewrite, now_s) {
         // A failure is logged, shown in INFO and retried later.
         drop(engine.host.rewrite_aof(engine, claim));

@@ -15,23 +15,28 @@ const AHEAD: usize = 16;
 impl EventLoop {
     /// Reads the next ready sockets early. Returns the number examined.
     pub(super) fn read_ahead(&mut self) -> usize {
+        // A single lookup has no other one to overlap with.
         if self.io.ready.len() < 2 {
             return 1;
         }
         let io = &mut *self.io;
         let next = io.ready.iter().take(AHEAD);
         let looked_at = next.len();
-        let (mut hashes, mut args) = (Vec::with_capacity(AHEAD), std::mem::take(&mut self.args));
+        let mut hashes = Vec::with_capacity(AHEAD);
+        let mut args = std::mem::take(&mut self.args);
         let mut db = None;
         for ready in next.filter(|ready| ready.read && !ready.closed && ready.token < FIRST_TOKEN) {
             let Some(connection) = io.connections.here(ready.token) else { continue };
             let its_db = connection.session.db;
             let Some(bytes) = connection.read_ahead(&mut self.scratch) else { continue };
+            // One prefetch covers one database: that of the first client.
             if *db.get_or_insert(its_db) == its_db {
                 hashes.extend(first_key(self.engine, bytes, &mut args));
             }
         }
-        if let Some(db) = db.filter(|_| hashes.len() > 1) {
+        if let Some(db) = db
+            && hashes.len() > 1
+        {
             fetch_keys(&self.engine.shards, db, hashes.iter().copied());
         }
         self.args = args;

@@ -34,15 +34,15 @@ impl EventLoop {
             self.io.timers.remove(&(at, session.id()));
         }
         self.with_connection(index, |connection, resources| {
-            let (Connection { session, output: out, .. }, engine) =
-                (&mut *connection, resources.engine);
+            let Connection { session, output: out, .. } = &mut *connection;
+            let engine = resources.engine;
             let worker = &mut *resources.worker;
             delivery::unblock(&mut Context { engine, worker, session, out, held: None }, result);
             go_on(connection, resources)
         });
     }
 
-    /// Lets a client try again that is paused or holds a ticket.
+    /// Retries the command of a client that is paused or queued for locks.
     pub(super) fn resume(&mut self, index: usize) {
         // A ticket may be woken twice. The second message must not touch the client's input.
         let wait = self.io.connections.here(index).and_then(|it| it.session.wait.as_ref());
@@ -57,6 +57,7 @@ impl EventLoop {
 
     /// Lets paused clients try again; those that still have to wait pause again.
     pub(super) fn resume_paused(&mut self) {
+        // The count is fixed, because a client that pauses again returns to the end of the list.
         for _ in 0..self.io.paused.len() {
             let Some(client) = self.io.paused.pop_front() else { return };
             let Some(index) = self.io.connections.index_of(client) else { continue };
@@ -68,7 +69,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends the waits and handshakes whose time is over.
+    /// Ends the waits and handshakes that have timed out.
     pub(super) fn run_timers(&mut self) {
         while let Some(&(at, client)) = self.io.timers.first()
             && at <= self.worker.now.steady_ms
@@ -96,7 +97,9 @@ impl EventLoop {
             }
         }
         // The keys of lost slots must go without delay.
-        self.io.maintenance.iter_mut().for_each(|maintenance| maintenance.hurry());
+        if let Some(maintenance) = &mut self.io.maintenance {
+            maintenance.hurry();
+        }
         // Paused commands may need a redirect now.
         self.resume_paused();
     }
@@ -124,7 +127,8 @@ impl EventLoop {
 
     /// Ends a client's subscriptions and its blocking command if this server no longer serves them.
     fn end_what_has_moved(&mut self, index: usize) {
-        let (engine, worker) = (self.engine, &mut self.worker);
+        let engine = self.engine;
+        let worker = &mut self.worker;
         let Some(Connection { session, output: out, .. }) = self.io.connections.here(index) else {
             return;
         };
@@ -136,23 +140,29 @@ impl EventLoop {
         let is_demoted = worker.follows
             && !reads_on
             && session.blocked().is_some_and(|blocked| blocked.role_version < worker.role_version);
-        let error = match () {
-            () if engine.cluster.is_on() && waits_for_key => {
-                refusal_of_wait(engine, worker, session).map(|error| error.0.into_owned())
+        let mut closes = false;
+        let error = if engine.cluster.is_on() && waits_for_key {
+            refusal_of_wait(engine, worker, session).map(|error| error.0.into_owned())
+        } else if is_demoted {
+            let takes_redirect = waits_for_key && session.info.has_flag(FLAG_CAPA_REDIRECT);
+            match engine.primary_link.primary() {
+                Some(primary) if takes_redirect => Some(primary.redirect()),
+                _ => {
+                    closes = true;
+                    Some(DEMOTED.to_owned())
+                }
             }
-            () if is_demoted => {
-                let takes_redirect = waits_for_key && session.info.has_flag(FLAG_CAPA_REDIRECT);
-                let primary = engine.primary_link.primary().filter(|_| takes_redirect);
-                Some(primary.map_or_else(|| DEMOTED.to_owned(), |primary| primary.redirect()))
-            }
-            () => None,
+        } else {
+            None
         };
-        match error.filter(|_| session.info.claim_wait()) {
-            Some(error) => {
-                session.close_after_reply |= error == DEMOTED;
-                self.end_block(index, Unblocked::Error(&error));
-            }
-            None => self.note_output(index),
+        // A writer may be serving the client at this moment. Only one side wins the claim (I3).
+        if let Some(error) = error
+            && session.info.claim_wait()
+        {
+            session.close_after_reply |= closes;
+            self.end_block(index, Unblocked::Error(&error));
+        } else {
+            self.note_output(index);
         }
     }
 }

@@ -13,8 +13,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_cluster::View;
+use ochre_command::ReplyError;
 use ochre_engine::cluster::export::Exporter;
-use ochre_engine::cluster::moves::{SILENT, lost_partner, say};
+use ochre_engine::cluster::moves::{lost_partner, say};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
 use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
@@ -22,23 +23,67 @@ use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
 use ochre_os::thread;
 use ochre_resp::parse::Value;
 
-use super::node::{LOST, NodeClient};
+use super::node::{NodeClient, NodeError};
 use super::pseudo_client::pseudo_client;
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
 
-const REJECTED: &str = "Connection lost to target: it has rejected the migration";
 /// Default lag threshold, in bytes, for pausing writes before the hand-over.
 const LAG: usize = 64 << 10;
 /// Number of catch-up rounds that fail to shrink before the export proceeds anyway.
 const STALLED_ROUNDS: usize = 3;
 /// Maximum wait for a message from the target before sending more changes.
 const POLL: Duration = Duration::from_millis(2);
-/// Interval at which the second thread looks at the migration.
+/// Interval at which the monitoring thread checks the migration.
 const WATCH: Duration = Duration::from_millis(200);
 /// Polling interval while waiting for the target to claim the slots.
 const CLAIM_POLL: Duration = Duration::from_micros(200);
+
+/// The reason that a slot migration has failed at its source.
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    #[error("Connection lost to target: it has rejected the migration: {0}")]
+    Rejected(ReplyError),
+    #[error("Connection lost to target: closed by CLIENT KILL")]
+    Killed,
+    /// The cluster bus reports that the target has failed or was replaced.
+    #[error("{0}")]
+    TargetFailed(&'static str),
+    /// The exporter can no longer follow the changes of the slots.
+    #[error("{0}")]
+    Source(ochre_engine::cluster::export::SourceError),
+    #[error("{CANCELLED}")]
+    Cancelled,
+    #[error("The server is shutting down")]
+    ShuttingDown,
+    #[error("Slots are no longer owned by myself")]
+    NotOwner,
+    #[error("Unpaused before migration completed: the target did not ask for the slots")]
+    NotRequested,
+    #[error(
+        "Unpaused before migration completed: writes may be lost if the target has claimed the \
+         slots"
+    )]
+    NotClaimed,
+}
+
+impl ExportError {
+    /// Whether the connection counts as lost, so that the reason is not sent to the target.
+    fn is_connection_lost(&self) -> bool {
+        matches!(
+            self,
+            Self::Node(NodeError::Closed | NodeError::Lost(_))
+                | Self::Rejected(_)
+                | Self::Killed
+                | Self::TargetFailed(_)
+        )
+    }
+}
 
 /// Spawns the thread for one migration.
 pub(crate) fn start(
@@ -64,7 +109,7 @@ pub(crate) fn start(
                 log::notice(&format!("Slot migration {} succeeded", job.name));
             }
             Err(why) => {
-                job.fail(&why, now_s);
+                job.fail(&why.to_string(), now_s);
                 log::warning(&format!("Slot migration {} failed: {why}", job.name));
             }
         }
@@ -114,7 +159,7 @@ impl Export {
         tls: &'static Tls,
         clock: &'static Clock,
         job: &Arc<Move>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ExportError> {
         engine.cluster.announce_export(job);
         let target = NodeClient::connect(engine, tls, &job.target)?;
         let info =
@@ -136,35 +181,36 @@ impl Export {
     }
 
     /// Runs the migration. On a failure, exchanges the reason with the target if that is possible.
-    fn run(mut self) -> Result<(), String> {
-        let (engine, job, (_running, has_ended)) = (self.engine, Arc::clone(&self.job), channel());
-        let socket = self.target.client.stream().socket().try_clone();
-        socket
-            .and_then(|socket| {
-                // The socket may be closed already.
-                let cut = move || drop(socket.shutdown(Shutdown::Both));
-                instance::spawn("slot-watch", move || watch(engine, &job, cut, &has_ended))
-            })
-            .map_err(|error| reason(&error))?;
-        self.establish().and_then(|()| self.carry_out()).map_err(|why| {
-            if why.starts_with(LOST) {
-                // The target's error may still be in the socket.
-                let reply = self.listen().err().filter(|reply| reply.starts_with(REJECTED));
-                return reply.or(lost_partner(engine, &self.job).map(String::from)).unwrap_or(why);
+    fn run(mut self) -> Result<(), ExportError> {
+        let engine = self.engine;
+        let job = Arc::clone(&self.job);
+        // The watching thread ends when this sender is dropped.
+        let (_running, has_ended) = channel();
+        let socket = self.target.client.stream().socket().try_clone()?;
+        // The socket may be closed already.
+        let cut = move || drop(socket.shutdown(Shutdown::Both));
+        instance::spawn("slot-watch", move || watch(engine, &job, cut, &has_ended))?;
+
+        let Err(error) = self.establish().and_then(|()| self.carry_out()) else { return Ok(()) };
+        if error.is_connection_lost() {
+            // The target's error may still be in the socket.
+            if let Err(rejection @ ExportError::Rejected(_)) = self.listen() {
+                return Err(rejection);
             }
-            // After a grant the target may own the slots already.
-            if self.job.state() != State::Granted {
-                let mut out = Vec::new();
-                say(&mut out, &["CAPA", "FAILED", &why]);
-                // The end of the connection tells the target, too.
-                drop(self.target.send(&out, WATCH));
-            }
-            why
-        })
+            return Err(lost_partner(engine, &self.job).map_or(error, ExportError::TargetFailed));
+        }
+        // After a grant the target may own the slots already.
+        if self.job.state() != State::Granted {
+            let mut out = Vec::new();
+            say(&mut out, &["CAPA", "FAILED", &error.to_string()]);
+            // The end of the connection tells the target, too.
+            drop(self.target.send(&out, WATCH));
+        }
+        Err(error)
     }
 
     /// Establishes the import at the target.
-    fn establish(&mut self) -> Result<(), String> {
+    fn establish(&mut self) -> Result<(), ExportError> {
         let job = Arc::clone(&self.job);
         self.set(State::Establishing);
         let ranges: Vec<String> =
@@ -194,15 +240,15 @@ impl Export {
         self.job.set(state, self.clock.now().steady_ms / 1000);
     }
 
-    fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), ExportError> {
         if bytes.is_empty() {
             return Ok(());
         }
         self.job.count_sent(0, bytes.len());
-        self.target.send(bytes, self.patience())
+        Ok(self.target.send(bytes, self.patience())?)
     }
 
-    fn say(&mut self, word: &str) -> Result<(), String> {
+    fn say(&mut self, word: &str) -> Result<(), ExportError> {
         let mut out = Vec::new();
         say(&mut out, &[word]);
         self.told_ms = self.now_ms();
@@ -218,17 +264,17 @@ impl Export {
         Duration::from_millis(self.timeout_ms().unsigned_abs())
     }
 
-    fn view(&self) -> Result<Arc<View>, String> {
-        Ok(self.engine.cluster.handle().ok_or("Cluster mode is disabled")?.view())
+    fn view(&self) -> Result<Arc<View>, ExportError> {
+        Ok(self.engine.cluster.handle().ok_or(NodeError::NoCluster)?.view())
     }
 
     /// Reads the target's messages until a request arrives or the target is silent for [`POLL`].
-    fn listen(&mut self) -> Result<(), String> {
-        while let Some(message) = self.target.hear(POLL)? {
+    fn listen(&mut self) -> Result<(), ExportError> {
+        while let Some(message) = self.target.receive(POLL)? {
             self.heard_ms = self.now_ms();
             self.job.hear(self.clock.now().steady_ms / 1000);
             if let Value::Error(text) = &message {
-                return Err(format!("{REJECTED}: {}", String::from_utf8_lossy(text)));
+                return Err(ExportError::Rejected(ReplyError::new(String::from_utf8_lossy(text))));
             }
             let word = message.items().and_then(<[Value]>::last).and_then(Value::bytes);
             if let Some(word) = word.filter(|word| !word.eq_ignore_ascii_case(b"ACK")) {
@@ -240,56 +286,63 @@ impl Export {
     }
 
     /// Exchanges ACKs with the target once a second.
-    fn keep_alive(&mut self) -> Result<(), String> {
+    fn keep_alive(&mut self) -> Result<(), ExportError> {
         if self.now_ms() - self.told_ms < 1000 {
             return Ok(());
         }
         self.say("ACK")?;
         self.listen()?;
-        if self.now_ms() - self.heard_ms > self.timeout_ms() { Err(SILENT.into()) } else { Ok(()) }
+        if self.now_ms() - self.heard_ms > self.timeout_ms() {
+            Err(NodeError::Silent.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns an error if the export must be aborted.
-    fn check(&mut self) -> Result<(), String> {
+    fn check(&mut self) -> Result<(), ExportError> {
         if self.job.is_over() {
-            return Err(CANCELLED.into());
+            return Err(ExportError::Cancelled);
         }
         if self.info.is_killed.load(Ordering::Relaxed) {
-            return Err("Connection lost to target: closed by CLIENT KILL".into());
+            return Err(ExportError::Killed);
         }
         if self.engine.stopping.load(Ordering::Relaxed) {
-            return Err("The server is shutting down".into());
+            return Err(ExportError::ShuttingDown);
         }
         let view = self.view()?;
         if view.version != self.owned_in && !self.job.slots().all(|slot| view.is_mine(slot)) {
-            return Err("Slots are no longer owned by myself".into());
+            return Err(ExportError::NotOwner);
         }
         if view.version != self.owned_in
             && let Some(why) = lost_partner(self.engine, &self.job)
         {
-            return Err(why.into());
+            return Err(ExportError::TargetFailed(why));
         }
         self.owned_in = view.version;
         self.keep_alive()
     }
 
     /// Sends the new commands of large keys, and returns their size in bytes.
-    fn send_logged(&mut self) -> Result<usize, String> {
+    fn send_logged(&mut self) -> Result<usize, ExportError> {
         self.check()?;
-        let commands = self.exporter.logged()?;
+        let commands = self.exporter.logged().map_err(ExportError::Source)?;
         self.send(&commands).map(|()| commands.len())
     }
 
     /// Sends each key once, no faster than `cluster-slot-migration-rate-limit` and `rdb-key-save-delay`.
-    fn send_snapshot(&mut self) -> Result<(), String> {
-        let (mut debt, mut paid_ms) = (0u64, self.now_ms());
+    fn send_snapshot(&mut self) -> Result<(), ExportError> {
+        // Bytes that were sent and that the rate limit has not allowed for yet.
+        let mut debt = 0u64;
+        let mut paid_ms = self.now_ms();
         while let Some(batch) = self.exporter.next(self.clock.now()) {
             self.send(&batch)?;
             debt += batch.len() as u64;
             let sent_ms = self.now_ms();
             loop {
                 self.send_logged()?;
-                let (settings, now_ms) = (&self.engine.runtime().0.settings, self.now_ms());
+                let settings = &self.engine.runtime().0.settings;
+                let now_ms = self.now_ms();
                 let rate = settings.cluster.move_rate;
                 let delay_us =
                     settings.key_save_delay.saturating_mul(self.exporter.batch_keys as i64);
@@ -298,7 +351,8 @@ impl Export {
                     rate => rate.saturating_mul(now_ms.abs_diff(paid_ms)) / 1000,
                 };
                 if earned > 0 {
-                    (debt, paid_ms) = (debt.saturating_sub(earned), now_ms);
+                    debt = debt.saturating_sub(earned);
+                    paid_ms = now_ms;
                 }
                 // A burst of 20 ms makes up for sleeps that last too long.
                 if debt <= rate / 50 && now_ms - sent_ms >= delay_us / 1000 {
@@ -311,8 +365,8 @@ impl Export {
     }
 
     /// Sends all changes so far, and returns their size in bytes.
-    fn send_changes(&mut self) -> Result<usize, String> {
-        self.exporter.queue_changes()?;
+    fn send_changes(&mut self) -> Result<usize, ExportError> {
+        self.exporter.queue_changes().map_err(ExportError::Source)?;
         let mut bytes = self.send_logged()?;
         self.exporter.queue_stale();
         while let Some(batch) = self.exporter.next(self.clock.now()) {
@@ -323,21 +377,23 @@ impl Export {
     }
 
     /// Sends rounds of changes until a round is small, or the rounds stop shrinking.
-    fn catch_up(&mut self) -> Result<(), String> {
+    fn catch_up(&mut self) -> Result<(), ExportError> {
         let lag = match self.engine.runtime().0.settings.cluster.move_lag {
             0 => LAG,
             lag => usize::try_from(lag).unwrap_or(usize::MAX),
         };
-        let (mut smallest, mut stalled) = (usize::MAX, 0);
+        let mut smallest = usize::MAX;
+        let mut stalled = 0;
         while smallest > lag && stalled < STALLED_ROUNDS {
             let bytes = self.send_changes()?;
+            // A round counts as stalled unless it is a tenth smaller than the smallest so far.
             stalled += usize::from(bytes > smallest - smallest / 10);
             smallest = smallest.min(bytes);
         }
         Ok(())
     }
 
-    fn carry_out(&mut self) -> Result<(), String> {
+    fn carry_out(&mut self) -> Result<(), ExportError> {
         self.set(State::Snapshotting);
         self.send_snapshot()?;
         self.set(State::Replicating);
@@ -354,8 +410,9 @@ impl Export {
             self.listen()?;
         }
         self.catch_up()?;
-        let (engine, job, began_us) =
-            (self.engine, Arc::clone(&self.job), self.clock.now().mono_us);
+        let engine = self.engine;
+        let job = Arc::clone(&self.job);
+        let began_us = self.clock.now().mono_us;
         engine.hold_slots(job.slots());
         let result = self.hand_over();
         engine.release_slots(job.slots());
@@ -365,8 +422,7 @@ impl Export {
     }
 
     /// Completes the migration while writes to the slots are paused.
-    fn hand_over(&mut self) -> Result<(), String> {
-        const UNPAUSED: &str = "Unpaused before migration completed";
+    fn hand_over(&mut self) -> Result<(), ExportError> {
         let patience_ms = 2 * self.engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
         let until_ms = self.now_ms() + patience_ms;
         self.send_changes()?;
@@ -376,20 +432,21 @@ impl Export {
             self.listen()?;
             self.check()?;
             if self.now_ms() > until_ms {
-                return Err(format!("{UNPAUSED}: the target did not ask for the slots"));
+                return Err(ExportError::NotRequested);
             }
         }
         self.engine.hold_reads(self.job.slots());
         self.set(State::Granted);
         // A cancellation before this state must win.
         if self.job.is_over() {
-            return Err(CANCELLED.into());
+            return Err(ExportError::Cancelled);
         }
         self.say("FAILOVER-GRANTED")?;
         // The target accepts a grant for up to two seconds, however short the time-out is.
         let until_ms = self.now_ms() + patience_ms.max(2000);
         while self.now_ms() <= until_ms {
-            let (view, target) = (self.view()?, self.job.target);
+            let view = self.view()?;
+            let target = self.job.target;
             if self.job.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == target)) {
                 return Ok(());
             }
@@ -397,7 +454,7 @@ impl Export {
             drop(self.keep_alive());
             thread::sleep(CLAIM_POLL);
         }
-        Err(format!("{UNPAUSED}: writes may be lost if the target has claimed the slots"))
+        Err(ExportError::NotClaimed)
     }
 }
 

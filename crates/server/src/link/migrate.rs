@@ -20,9 +20,10 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_command::ReplyError;
 use ochre_engine::commands::migrate::finish;
 use ochre_engine::engine::Engine;
-use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
+use ochre_engine::state::migrate_round::{Broken, Login, Round, Target, TargetError};
 use ochre_net::client::{Stream, is_silence};
 use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
 use ochre_os::net::{Socket, resolve};
@@ -33,7 +34,8 @@ use crate::sockets::tls::Tls;
 
 /// Idle timeout of a cached connection.
 const IDLE: Duration = Duration::from_secs(10);
-/// Silence after which the thread looks whether the command's client is still there.
+/// Time without a reply after which the thread checks whether the MIGRATE client is still
+/// connected.
 const LOOK: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent targets.
 const TARGETS: usize = 64;
@@ -42,6 +44,29 @@ const LINE_MAX: u64 = 64 << 10;
 
 /// Host and port of a target.
 type Address = (String, u16);
+
+/// The reason that no connection to another server was made.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DialError {
+    #[error("{}", reason(.0))]
+    Resolve(io::Error),
+    #[error("the host name resolves to no address")]
+    NoAddress,
+    #[error("{}", reason(.0))]
+    Connect(io::Error),
+    #[error("{}", reason(.0))]
+    Tls(io::Error),
+}
+
+impl DialError {
+    /// The failure that the client of MIGRATE sees.
+    fn for_client(&self) -> Broken {
+        match self {
+            Self::Resolve(_) | Self::Tls(_) => Broken::Connecting,
+            Self::NoAddress | Self::Connect(_) => Broken::Writing,
+        }
+    }
+}
 
 /// The MIGRATE threads, keyed by target. The lock is a leaf.
 #[derive(Debug, Default)]
@@ -64,7 +89,7 @@ impl Movers {
         self.queues().len()
     }
 
-    /// Hands a round to the thread of its target.
+    /// Passes one round of MIGRATE commands to the thread for its target.
     pub(crate) fn send(
         self: &Arc<Self>,
         engine: &'static Engine,
@@ -137,6 +162,7 @@ impl Mover {
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
                 let mut queues = self.movers.queues();
+                // A round may have arrived since the timeout. Senders hold this lock too.
                 let late = rounds.try_recv().ok();
                 if late.is_none() {
                     queues.remove(&self.address);
@@ -150,6 +176,7 @@ impl Mover {
         let kept = self.wire.is_some();
         let mut broken = self.attempt(round).err();
         let unanswered = round.answers.is_empty() && round.refused.is_none();
+        // The target may have closed the cached connection, so a new one gets one attempt.
         if broken.is_some() && kept && unanswered {
             self.wire = None;
             broken = self.attempt(round).err();
@@ -164,47 +191,48 @@ impl Mover {
     fn attempt(&mut self, round: &mut Round) -> Result<(), Broken> {
         let target = Arc::clone(&round.target);
         let is_tls = self.engine.runtime().0.settings.tls.cluster;
-        let is_of_use =
+        let is_reusable =
             |wire: &Wire| wire.login == target.login && wire.stream.get_ref().is_tls() == is_tls;
-        if self.wire.as_ref().is_some_and(|wire| !is_of_use(wire)) {
+        if self.wire.as_ref().is_some_and(|wire| !is_reusable(wire)) {
             self.wire = None;
         }
         let wire = match self.wire.take() {
             Some(wire) => self.wire.insert(wire),
             None => {
                 let tls = is_tls.then_some(self.tls);
-                let wire = Wire::open(self.engine, tls, &target).map_err(|(broken, why)| {
+                let wire = Wire::open(self.engine, tls, &target).map_err(|why| {
                     log::verbose(&format!("MIGRATE to {}:{}: {why}", target.host, target.port));
-                    broken
+                    why.for_client()
                 })?;
                 self.wire.insert(wire)
             }
         };
         wire.wait_at_most(target.timeout)?;
-        let (engine, client) = (self.engine, round.client());
+        let engine = self.engine;
+        let client = round.client();
         let is_awaited =
             |silence| silence < target.timeout && engine.clients.by_id(client).is_some();
         // The target's password may have changed since the last round.
         let (greeting, count) = round.greeting(wire.db != Some(target.db));
-        wire.say(&greeting)?;
+        wire.send(&greeting)?;
         for _ in 0..count {
-            if let Err(refused) = wire.hear(&is_awaited)? {
-                round.refused = Some(refused);
+            if let Err(refused) = wire.read_reply(&is_awaited)? {
+                round.refused = Some(refused.to_string());
                 return Ok(());
             }
         }
         wire.db = Some(target.db);
-        wire.say(&round.commands())?;
+        wire.send(&round.commands())?;
         for _ in 0..round.len() {
-            let answer = wire.hear(&is_awaited)?;
-            round.answers.push(answer);
+            let answer = wire.read_reply(&is_awaited)?;
+            round.answers.push(answer.map_err(|error| TargetError::parse(error.to_string())));
         }
         Ok(())
     }
 }
 
 /// Wraps a connection in TLS if configured. The usual timeout applies to the handshake.
-fn over(
+fn wrap_in_tls(
     engine: &Engine,
     tls: Option<&Tls>,
     host: &str,
@@ -224,45 +252,34 @@ fn over(
     Ok(stream)
 }
 
-/// Connects to another server.
+/// Connects to another server. Tries each address of its host name in turn.
 pub(super) fn dial(
     engine: &Engine,
     tls: Option<&Tls>,
-    address: (&str, u16),
+    host: &str,
+    port: u16,
     patience: Duration,
-) -> Result<Stream, String> {
-    connect(engine, tls, address, patience).map_err(|(_, why)| why)
-}
-
-fn connect(
-    engine: &Engine,
-    tls: Option<&Tls>,
-    address: (&str, u16),
-    patience: Duration,
-) -> Result<Stream, (Broken, String)> {
-    let failed = |error: io::Error| (Broken::Connecting, reason(&error));
-    let mut why = "the host name resolves to no address".to_owned();
+) -> Result<Stream, DialError> {
     let runtime = engine.runtime().0;
     let source = runtime.settings.bind_source.as_deref();
-    let (host, port) = address;
-    for address in resolve(host, port).map_err(failed)? {
+    let mut failure = DialError::NoAddress;
+    for address in resolve(host, port).map_err(DialError::Resolve)? {
         match Socket::connect(address, source, patience) {
             Ok(tcp) => {
                 // A failure only slows down small migrations.
                 drop(tcp.set_nodelay(true));
-                return over(engine, tls, host, tcp, patience).map_err(failed);
+                return wrap_in_tls(engine, tls, host, tcp, patience).map_err(DialError::Tls);
             }
-            Err(error) => why = reason(&error),
+            Err(error) => failure = DialError::Connect(error),
         }
     }
-    Err((Broken::Writing, why))
+    Err(failure)
 }
 
 impl Wire {
-    /// Connects to the target. The error holds the client-facing failure and its cause.
-    fn open(engine: &Engine, tls: Option<&Tls>, target: &Target) -> Result<Self, (Broken, String)> {
-        let address = (target.host.as_str(), target.port);
-        let stream = connect(engine, tls, address, target.timeout)?;
+    /// Connects to the target.
+    fn open(engine: &Engine, tls: Option<&Tls>, target: &Target) -> Result<Self, DialError> {
+        let stream = dial(engine, tls, &target.host, target.port, target.timeout)?;
         Ok(Self { stream: BufReader::new(stream), login: target.login.clone(), db: None })
     }
 
@@ -272,16 +289,16 @@ impl Wire {
         stream.set_read_timeout(Some(timeout.min(LOOK))).map_err(|_| Broken::Reading)
     }
 
-    fn say(&mut self, bytes: &[u8]) -> Result<(), Broken> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), Broken> {
         self.stream.get_mut().write_all(bytes).map_err(|_| Broken::Writing)
     }
 
     /// Reads one reply line. An error reply becomes the inner `Err`, without its `-` prefix.
-    /// `is_awaited` says whether to go on waiting after so much silence.
-    fn hear(
+    /// `is_awaited` gets the time without input, and decides whether to keep waiting.
+    fn read_reply(
         &mut self,
         is_awaited: &dyn Fn(Duration) -> bool,
-    ) -> Result<Result<(), String>, Broken> {
+    ) -> Result<Result<(), ReplyError>, Broken> {
         let mut line = Vec::new();
         let mut limited = self.stream.by_ref().take(LINE_MAX);
         let mut silence = Duration::ZERO;
@@ -293,7 +310,7 @@ impl Wire {
         }
         let Some(line) = line.strip_suffix(b"\r\n") else { return Err(Broken::Reading) };
         match line.split_first() {
-            Some((b'-', text)) => Ok(Err(String::from_utf8_lossy(text).into_owned())),
+            Some((b'-', text)) => Ok(Err(ReplyError::new(String::from_utf8_lossy(text)))),
             Some((b'+' | b':', _)) => Ok(Ok(())),
             _ => Err(Broken::Reading),
         }

@@ -1,16 +1,18 @@
 //! A blocking connection to the client port of another cluster node.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use ochre_cluster::NodeId;
+use ochre_command::ReplyError;
 use ochre_engine::cluster::moves::SILENT;
 use ochre_engine::engine::Engine;
+use ochre_engine::host::AskError;
 use ochre_net::client::Client;
 use ochre_resp::parse::Value;
 use ochre_resp::push_command;
 
-use super::migrate::dial;
+use super::migrate::{DialError, dial};
 use crate::process::reason;
 use crate::sockets::tls::Tls;
 
@@ -19,8 +21,39 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Read timeout, after which control returns to the caller.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The start of every error that a broken connection causes.
-pub(super) const LOST: &str = "Connection lost to target";
+/// The reason that an exchange with another cluster node has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NodeError {
+    #[error("Cluster mode is disabled")]
+    NoCluster,
+    #[error("The node is no longer in the cluster")]
+    UnknownNode,
+    #[error("Unable to connect to target node: {0}")]
+    Dial(DialError),
+    #[error("Failed to AUTH to target node: {0}")]
+    Login(Box<NodeError>),
+    #[error("{}", reason(.0))]
+    Socket(io::Error),
+    #[error("Connection lost to target")]
+    Closed,
+    #[error("Connection lost to target: {}", reason(.0))]
+    Lost(io::Error),
+    #[error("Protocol error from the node: {0}")]
+    Protocol(io::Error),
+    #[error("Error reply from the node: {0}")]
+    Refused(ReplyError),
+    #[error("{SILENT}")]
+    Silent,
+}
+
+impl From<NodeError> for AskError {
+    fn from(error: NodeError) -> Self {
+        match error {
+            NodeError::Refused(reply) => Self::Refused(reply),
+            other => Self::Link(Box::new(other)),
+        }
+    }
+}
 
 /// Sends a command to a node and waits for the answer.
 pub(crate) fn ask(
@@ -28,13 +61,14 @@ pub(crate) fn ask(
     tls: &'static Tls,
     node: &NodeId,
     command: &[&str],
-) -> Result<Value, String> {
+) -> Result<Value, AskError> {
     let mut request = Vec::new();
     push_command(&mut request, command);
-    NodeClient::connect(engine, tls, node)?.ask(&request, PATIENCE)
+    let mut client = NodeClient::connect(engine, tls, node)?;
+    Ok(client.ask(&request, PATIENCE)?)
 }
 
-/// A blocking client of another cluster node. Errors are readable messages.
+/// A blocking client of another cluster node.
 pub(super) struct NodeClient {
     pub(super) client: Client,
 }
@@ -46,53 +80,52 @@ impl NodeClient {
         engine: &Engine,
         tls: &'static Tls,
         node: &NodeId,
-    ) -> Result<Self, String> {
-        let view = engine.cluster.handle().ok_or("Cluster mode is disabled")?.view();
-        let node = view.node(node).ok_or("The node is no longer in the cluster")?;
+    ) -> Result<Self, NodeError> {
+        let view = engine.cluster.handle().ok_or(NodeError::NoCluster)?.view();
+        let node = view.node(node).ok_or(NodeError::UnknownNode)?;
         let settings = engine.runtime().0.settings.clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
-        let stream = dial(engine, has_tls.then_some(tls), (&node.ip, port), PATIENCE)
-            .map_err(|why| format!("Unable to connect to target node: {why}"))?;
+        let stream = dial(engine, has_tls.then_some(tls), &node.ip, port, PATIENCE)
+            .map_err(NodeError::Dial)?;
         let mut client = Self { client: Client::new(stream) };
-        let (user, password) = (&settings.replica.user, &settings.replica.password);
+        let user = &settings.replica.user;
+        let password = &settings.replica.password;
         if !password.is_empty() {
             let user = if user.is_empty() { &b"default"[..] } else { user };
             let mut login = Vec::new();
             push_command(&mut login, &[&b"AUTH"[..], user, password]);
-            client
-                .ask(&login, PATIENCE)
-                .map_err(|why| format!("Failed to AUTH to target node: {why}"))?;
+            client.ask(&login, PATIENCE).map_err(|error| NodeError::Login(Box::new(error)))?;
         }
         Ok(client)
     }
 
     /// Sends bytes, waiting up to `patience` for a busy node.
-    pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), String> {
+    pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), NodeError> {
         let socket = self.client.stream().socket();
-        socket.set_write_timeout(Some(patience)).map_err(|error| reason(&error))?;
-        self.client.send(bytes).map_err(|error| format!("{LOST}: {}", reason(&error)))
+        socket.set_write_timeout(Some(patience)).map_err(NodeError::Socket)?;
+        self.client.send(bytes).map_err(NodeError::Lost)
     }
 
     /// The next reply, if it comes within `wait`.
-    pub(super) fn hear(&mut self, wait: Duration) -> Result<Option<Value>, String> {
+    pub(super) fn receive(&mut self, wait: Duration) -> Result<Option<Value>, NodeError> {
         self.client.reply(wait).map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof => LOST.into(),
-            ErrorKind::InvalidData => format!("Protocol error from the node: {error}"),
-            _ => format!("{LOST}: {}", reason(&error)),
+            ErrorKind::UnexpectedEof => NodeError::Closed,
+            ErrorKind::InvalidData => NodeError::Protocol(error),
+            _ => NodeError::Lost(error),
         })
     }
 
     /// Sends a command and waits for its reply. An error reply is returned as `Err`.
-    pub(super) fn ask(&mut self, command: &[u8], patience: Duration) -> Result<Value, String> {
+    pub(super) fn ask(&mut self, command: &[u8], patience: Duration) -> Result<Value, NodeError> {
         self.send(command, patience)?;
         for _ in 0..patience.as_millis() / LOOK.as_millis() {
-            if let Some(value) = self.hear(LOOK)? {
-                let refusal = value.error().map(|text| String::from_utf8_lossy(text).into_owned());
-                return refusal
-                    .map_or(Ok(value), |text| Err(format!("Error reply from the node: {text}")));
+            let Some(value) = self.receive(LOOK)? else { continue };
+            if let Some(text) = value.error() {
+                return Err(NodeError::Refused(ReplyError::new(String::from_utf8_lossy(text))));
             }
+            return Ok(value);
         }
-        Err(SILENT.into())
+        Err(NodeError::Silent)
     }
 }

@@ -43,6 +43,7 @@ use ochre_net::client::{Stream, is_silence};
 use ochre_os::net::{Socket, resolve};
 use ochre_os::simulation::is_planted;
 use ochre_os::thread;
+use ochre_rdb::LoadError;
 use ochre_replication::follower::{Ending, Follower, RETRY};
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Event, Failure, Introduction, Link, Progress, Received};
@@ -50,6 +51,7 @@ use ochre_replication::link::{Event, Failure, Introduction, Link, Progress, Rece
 use super::pseudo_client::pseudo_client;
 use super::set_aside::SetAside;
 use super::{Services, transfer};
+use crate::persist::load::RdbError;
 use crate::process::{log, reason};
 
 /// Read timeout, after which timers and requests are checked.
@@ -72,36 +74,46 @@ pub(super) struct Wire {
     pub(super) bin: LazyFree,
 }
 
-/// The reason a link ended.
-#[derive(Debug)]
+/// The reason that the link to the primary has ended.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Broken {
-    /// The primary changed, or the server is shutting down.
-    Void,
-    /// The connection was lost.
-    Lost(String),
-    /// The primary's snapshot cannot be loaded.
-    Unreadable(String),
-    /// No connection was made.
-    Unreachable(String),
-    /// The protocol has ended the link.
+    #[error("the primary changed or the server is shutting down")]
+    Obsolete,
+    #[error("{}", reason(.0))]
+    Io(io::Error),
+    #[error("the host name resolves to no address")]
+    NoAddress,
+    #[error("Error condition on socket for SYNC: {}", reason(.0))]
+    Unreachable(io::Error),
+    #[error("Error condition on socket for SYNC: TLS: {}", reason(.0))]
+    Tls(io::Error),
+    #[error("Error condition on socket for SYNC: TLS: handshake timed out")]
+    TlsTimeout,
+    #[error("closed by CLIENT KILL")]
+    Killed,
+    #[error("connection closed by the primary")]
+    Closed,
+    #[error("protocol error: expected RDB payload")]
+    PayloadMissing,
+    #[error("protocol error: RDB payload before +FULLRESYNC")]
+    PayloadTooEarly,
+    #[error("protocol error: data before the sync started")]
+    DataTooEarly,
+    #[error("protocol error in the replication stream")]
+    BadStream,
+    /// The first bytes of the payload are no RDB that this server can read.
+    #[error("the primary's snapshot cannot be loaded: {0}")]
+    NoSnapshot(LoadError),
+    #[error("Failed trying to load the MASTER synchronization DB: {0}")]
+    Unreadable(RdbError),
+    /// The state machine of the protocol has ended the link.
+    #[error("{0}")]
     Failed(Failure),
-}
-
-impl std::fmt::Display for Broken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Broken::Void => f.write_str("the primary changed or the server is shutting down"),
-            Broken::Failed(failure) => failure.fmt(f),
-            Broken::Lost(why) | Broken::Unreadable(why) | Broken::Unreachable(why) => {
-                f.write_str(why)
-            }
-        }
-    }
 }
 
 impl From<io::Error> for Broken {
     fn from(error: io::Error) -> Self {
-        Broken::Lost(reason(&error))
+        Broken::Io(error)
     }
 }
 
@@ -171,7 +183,7 @@ impl LinkThread {
         self.wire.services.clock.now().steady_ms
     }
 
-    /// Acts on the end of an attempt, and returns the pause before the next one.
+    /// Handles the end of a connection attempt, and returns the delay before the next one.
     fn conclude(&mut self, broken: &Broken, began_ms: i64) -> Duration {
         let engine = self.wire.engine;
         let now_ms = self.now_ms();
@@ -179,21 +191,22 @@ impl LinkThread {
         let pause = self.follower.pause_after(match broken {
             _ if was_linked => Ending::Linked(Duration::from_millis(now_ms.abs_diff(began_ms))),
             Broken::Unreachable(_) => Ending::Unreachable,
-            Broken::Unreadable(_) => Ending::Unreadable,
+            Broken::NoSnapshot(_) | Broken::Unreadable(_) => Ending::Unreadable,
             _ => Ending::Failed,
         });
         let holds_out = matches!(broken, Broken::Failed(Failure::NoHistory));
         match broken {
-            Broken::Void => {}
+            Broken::Obsolete => {}
+            // The warning below is logged only for the first of these attempts.
             _ if holds_out && engine.primary_link.view().holds_out => {}
             _ if holds_out => log::warning(&format!(
                 "The primary has restarted without data that this replica has. Keeping the data for up to \
                  {} seconds, so that a failover can save it.",
                 restart::YIELD_MS / 1000
             )),
-            Broken::Unreadable(why) => {
+            Broken::NoSnapshot(_) | Broken::Unreadable(_) => {
                 log::warning(&format!(
-                    "MASTER sync: {why}. Trying again in {} s.",
+                    "MASTER sync: {broken}. Trying again in {} s.",
                     pause.as_secs()
                 ));
             }
@@ -237,8 +250,8 @@ impl LinkThread {
             && engine.primary_link.divergence().is_none()
     }
 
-    /// Waits for the writes that have passed the gate, then switches the log to follow the primary. Returns false
-    /// if the primary changed meanwhile.
+    /// Waits for the client writes in progress, then switches the replication log to the primary's
+    /// stream. Returns false if the primary changed meanwhile.
     fn step_down(&mut self, version: u64) -> bool {
         let engine = self.wire.engine;
         let Some(_batch) = engine.primary_link.begin_batch(version) else { return false };
@@ -255,7 +268,8 @@ impl LinkThread {
 
     fn attempt(&mut self, primary: &Primary) -> Result<Infallible, Broken> {
         let wire = &self.wire;
-        let (host, port) = (&primary.host, primary.port);
+        let host = &primary.host;
+        let port = primary.port;
         log::notice(&format!("Connecting to MASTER {host}:{port}"));
         wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connecting;
@@ -269,7 +283,7 @@ impl LinkThread {
         tcp.set_read_timeout(Some(PATIENCE))?;
         let patience = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
         tcp.set_write_timeout(Some(Duration::from_millis(patience)))?;
-        let stream = self.over(&primary.host, tcp, settings)?;
+        let stream = self.wrap_in_tls(&primary.host, tcp, settings)?;
         let lineage = history::lineage(wire.engine);
         let holds_out = self.would_hold_out(settings);
         let resumable = self.resumable.get_or_insert(false);
@@ -317,8 +331,9 @@ impl LinkThread {
     }
 
     /// Wraps a connection in TLS if configured.
-    fn over(&self, host: &str, tcp: Socket, settings: &Settings) -> Result<Stream, Broken> {
-        let (engine, services) = (self.wire.engine, self.wire.services);
+    fn wrap_in_tls(&self, host: &str, tcp: Socket, settings: &Settings) -> Result<Stream, Broken> {
+        let engine = self.wire.engine;
+        let services = self.wire.services;
         if !settings.tls.replication {
             return Ok(Stream::new(tcp, None)?);
         }
@@ -326,34 +341,26 @@ impl LinkThread {
         let mut stream = Stream::new(tcp, Some(&connector))?;
         let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
         let shaken = stream.shake_hands(|| {
-            let over = engine.stopping.load(Ordering::Relaxed);
-            if over || engine.primary_link.version() != self.version {
-                return Err(Broken::Void);
+            let is_stopping = engine.stopping.load(Ordering::Relaxed);
+            if is_stopping || engine.primary_link.version() != self.version {
+                return Err(Broken::Obsolete);
             }
-            match services.clock.now().steady_ms > end_ms {
-                true => Err(Broken::Lost("handshake timed out".to_owned())),
-                false => Ok(()),
-            }
+            if services.clock.now().steady_ms > end_ms { Err(Broken::TlsTimeout) } else { Ok(()) }
         });
         match shaken {
             Ok(()) => Ok(stream),
-            Err(Broken::Lost(why)) => {
-                Err(Broken::Lost(format!("Error condition on socket for SYNC: TLS: {why}")))
-            }
+            Err(Broken::Io(error)) => Err(Broken::Tls(error)),
             Err(other) => Err(other),
         }
     }
 }
 
 fn connect(primary: &Primary, source: Option<&str>) -> Result<Socket, Broken> {
-    let mut failure = Broken::Lost("the host name resolves to no address".to_owned());
+    let mut failure = Broken::NoAddress;
     for address in resolve(&primary.host, primary.port)? {
         match Socket::connect(address, source, CONNECT) {
             Ok(stream) => return Ok(stream),
-            Err(error) => {
-                let why = reason(&error);
-                failure = Broken::Unreachable(format!("Error condition on socket for SYNC: {why}"));
-            }
+            Err(error) => failure = Broken::Unreachable(error),
         }
     }
     Err(failure)
@@ -385,12 +392,12 @@ impl Conversation<'_> {
     /// Fails if the link has been asked to close.
     fn check(&self) -> Result<(), Broken> {
         let engine = self.wire.engine;
-        let over = engine.stopping.load(Ordering::Relaxed);
-        if over || engine.primary_link.version() != self.version {
-            return Err(Broken::Void);
+        let is_stopping = engine.stopping.load(Ordering::Relaxed);
+        if is_stopping || engine.primary_link.version() != self.version {
+            return Err(Broken::Obsolete);
         }
         if self.info.is_killed.load(Ordering::Relaxed) {
-            return Err(Broken::Lost("closed by CLIENT KILL".to_owned()));
+            return Err(Broken::Killed);
         }
         Ok(())
     }
@@ -404,7 +411,7 @@ impl Conversation<'_> {
         Progress { applied, synced, has_diverged: divergence.is_some() }
     }
 
-    /// Keeps the link alive until the old data may be dropped.
+    /// Keeps the link to the primary alive until the safety copy allows dropping the old data.
     pub(super) fn await_copy(&mut self) -> Result<(), Broken> {
         while !self.set_aside.await_end(PATIENCE) {
             self.pulse()?;
@@ -432,7 +439,7 @@ impl Conversation<'_> {
     fn read(&mut self) -> Result<usize, Broken> {
         self.pulse()?;
         match self.stream.read(&mut self.block) {
-            Ok(0) => Err(Broken::Lost("connection closed by the primary".to_owned())),
+            Ok(0) => Err(Broken::Closed),
             Ok(bytes) => {
                 self.input.extend_from_slice(&self.block[..bytes]);
                 self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -462,7 +469,7 @@ impl Conversation<'_> {
     pub(super) fn pull(&mut self, into: &mut Vec<u8>) -> Result<bool, Broken> {
         let (event, consumed) = self.next()?;
         let Event::Payload { bytes, is_last } = event else {
-            return Err(Broken::Lost("protocol error: expected RDB payload".to_owned()));
+            return Err(Broken::PayloadMissing);
         };
         into.extend_from_slice(&self.input[..bytes]);
         self.input.drain(..consumed);
@@ -514,11 +521,9 @@ impl Conversation<'_> {
                 }
                 Event::PayloadBegins { total } => {
                     let Some((id, offset)) = announced.take() else {
-                        return Err(Broken::Lost(
-                            "protocol error: RDB payload before +FULLRESYNC".to_owned(),
-                        ));
+                        return Err(Broken::PayloadTooEarly);
                     };
-                    transfer::receive(self, (id, offset), total)?;
+                    transfer::receive(self, id, offset, total)?;
                     let now_ms = self.now_ms();
                     self.link.loaded(self.progress(), now_ms, &mut self.out);
                     return self.send();
@@ -532,9 +537,7 @@ impl Conversation<'_> {
                     return Ok(());
                 }
                 Event::Stream | Event::Payload { .. } => {
-                    return Err(Broken::Lost(
-                        "protocol error: data before the sync started".to_owned(),
-                    ));
+                    return Err(Broken::DataTooEarly);
                 }
             }
         }
@@ -544,14 +547,14 @@ impl Conversation<'_> {
     fn rename(&self, id: Option<String>) -> Result<(), Broken> {
         let Some(id) = id else { return Ok(()) };
         let engine = self.wire.engine;
-        let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
+        let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Obsolete)?;
         let _all = engine.shards.lock_all();
         log::notice(&format!("Master replication ID changed to {id}"));
         history::rename(engine, id);
         Ok(())
     }
 
-    /// Follows the stream until the link ends.
+    /// Applies the replication stream until the link ends.
     fn follow(&mut self) -> Result<Infallible, Broken> {
         let wire = self.wire;
         let (_, db) = wire.engine.log.begin_reader();
@@ -616,11 +619,11 @@ impl Conversation<'_> {
         let engine = self.wire.engine;
         let now = self.wire.services.clock.now();
         let is_paused = {
-            let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
-            let (done, is_paused) = applier.run(&mut self.input, now);
+            let batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Obsolete)?;
+            let (done, is_paused) = applier.run(&batch, &mut self.input, now);
             self.input.drain(..done.consumed);
             if done.broken {
-                return Err(Broken::Lost("protocol error in the replication stream".to_owned()));
+                return Err(Broken::BadStream);
             }
             self.input.reserve(done.wanted.saturating_sub(self.input.len()));
             is_paused

@@ -28,20 +28,22 @@ use super::transfer::is_empty;
 use crate::persist::save;
 use crate::process::{instance, log, reason, unfinished_snapshot};
 
-/// Age after which a kept file is replaced even by a smaller one, in seconds.
+/// Age in seconds after which a safety copy is replaced even by a smaller one.
 const KEPT_FOR_S: i64 = 24 * 3600;
 
-/// The newest copy. It serves all attempts to replace the same data.
+/// The newest copy of the data before a full synchronization. It serves all attempts to replace
+/// the same data.
 #[derive(Debug, Default)]
 pub(super) struct SetAside {
-    /// The lineage of the data in it.
+    /// The lineage of the copied data.
     copied: Option<Lineage>,
-    /// While it is being made: tells whether it was.
+    /// Receives whether the copy has succeeded; `None` if no copy is being made.
     outcome: Option<Receiver<bool>>,
 }
 
 impl SetAside {
-    /// Begins a copy, if data with this lineage and this relation to the primary's needs one.
+    /// Starts a safety copy of the data, if its lineage and its relation to the primary's data
+    /// require one.
     pub(super) fn begin(&mut self, engine: &'static Engine, lineage: &Lineage, relation: Relation) {
         let settings = &engine.runtime().0.settings;
         let view = engine.primary_link.view();
@@ -70,9 +72,17 @@ impl SetAside {
             return log::warning("rdb-del-sync-files forbids a copy of the old data on disk.");
         }
         let (sender, outcome) = channel();
-        // The link may have lost interest in the outcome.
-        let work = move || _ = sender.send(copy(engine).inspect_err(warn).is_ok());
-        instance::spawn("set-aside", work).unwrap_or_else(|error| warn(&error));
+        let spawned = instance::spawn("set-aside", move || {
+            let result = copy(engine);
+            if let Err(error) = &result {
+                warn(error);
+            }
+            // The link may have lost interest in the outcome.
+            _ = sender.send(result.is_ok());
+        });
+        if let Err(error) = spawned {
+            warn(&error);
+        }
         *self = Self { copied: Some(lineage.clone()), outcome: Some(outcome) };
     }
 
@@ -108,7 +118,8 @@ fn names(settings: &Settings) -> [PathBuf; 2] {
     ["before-resync", "before-resync.2"].map(|end| settings.dbfilename.with_added_extension(end))
 }
 
-/// Returns the name for a new copy of `bytes`. A first copy that gives up its name gets the second.
+/// Returns the file name for a new safety copy of `bytes` bytes. If the new copy takes the first of
+/// the two names, the copy that had it moves to the second.
 fn make_room(settings: &Settings, bytes: u64, unix_s: i64) -> io::Result<PathBuf> {
     let [first, second] = names(settings);
     match disk::metadata(&first) {
@@ -125,7 +136,7 @@ fn make_room(settings: &Settings, bytes: u64, unix_s: i64) -> io::Result<PathBuf
     }
 }
 
-/// Names the newest copy of an earlier process again, so that a restart does not hide it.
+/// Reports the newest safety copy of an earlier process again, so that a restart does not hide it.
 pub(super) fn recall(engine: &Engine) {
     let settings = &engine.runtime().0.settings;
     let dated = |path: PathBuf| Some((disk::metadata(&path).ok()?.modified_s(), path));

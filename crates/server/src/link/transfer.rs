@@ -37,13 +37,13 @@ use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::replica::{Broken, Conversation};
 use crate::persist::aof::directory;
-use crate::persist::load::{self, Aside, Counts, How, Origin, load_functions};
+use crate::persist::load::{self, Aside, Counts, LoadOptions, Origin, load_functions};
 use crate::persist::received::Received;
 use crate::process::{log, reason};
 
 /// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
-/// The same, if the metadata lists open slots. It has room for all slots.
+/// Size of the parsed RDB prefix if the metadata lists open slots. It has room for all slots.
 const LONG_HEADER: usize = 1 << 20;
 
 /// Bytes of an RDB that are parsed before any is written to disk.
@@ -52,7 +52,8 @@ const CHECKED: usize = 256 << 10;
 /// Receives and loads the announced RDB, which corresponds to replication ID `id` at `offset`.
 pub(super) fn receive(
     talk: &mut Conversation<'_>,
-    (id, offset): (String, u64),
+    id: String,
+    offset: u64,
     total: Option<u64>,
 ) -> Result<(), Broken> {
     let engine = talk.wire.engine;
@@ -68,16 +69,17 @@ pub(super) fn receive(
     log::notice(&format!("MASTER <-> REPLICA sync: receiving {size} from master to {to}"));
     if is_direct {
         let mut ready = Vec::new();
-        let mut over = false;
-        while !over && ready.len() < header_size(&ready) {
-            over = talk.pull(&mut ready)?;
+        let mut is_complete = false;
+        while !is_complete && ready.len() < header_size(&ready) {
+            is_complete = talk.pull(&mut ready)?;
         }
         let origin = Origin::read(&ready[..]);
-        let from = From::Link { ready, at: 0, over };
+        let from = Payload::Link { ready, at: 0, is_complete };
         let position = origin.position_at(id, offset);
-        match mode == DisklessLoad::Swap && !is_empty(engine) {
-            true => swap(talk, from, total, position)?,
-            false => replace(talk, from, total, position)?,
+        if mode == DisklessLoad::Swap && !is_empty(engine) {
+            swap(talk, from, total, position)?;
+        } else {
+            replace(talk, from, total, position)?;
         }
         adopt_open_slots(engine, origin);
         let settings = &engine.runtime().0.settings;
@@ -91,7 +93,7 @@ pub(super) fn receive(
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
     let bytes = file.metadata()?.bytes;
-    replace(talk, From::File(file), Some(bytes), origin.position_at(id, offset))?;
+    replace(talk, Payload::File(file), Some(bytes), origin.position_at(id, offset))?;
     adopt_open_slots(engine, origin);
     keep(talk, received);
     Ok(())
@@ -113,7 +115,8 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 /// Installs the received RDB as this server's own, so that a restart finds the new data. A failure
 /// is only logged, because the data is in memory for the next save.
 fn keep(talk: &Conversation<'_>, received: Replacement) {
-    let (engine, clock) = (talk.wire.engine, &talk.wire.services.clock);
+    let engine = talk.wire.engine;
+    let clock = &talk.wire.services.clock;
     let settings = &engine.runtime().0.settings;
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
     if settings.rdb_del_sync_files && keeps_nothing {
@@ -146,15 +149,16 @@ pub(super) fn is_empty(engine: &Engine) -> bool {
 }
 
 fn to_file(talk: &mut Conversation<'_>, file: &mut Received) -> Result<(), Broken> {
-    let (mut part, mut over) = (Vec::new(), false);
-    while !over && part.len() < CHECKED {
-        over = talk.pull(&mut part)?;
+    let mut part = Vec::new();
+    let mut is_complete = false;
+    while !is_complete && part.len() < CHECKED {
+        is_complete = talk.pull(&mut part)?;
     }
     check_start(&part)?;
     file.write_all(&part)?;
-    while !over {
+    while !is_complete {
         part.clear();
-        over = talk.pull(&mut part)?;
+        is_complete = talk.pull(&mut part)?;
         file.write_all(&part)?;
     }
     Ok(())
@@ -170,27 +174,27 @@ fn check_start(start: &[u8]) -> Result<(), Broken> {
     match parse() {
         Err(
             error @ (LoadError::Signature | LoadError::Version { .. } | LoadError::UnknownType(_)),
-        ) => Err(Broken::Unreadable(format!("the primary's snapshot cannot be loaded: {error}"))),
+        ) => Err(Broken::NoSnapshot(error)),
         // The load reports any other error.
         _ => Ok(()),
     }
 }
 
 /// The source of the RDB bytes.
-enum From {
+enum Payload {
     File(File),
     /// The link: buffered bytes from `at` on, and whether they end the RDB.
     Link {
         ready: Vec<u8>,
         at: usize,
-        over: bool,
+        is_complete: bool,
     },
 }
 
 /// A reader of the RDB that keeps the link alive meanwhile.
 struct Source<'t, 'w> {
     talk: &'t mut Conversation<'w>,
-    from: From,
+    from: Payload,
     /// The reason reading failed.
     failure: Option<Broken>,
 }
@@ -199,12 +203,12 @@ impl Source<'_, '_> {
     fn try_read(&mut self, into: &mut [u8]) -> Result<usize, Broken> {
         self.talk.pulse()?;
         match &mut self.from {
-            From::File(file) => Ok(file.read(into)?),
-            From::Link { ready, at, over } => {
-                if *at == ready.len() && !*over {
+            Payload::File(file) => Ok(file.read(into)?),
+            Payload::Link { ready, at, is_complete } => {
+                if *at == ready.len() && !*is_complete {
                     ready.clear();
                     *at = 0;
-                    *over = self.talk.pull(ready)?;
+                    *is_complete = self.talk.pull(ready)?;
                 }
                 let bytes = (ready.len() - *at).min(into.len());
                 into[..bytes].copy_from_slice(&ready[*at..*at + bytes]);
@@ -216,10 +220,10 @@ impl Source<'_, '_> {
 
     /// Discards the payload that remains after the end of the RDB.
     fn drain(&mut self) -> Result<(), Broken> {
-        if let From::Link { ready, over, .. } = &mut self.from {
-            while !*over {
+        if let Payload::Link { ready, is_complete, .. } = &mut self.from {
+            while !*is_complete {
                 ready.clear();
-                *over = self.talk.pull(ready)?;
+                *is_complete = self.talk.pull(ready)?;
             }
         }
         Ok(())
@@ -229,6 +233,8 @@ impl Source<'_, '_> {
 impl Read for Source<'_, '_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.try_read(into).map_err(|broken| {
+            // The loader sees only an I/O error. The cause is kept, so that a lost link is not
+            // taken for an unreadable snapshot.
             let error = io::Error::other(broken.to_string());
             self.failure = Some(broken);
             error
@@ -239,26 +245,29 @@ impl Read for Source<'_, '_> {
 /// Loads an RDB into temporary databases, then swaps them in.
 fn swap(
     talk: &mut Conversation<'_>,
-    from: From,
+    from: Payload,
     size: Option<u64>,
     position: Position,
 ) -> Result<(), Broken> {
     talk.await_copy()?;
-    let (engine, services, bin) = (talk.wire.engine, talk.wire.services, talk.wire.bin.clone());
+    let engine = talk.wire.engine;
+    let services = talk.wire.services;
+    let bin = talk.wire.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
     let is_same = *talk.resumable && engine.history.id() == position.lineage.current.id;
-    let loading = match is_same {
-        true => engine.loading.begin_aside(),
-        false => engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0)),
+    let loading = if is_same {
+        engine.loading.begin_aside()
+    } else {
+        engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0))
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     let aside = Aside::new(engine.shards.count());
-    let how = How { keep_expired: true, ..How::alone(now, size) };
+    let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
     let mut source = Source { talk, from, failure: None };
-    let result = match load::load_into(engine, &mut source, &how, Some(&aside)) {
+    let result = match load::load_into(engine, &mut source, &options, Some(&aside)) {
         Ok((counts, _)) => source.drain().map(|()| counts),
-        Err(why) => Err(source.failure.take().unwrap_or_else(|| failed_to_load(&why))),
+        Err(why) => Err(source.failure.take().unwrap_or(Broken::Unreadable(why))),
     };
     let definitions = std::mem::take(&mut *aside.definitions.lock());
     let (fresh, functions) = aside.into_parts();
@@ -266,22 +275,24 @@ fn swap(
         Ok(counts) => counts,
         Err(broken) => {
             log::notice("MASTER <-> REPLICA sync: Discarding temporary DB in background");
-            fresh.into_iter().flatten().for_each(|db| bin.free_db(db));
+            for db in fresh.into_iter().flatten() {
+                bin.free_db(db);
+            }
             return Err(broken);
         }
     };
-    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
+    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
     give_up_data(talk)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *talk.resumable = false;
-    apply::exchange(engine, (&bin, lazy), now, fresh, position);
+    apply::exchange(engine, &bin, lazy, now, fresh, position);
     load::load_definitions(engine, &definitions);
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
     engine.loading.set_incomplete(loaded.is_err());
     drop(loading);
     if let Err(why) = loaded {
         apply::empty(engine, &bin, now, lazy);
-        return Err(failed_to_load(&why));
+        return Err(Broken::Unreadable(why));
     }
     *talk.resumable = true;
     show_counts(engine, counts);
@@ -292,20 +303,17 @@ fn swap(
 fn give_up_data(talk: &Conversation<'_>) -> Result<(), Broken> {
     let engine = talk.wire.engine;
     if engine.shutdown.is_final() {
-        return Err(Broken::Void);
+        return Err(Broken::Obsolete);
     }
     engine.loading.set_incomplete(true);
     talk.wire.services.aof.switch_off(engine);
     Ok(())
 }
 
-fn failed_to_load(why: &str) -> Broken {
-    Broken::Unreadable(format!("Failed trying to load the MASTER synchronization DB: {why}"))
-}
-
 fn show_counts(engine: &Engine, counts: Counts) {
     engine.saves.change(|state| {
-        (state.loaded_keys, state.expired_keys) = (counts.keys, counts.expired);
+        state.loaded_keys = counts.keys;
+        state.expired_keys = counts.expired;
     });
     log::notice("MASTER <-> REPLICA sync: Finished with success");
 }
@@ -313,18 +321,20 @@ fn show_counts(engine: &Engine, counts: Counts) {
 /// Flushes the keyspace and loads an RDB in place.
 fn replace(
     talk: &mut Conversation<'_>,
-    from: From,
+    from: Payload,
     size: Option<u64>,
     position: Position,
 ) -> Result<(), Broken> {
     talk.await_copy()?;
-    let (engine, services, bin) = (talk.wire.engine, talk.wire.services, talk.wire.bin.clone());
+    let engine = talk.wire.engine;
+    let services = talk.wire.services;
+    let bin = talk.wire.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
     *talk.resumable = false;
     let loading = {
         let _role = engine.failover.change_role();
-        let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
+        let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
         give_up_data(talk)?;
         let loading = engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
@@ -332,14 +342,14 @@ fn replace(
         loading
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
-    let how = How { keep_expired: true, ..How::alone(now, size) };
+    let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
     let mut source = Source { talk, from, failure: None };
-    let result = match load::load_from(engine, &mut source, &how) {
+    let result = match load::load_from(engine, &mut source, &options) {
         Ok((counts, _)) => source.drain().map(|()| counts),
-        Err(why) => Err(source.failure.take().unwrap_or_else(|| failed_to_load(&why))),
+        Err(why) => Err(source.failure.take().unwrap_or(Broken::Unreadable(why))),
     };
     let counts = result.inspect_err(|_| apply::empty(engine, &bin, now, lazy))?;
-    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
+    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
     {
         let _all = engine.shards.lock_all();
         history::adopt(engine, position);

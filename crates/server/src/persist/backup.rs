@@ -28,6 +28,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Backup;
 use ochre_engine::state::snapshots::Work;
 use ochre_os::thread::{self, JoinHandle};
+use ochre_rdb::LoadError;
 
 use super::save;
 use crate::process::clock::Clock;
@@ -39,6 +40,25 @@ const LOOK: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(20);
 /// Polling interval while waiting for the thread to exit.
 const END_STEP: Duration = Duration::from_millis(1);
+
+/// The reason that an attempt at a backup has failed.
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error(transparent)]
+    Destination(#[from] ochre_backup::Error),
+    #[error("{}", reason(.0))]
+    Snapshot(#[from] io::Error),
+    #[error("the data set was reloaded during the snapshot")]
+    Reloaded,
+    #[error(transparent)]
+    ReadBack(io::Error),
+    #[error("reading '{name}' back: the content differs from the upload")]
+    Differs { name: String },
+    #[error("reading '{name}' back: {error}")]
+    Corrupt { name: String, error: LoadError },
+    #[error("stopped")]
+    Stopped,
+}
 
 /// Handle to the backup thread.
 #[derive(Debug)]
@@ -122,15 +142,18 @@ impl BackupTask {
     fn look(&mut self, settings: &BackupSettings) -> Duration {
         if self.url != settings.url {
             self.url.clone_from(&settings.url);
-            (self.newest_s, self.is_listed) = (None, false);
-            (self.failures, self.rest_until_s) = (0, 0);
+            self.newest_s = None;
+            self.is_listed = false;
+            self.failures = 0;
+            self.rest_until_s = 0;
             let enabled = !self.url.is_empty();
             self.publish(|backup| *backup = Backup { enabled, ..Backup::default() });
         }
         if self.url.is_empty() {
             return LOOK;
         }
-        let (schedule, now_s) = (schedule(settings), self.now_s());
+        let schedule = schedule(settings);
+        let now_s = self.now_s();
         let next_s = if self.is_listed { schedule.next(self.newest_s, now_s) } else { now_s };
         let next_s = next_s.max(self.rest_until_s);
         self.publish(|backup| backup.next_s = next_s);
@@ -140,7 +163,8 @@ impl BackupTask {
         }
         match self.attempt(settings, schedule) {
             Ok(()) => {
-                (self.failures, self.rest_until_s) = (0, 0);
+                self.failures = 0;
+                self.rest_until_s = 0;
                 self.publish(|backup| backup.error.clear());
             }
             Err(_) if self.is_stopping() => {}
@@ -149,23 +173,29 @@ impl BackupTask {
                 let wait_s = retry_after_s(self.failures);
                 self.rest_until_s = self.now_s() + wait_s;
                 log::warning(&format!("Backup failed: {why}. Trying again in {wait_s} seconds."));
-                self.publish(|backup| backup.error = why);
+                self.publish(|backup| backup.error = why.to_string());
             }
         }
         Duration::ZERO
     }
 
-    fn attempt(&mut self, settings: &BackupSettings, schedule: Schedule) -> Result<(), String> {
+    fn attempt(
+        &mut self,
+        settings: &BackupSettings,
+        schedule: Schedule,
+    ) -> Result<(), BackupError> {
         let engine = self.engine;
         let stop = move || engine.stopping.load(Ordering::Relaxed);
-        let destination =
-            Destination::open(&settings.url, &stop).map_err(|error| error.to_string())?;
+        let destination = Destination::open(&settings.url, &stop)?;
         if !self.is_listed {
-            let found = destination.list().map_err(|error| error.to_string())?;
+            let found = destination.list()?;
             if let Some(newest) = found.first() {
                 self.newest_s = Some(newest.at_s);
                 let url = destination.url_of(&newest.name);
-                self.publish(|backup| (backup.last_s, backup.last_url) = (newest.at_s, url));
+                self.publish(|backup| {
+                    backup.last_s = newest.at_s;
+                    backup.last_url = url;
+                });
             }
             self.is_listed = true;
         }
@@ -182,12 +212,12 @@ impl BackupTask {
         &mut self,
         destination: &Destination<'_>,
         settings: &BackupSettings,
-    ) -> Result<(), String> {
+    ) -> Result<(), BackupError> {
         let folder = self.engine.runtime().0.settings.dir.clone();
         let path = folder.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
         let (file, at_s) = self.take(&path)?;
         let name = name::of(&self.run_id, at_s);
-        let sent = destination.send(file.path(), &name).map_err(|error| error.to_string())?;
+        let sent = destination.send(file.path(), &name)?;
         drop(file);
         if settings.verify {
             verify(destination, &name, sent)?;
@@ -196,7 +226,9 @@ impl BackupTask {
         log::notice(&format!("Backup of {} bytes saved to {url}", sent.bytes));
         self.newest_s = Some(at_s);
         self.publish(|backup| {
-            (backup.last_s, backup.last_bytes, backup.last_url) = (at_s, sent.bytes, url);
+            backup.last_s = at_s;
+            backup.last_bytes = sent.bytes;
+            backup.last_url = url;
         });
         let keep = Keep {
             hourly: settings.keep_hourly,
@@ -211,12 +243,13 @@ impl BackupTask {
         Ok(())
     }
 
-    /// Writes a snapshot once no other is running. Also returns the Unix second of its cut.
-    fn take(&self, file: &Path) -> Result<(Replacement, i64), String> {
+    /// Writes a snapshot once no other is running. Also returns the Unix second that the snapshot
+    /// represents.
+    fn take(&self, file: &Path) -> Result<(Replacement, i64), BackupError> {
         let engine = self.engine;
         loop {
             if self.is_stopping() {
-                break Err("stopped".to_owned());
+                return Err(BackupError::Stopped);
             }
             if engine.loading.is_on() {
                 thread::sleep(STEP);
@@ -227,11 +260,11 @@ impl BackupTask {
                 engine.saves.await_idle(STEP);
                 continue;
             };
-            let mut written = save::write_aside(engine, file, now).map_err(|error| reason(&error));
+            let written = save::write_aside(engine, file, now);
             if engine.loading.is_on() {
-                written = Err("the data set was reloaded during the snapshot".to_owned());
+                return Err(BackupError::Reloaded);
             }
-            break written.map(|file| (file, now.unix_ms / 1000));
+            return Ok((written?, now.unix_ms / 1000));
         }
     }
 }
@@ -256,20 +289,20 @@ fn verify(
     destination: &Destination<'_>,
     name: &str,
     sent: ochre_backup::Sent,
-) -> Result<(), String> {
-    let object = destination.read(name).map_err(|error| error.to_string())?;
+) -> Result<(), BackupError> {
+    let object = destination.read(name)?;
     let bytes = object.size();
-    let why = match ochre_backup::inspect(object, bytes) {
-        Ok(good) if (good.bytes, good.sum) == (sent.bytes, sent.sum) => return Ok(()),
-        Ok(_) => "the content differs from the upload".to_owned(),
+    let mismatch = match ochre_backup::inspect(object, bytes) {
+        Ok(found) if found.bytes == sent.bytes && found.sum == sent.sum => return Ok(()),
+        Ok(_) => BackupError::Differs { name: name.to_owned() },
         // A read error does not prove corruption, so keep the backup. A restore validates it.
-        Err(ochre_rdb::LoadError::Io(error)) => return Err(error.to_string()),
-        Err(error) => error.to_string(),
+        Err(LoadError::Io(error)) => return Err(BackupError::ReadBack(error)),
+        Err(error) => BackupError::Corrupt { name: name.to_owned(), error },
     };
     if let Err(error) = destination.remove(name) {
         log::warning(&format!("Failed to delete a corrupt backup: {error}"));
     }
-    Err(format!("reading '{name}' back: {why}"))
+    Err(mismatch)
 }
 
 fn remove_old(destination: &Destination<'_>, keep: Keep) -> Result<(), ochre_backup::Error> {

@@ -28,9 +28,10 @@ use ochre_types::capture::Part;
 use super::Form;
 use super::copies::{Captured, Copies, Run, SharedValue};
 
-/// Scan steps between collections of writers' captures.
+/// Number of scan steps after which the snapshot thread collects the entries that writers have
+/// copied.
 const LOOK_EVERY: u32 = 16;
-/// Queued bytes from which the snapshot thread no longer rests.
+/// Number of queued bytes from which the snapshot thread is no longer throttled.
 const PRESSING: usize = 16 << 20;
 /// Maximum bytes of a key name shown in an error message.
 const KEY_SHOWN: usize = 128;
@@ -107,9 +108,10 @@ impl Records {
         self.parts.lock()
     }
 
-    /// Encodes the scan's new captures, plus writers' captures periodically or if `is_last`, and passes
-    /// them to `write` in small pieces. While a key is open, passes only its record. Records are
-    /// grouped by database, `current` first. Snapshot thread only.
+    /// Encodes the entries copied for the snapshot, and passes them to `write` in small pieces.
+    /// Includes the copies made by writers only periodically, or if `is_last`. While a key is
+    /// partly written, passes only its record. Records are grouped by database, `current` first.
+    /// Snapshot thread only.
     pub(super) fn drain(
         &self,
         is_last: bool,
@@ -123,7 +125,10 @@ impl Records {
         };
         let mut parts = self.parts();
         let current = parts.encoded.last().map(|last| last.db).or(current);
-        std::mem::take(&mut parts.encoded).into_iter().for_each(&mut write);
+        for encoded in std::mem::take(&mut parts.encoded) {
+            write(encoded);
+        }
+        // No other record may be written into the middle of an open one.
         if parts.open.is_some() {
             return;
         }
@@ -139,7 +144,8 @@ impl Records {
         });
     }
 
-    /// Whether writers have captured so much that writing it out is urgent.
+    /// Whether writers have copied so many entries for the snapshot that writing them out is
+    /// urgent.
     pub(super) fn is_pressed(&self) -> bool {
         self.copies.bytes() > PRESSING
     }
@@ -171,13 +177,16 @@ impl Records {
         &self,
         encoder: &mut KeysEncoder,
         out: &mut Vec<u8>,
-        (key, value): (&[u8], ValueRef<'_>),
+        key: &[u8],
+        value: ValueRef<'_>,
         meta: &KeyMeta,
     ) {
-        match self.form.strict.zip(value.foreign_to(&self.form.dialect)) {
-            Some((format, what)) => self.refuse(key, format, what),
-            None => encoder.encode(out, key, value, meta),
+        if let Some(format) = self.form.strict
+            && let Some(what) = value.foreign_to(&self.form.dialect)
+        {
+            return self.refuse(key, format, what);
         }
+        encoder.encode(out, key, value, meta);
     }
 
     /// Whether the snapshot was aborted.
@@ -201,11 +210,11 @@ impl Records {
         run.for_each(|copy| {
             let meta = self.meta(copy.expiry, copy.access);
             let value = value_ref(&Stored::Inline(copy.kind, copy.value));
-            self.encode_one(encoder, &mut bytes, (copy.key, value), &meta);
+            self.encode_one(encoder, &mut bytes, copy.key, value, &meta);
             keys += 1;
         });
         for SharedValue { key, meta, value } in &run.shared {
-            self.encode_one(encoder, &mut bytes, (key, ValueRef::from(value)), meta);
+            self.encode_one(encoder, &mut bytes, key, ValueRef::from(value), meta);
         }
         Encoded { db: run.db, bytes, keys: keys as u64 }
     }
@@ -219,7 +228,8 @@ impl Capture for Records {
                 Some((kind, value)) => Captured::Packed(entry, kind, value),
                 None => {
                     let meta = self.meta(entry.expiry, entry.access);
-                    let (key, value) = (entry.key.into(), value.duplicate());
+                    let key = entry.key.into();
+                    let value = value.duplicate();
                     Captured::Shared(SharedValue { key, meta, value })
                 }
             },

@@ -27,18 +27,18 @@ use ochre_rdb::KeyMeta;
 use ochre_types::arena::{Blocks, Page};
 use ochre_types::value::Value;
 
-/// Maximum bytes per run, which bounds the cost of a reallocation.
+/// Maximum bytes per buffer of copied entries, which bounds the cost of a reallocation.
 const RUN_BYTES: usize = 128 << 10;
-/// Maximum shared values per run.
+/// Maximum shared values per buffer of copied entries.
 const RUN_SHARED: usize = 1024;
-/// Empty runs kept per lane, to avoid growing buffers under a shard lock.
+/// Empty buffers kept per writer queue, to avoid growing buffers under a shard lock.
 const SPARE: usize = 2;
-/// Number of writer lanes. Additional threads share them.
+/// Number of queues for the entries that writers copy. Additional threads share them.
 const LANES: usize = 16;
-/// Granularity of the global byte count, per lane.
+/// Granularity with which each writer queue updates the global byte count.
 const COUNTED: usize = 64 << 10;
 
-/// Consecutive captures from one database.
+/// A buffer of consecutive entries of one database, copied for a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Run {
     pub(super) db: DbIndex,
@@ -132,7 +132,7 @@ pub(super) enum Captured<'a> {
 pub(super) struct Copies {
     lanes: [Lane; LANES],
     walked: Lane,
-    /// Bytes queued in the lanes, undercounted by less than [`COUNTED`] per lane.
+    /// Bytes in the writers' queues, undercounted by less than [`COUNTED`] per queue.
     bytes: AtomicUsize,
 }
 
@@ -173,8 +173,9 @@ impl Queue {
             Captured::Shared(shared) => {
                 let bytes = shared.value.heap_bytes();
                 run.shared_bytes += bytes;
-                run.retained
-                    .add(occupied(shared.key.len()) + if by == By::Change { bytes } else { 0 });
+                // A value that the scan shares is still in the keyspace, and is counted there.
+                let replaced_bytes = if by == By::Change { bytes } else { 0 };
+                run.retained.add(occupied(shared.key.len()) + replaced_bytes);
                 run.shared.push(shared);
             }
         }
@@ -183,7 +184,7 @@ impl Queue {
     }
 }
 
-/// The calling thread's lane index.
+/// The index of the calling thread's queue.
 fn lane() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
@@ -208,13 +209,14 @@ impl Copies {
         }
     }
 
-    /// Bytes queued in the lanes, undercounted by less than [`COUNTED`] per lane.
+    /// Bytes in the writers' queues, undercounted by less than [`COUNTED`] per queue.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Drains the scan's captures, and the writers' if `with_lanes`. The runs are sorted by database,
-    /// `first` before the others. Each is freed after `each`. Snapshot thread only.
+    /// Drains the entries copied by the scan, and with `with_lanes` those copied by writers. Passes
+    /// each buffer to `each`, then frees it. The buffers are sorted by database, starting with
+    /// `first`. Snapshot thread only.
     pub(super) fn take(
         &self,
         with_lanes: bool,
@@ -271,14 +273,16 @@ mod tests {
     }
 
     #[test]
-    fn every_copy_arrives_once_while_writers_go_on() {
+    fn every_copy_arrives_once_despite_concurrent_writers() {
         let copies = Copies::default();
         let mut seen = Vec::new();
         std::thread::scope(|scope| {
             for thread in 1..=THREADS {
                 let copies = &copies;
                 scope.spawn(move || {
-                    (thread * EACH..(thread + 1) * EACH).for_each(|n| push(copies, n, By::Change));
+                    for n in thread * EACH..(thread + 1) * EACH {
+                        push(copies, n, By::Change);
+                    }
                 });
             }
             for n in 0..EACH {
@@ -295,9 +299,11 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_counted_but_for_a_little() {
+    fn queued_bytes_are_counted_with_a_bounded_error() {
         let copies = Copies::default();
-        (0..EACH).for_each(|n| push(&copies, n, By::Change));
+        for n in 0..EACH {
+            push(&copies, n, By::Change);
+        }
         // Kind and clock, two lengths, key and value; every third has an expiry.
         let all = EACH as usize * (4 + 2 + 8 + 40) + EACH.div_ceil(3) as usize * 8;
         assert!((all - COUNTED..=all).contains(&copies.bytes()));

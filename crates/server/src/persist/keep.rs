@@ -14,8 +14,8 @@ use ochre_engine::state::snapshots::Work;
 use super::save;
 use crate::process::{log, unfinished_snapshot};
 
-/// Moves the bytes of a file from `offset` on into a file of their own, and returns its path. The
-/// caller names it, and syncs the shortened file.
+/// Moves the bytes of a file from `offset` on into a new file, and returns its path. The caller
+/// logs that path, and syncs the shortened file.
 pub(crate) fn cut_tail(path: &Path, offset: u64) -> io::Result<PathBuf> {
     let original = File::open_log(path)?;
     let copy = disk::unused_name(&path.with_added_extension(format!("cut-at-{offset}")))?;

@@ -47,7 +47,7 @@ enum Reader {
 struct Form {
     /// The server version whose format is written.
     server: Compat,
-    /// The version that the file bears.
+    /// The server version that the aux field of the file states.
     version: &'static str,
     /// The data has come from no other server, and no setting names one.
     is_native: bool,

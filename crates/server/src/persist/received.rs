@@ -125,7 +125,7 @@ mod tests {
     use crate::testing::scratch_folder;
 
     #[test]
-    fn some_of_the_disk_stays_free() {
+    fn a_file_that_would_fill_the_disk_is_refused() {
         /// Simulates a file system whose free space shrinks with each write. Its 2% reserve is 20
         /// MB.
         fn room(file: &Path) -> io::Result<Space> {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_files_without_a_writer_are_removed_at_the_start() {
+    fn only_files_without_a_writer_are_removed_at_startup() {
         let folder = scratch_folder("left");
         let left = folder.join("temp-received-1.rdb");
         std::fs::write(&left, "x").unwrap();

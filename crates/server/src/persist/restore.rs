@@ -29,6 +29,24 @@ use crate::process::{log, reason};
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
 
+/// The reason that no backup was restored.
+#[derive(Debug, thiserror::Error)]
+enum RestoreError {
+    #[error(transparent)]
+    Destination(#[from] ochre_backup::Error),
+    /// The one object that the URL names is unreadable or corrupt.
+    #[error(transparent)]
+    Object(#[from] LoadError),
+    #[error(transparent)]
+    Download(std::io::Error),
+    #[error("there is no backup")]
+    NoBackup,
+    #[error("all {0} backups are corrupt")]
+    AllCorrupt(usize),
+    #[error("{}", reason(.0))]
+    Install(std::io::Error),
+}
+
 /// Downloads a backup if `restore-url` is set and no data file exists.
 pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()> {
     let runtime = engine.runtime().0;
@@ -59,42 +77,42 @@ fn data_file(settings: &Settings) -> Option<PathBuf> {
         .find(|path| disk::may_exist(path))
 }
 
-fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<(), String> {
+fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<(), RestoreError> {
     let stop = || engine.stopping.load(Ordering::Relaxed);
-    let destination = Destination::open(url, &stop).map_err(|error| error.to_string())?;
+    let destination = Destination::open(url, &stop)?;
     let file = fetch(&destination, &settings.dir)?;
-    place(settings, file).map_err(|error| reason(&error))
+    install(settings, file).map_err(RestoreError::Install)
 }
 
 /// Downloads the backup into a temporary file in `folder`.
-fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, String> {
-    if let Some(object) = destination.read_itself().map_err(|error| error.to_string())? {
-        let (file, good) = copy(object, folder).map_err(|error| error.to_string())?;
-        say(&good, "the object");
+fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, RestoreError> {
+    if let Some(object) = destination.read_itself()? {
+        let (file, good) = copy(object, folder)?;
+        log_restored(&good, "the object");
         return Ok(file);
     }
-    let found = destination.list().map_err(|error| error.to_string())?;
+    let found = destination.list()?;
     for backup in &found {
-        let object = destination.read(&backup.name).map_err(|error| error.to_string())?;
+        let object = destination.read(&backup.name)?;
         match copy(object, folder) {
             Ok((file, good)) => {
-                say(&good, &backup.name);
+                log_restored(&good, &backup.name);
                 return Ok(file);
             }
             // Falling back to an older backup after an I/O error would lose data.
-            Err(LoadError::Io(error)) => return Err(error.to_string()),
+            Err(LoadError::Io(error)) => return Err(RestoreError::Download(error)),
             Err(error) => {
                 log::warning(&format!("Skipping corrupt backup {}: {error}", backup.name));
             }
         }
     }
     Err(match found.len() {
-        0 => "there is no backup".to_owned(),
-        count => format!("all {count} backups are corrupt"),
+        0 => RestoreError::NoBackup,
+        count => RestoreError::AllCorrupt(count),
     })
 }
 
-fn say(good: &Inspected, what: &str) {
+fn log_restored(good: &Inspected, what: &str) {
     log::notice(&format!("Restored {what}: {} bytes, {} keys", good.bytes, good.keys));
 }
 
@@ -108,7 +126,7 @@ fn copy(object: Object<'_>, folder: &Path) -> Result<(Replacement, Inspected), L
 }
 
 /// Moves the file to the path that startup loads.
-fn place(settings: &Settings, file: Replacement) -> std::io::Result<()> {
+fn install(settings: &Settings, file: Replacement) -> std::io::Result<()> {
     if settings.append_only {
         Directory::for_new_base(settings)?.replace_all(file)
     } else {

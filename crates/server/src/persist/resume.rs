@@ -22,7 +22,7 @@ use ochre_replication::lineage::{Lineage, Point, is_id};
 use super::load::{Expired, Origin};
 use crate::process::log;
 
-/// After the snapshot in `path` was loaded.
+/// Adopts the replication position of the loaded snapshot in `path`.
 pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> io::Result<()> {
     let position = position_of_snapshot(engine, path)?;
     let _all = engine.shards.lock_all();
@@ -36,17 +36,18 @@ pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> 
     } else if engine.log.is_on() {
         match expired.deletions(&engine.log) {
             Some(deletions) => _ = engine.log.append(&deletions),
-            // They do not fit the backlog.
+            // The deletions do not fit the backlog. The gap forces a full synchronization.
             None => history::skip(engine, 1),
         }
     }
     Ok(())
 }
 
-/// A snapshot without a position is the root of a history. Its ID follows from the file's start,
-/// with the date of the save, so that the next start on the same file finds the same root.
+/// The replication position of a snapshot. A snapshot that records none begins a new history. Its
+/// ID is derived from the file's size and first bytes, which include the save date, so each startup
+/// on that file gets the same ID.
 fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
-    /// The bytes that tell one snapshot from another.
+    /// Number of leading bytes that identify a snapshot file.
     const SAMPLE: u64 = 4096;
     let keys = engine.saves.state().loaded_keys;
     let stated = Origin::read(File::open(path)?).position();
@@ -59,7 +60,8 @@ fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
     Ok(Position { lineage, db: 0 })
 }
 
-/// After the AOF in `folder` was loaded to its end. `verdicts` has one entry for each file.
+/// Adopts the replication position at the end of the loaded AOF in `folder`. `verdicts` has one
+/// entry for each file.
 pub(super) fn after_aof(
     engine: &Engine,
     folder: &Path,
@@ -67,10 +69,13 @@ pub(super) fn after_aof(
     verdicts: &[Verdict],
 ) -> io::Result<()> {
     let last = manifest.files().zip(verdicts).filter(|(_, verdict)| verdict.sealed > 0).last();
+    // The bytes after the last seal of the whole AOF. They may span several files.
     let mut unsealed = 0;
     for verdict in verdicts {
-        let earlier = if verdict.sealed > 0 { 0 } else { unsealed };
-        unsealed = earlier + verdict.good.saturating_sub(verdict.sealed);
+        if verdict.sealed > 0 {
+            unsealed = 0;
+        }
+        unsealed += verdict.good.saturating_sub(verdict.sealed);
     }
     let base =
         manifest.base.as_ref().map(|base| File::open(&folder.join(&base.name))).transpose()?;
@@ -81,7 +86,7 @@ pub(super) fn after_aof(
         && (unsealed == 0 || !engine.primary_link.is_on());
     let mut found = None;
     let mut backlog = Vec::new();
-    if let Some((entry, verdict)) = last.filter(|_| is_sound) {
+    if is_sound && let Some((entry, verdict)) = last {
         let mut file = File::open(&folder.join(&entry.name))?;
         found = position_of_aof(&mut file, verdict);
         backlog = verdict.backlog(&mut file, engine.log.limit() as u64)?;
@@ -108,6 +113,7 @@ pub(super) fn after_aof(
 }
 
 fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
+    // Without a seal, only the snapshot at the start of the file can state a position.
     if verdict.sealed == verdict.start {
         return Origin::read(file).position();
     }
@@ -122,7 +128,7 @@ fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
     Origin { id, offset: Some(noted.offset), lineage, db, ..Origin::default() }.position()
 }
 
-/// After a load whose data has no known position.
+/// Begins a replication history without ancestors, for loaded data of no known position.
 pub(super) fn after_recovery(engine: &Engine) {
     let _all = engine.shards.lock_all();
     history::forget(engine);

@@ -45,33 +45,18 @@ const WAIT_STEP: Duration = Duration::from_millis(10);
 const BUFFER: usize = 256 << 10;
 
 /// Saves a snapshot to the configured file.
-pub(crate) fn save(engine: &'static Engine, claim: Claim) -> Result<(), String> {
+pub(crate) fn save(engine: &'static Engine, claim: Claim) -> io::Result<()> {
     let mut cut = Cut::take(Reader::File, engine, engine.host.now(), || ());
     cut.rests = claim.work() == Work::BackgroundSave;
     save_cut(engine, claim, cut)
 }
 
 /// Writes an already started snapshot to the configured file.
-fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> Result<(), String> {
+fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
     let background = claim.work() == Work::BackgroundSave;
     let settings = &engine.runtime().0.settings;
-    let path = &settings.dbfilename;
-    let temporary = unfinished_snapshot(&settings.dir);
-    let is_newer_than_aof = cut.is_newer_than_aof;
     let dirty = cut.dirty;
-    let result = cut.write(engine, settings, &temporary, false).and_then(|file| {
-        file.finish()?.commit(path)?;
-        // A start prefers the AOF. So that must have all that the snapshot has, or give way to it.
-        if is_newer_than_aof {
-            return aof::directory::outdate(settings);
-        }
-        engine.host.sync_log(engine).map_err(|error| {
-            let why = reason(&error);
-            io::Error::other(format!(
-                "the snapshot is saved, but a start would load the AOF: {why}"
-            ))
-        })
-    });
+    let result = replace_file(engine, settings, cut);
     let ended_s = engine.host.now().steady_ms / 1000;
     match result {
         Ok(()) => {
@@ -93,9 +78,24 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> Result<(), Strin
                 }
             }
             claim.end_save(ended_s, None);
-            Err(reason)
+            Err(error)
         }
     }
+}
+
+/// Writes a snapshot under a temporary name, and renames it to the configured file.
+fn replace_file(engine: &'static Engine, settings: &Settings, cut: Cut) -> io::Result<()> {
+    let is_newer_than_aof = cut.is_newer_than_aof;
+    let file = cut.write(engine, settings, &unfinished_snapshot(&settings.dir), false)?;
+    file.finish()?.commit(&settings.dbfilename)?;
+    // A start prefers the AOF. So that must have all that the snapshot has, or give way to it.
+    if is_newer_than_aof {
+        return aof::directory::outdate(settings);
+    }
+    engine.host.sync_log(engine).map_err(|error| {
+        let why = reason(&error);
+        io::Error::other(format!("the snapshot is saved, but a start would load the AOF: {why}"))
+    })
 }
 
 /// Takes a snapshot for the base of an append-only file, under the temporary name `path`. `at_cut`
@@ -111,11 +111,16 @@ pub(super) fn write_base(
     let mut definitions = Vec::new();
     let cut = Cut::take(Reader::AofBase, engine, now, || {
         switched = at_cut();
-        for service in engine.services.all().iter().filter(|_| !settings.aof_has_snapshot) {
-            service.as_commands(&mut |words| push_command(&mut definitions, words));
+        if !settings.aof_has_snapshot {
+            for service in engine.services.all() {
+                service.as_commands(&mut |words| push_command(&mut definitions, words));
+            }
         }
     });
-    switched.inspect_err(|_| cut.abandon(engine))?;
+    if let Err(error) = switched {
+        cut.abandon(engine);
+        return Err(error);
+    }
     if settings.aof_has_snapshot {
         return cut.write(engine, settings, path, true)?.finish();
     }
@@ -137,7 +142,7 @@ pub(crate) fn write_aside(
     cut.write(engine, settings, path, false)?.finish()
 }
 
-/// The number of keys and of TTLs in each database at the cut.
+/// The number of keys and of TTLs in each database when the snapshot began.
 type Sizes = BTreeMap<DbIndex, (u64, u64)>;
 
 /// Databases whose keys were written so far. A database has more than one section when clients write to it while
@@ -165,16 +170,16 @@ pub(super) struct Cut {
     records: Arc<Records>,
     walker: Walker,
     clock: Clock,
-    /// Duration of the cut in nanoseconds, including the wait for locks.
+    /// Nanoseconds taken to begin the snapshot, including the wait for locks.
     cut_ns: u64,
     sizes: Sizes,
-    /// The source code of the function libraries at the cut.
+    /// The source code of the function libraries when the snapshot began.
     libraries: Vec<Vec<u8>>,
-    /// The aux fields of the families' services.
+    /// The aux fields of the modules' services, such as index definitions.
     definitions: Vec<(&'static str, Vec<u8>)>,
-    /// The dirty counter at the cut.
+    /// The dirty counter when the snapshot began.
     dirty: u64,
-    /// The AOF was disabled before the cut, so this snapshot is newer.
+    /// The AOF was disabled before this snapshot began, so the snapshot is newer.
     is_newer_than_aof: bool,
     now: Now,
     form: Form,
@@ -186,7 +191,7 @@ pub(super) struct Cut {
 /// The replication position of the snapshot cut.
 struct Origin {
     lineage: Lineage,
-    /// The database selected in the replication stream at the cut.
+    /// The database selected in the replication stream when the snapshot began.
     db: DbIndex,
     /// The slots that move key by key, encoded for the aux field.
     open_slots: String,
@@ -204,7 +209,7 @@ impl Origin {
         Self { lineage, db, open_slots }
     }
 
-    /// The aux fields that state it.
+    /// The aux fields that record the replication position in an RDB.
     fn fields(&self) -> Vec<(&'static [u8], String)> {
         let mut fields = Vec::new();
         if let Point::Logged(offset) = self.lineage.current.end {
@@ -243,7 +248,8 @@ impl Cut {
         engine.saves.change(|state| state.progress = (0, keys));
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
-        let (mut libraries, predecessor) = (Vec::new(), engine.saves.predecessor());
+        let mut libraries = Vec::new();
+        let predecessor = engine.saves.predecessor();
         let mut definitions = Vec::new();
         let (walker, (records, form, origin, dirty)) = snapshot::cut(&engine.shards, |locked| {
             let mut dbs = locked.each().flat_map(Shard::dbs);
@@ -276,6 +282,7 @@ impl Cut {
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.counters().dirty))
         });
+        // The operator is told if the content has forced a newer format than the settings ask for.
         let plainest = Form::of(settings, predecessor, reader, Content::default());
         if form.dialect != plainest.dialect {
             let what =
@@ -286,7 +293,8 @@ impl Cut {
         // The cut may have waited for a slow command. The file must not be dated before that write.
         let now = engine.host.now();
         let cut_ns = timer.ticks_ns() - began_ns;
-        let (clock, is_newer_than_aof) = (timer, engine.saves.state().aof_left);
+        let clock = timer;
+        let is_newer_than_aof = engine.saves.state().aof_left;
         Self {
             is_newer_than_aof,
             records,
@@ -339,6 +347,23 @@ impl Cut {
         Ok(writer.finish()?.0)
     }
 
+    /// Writes all that precedes the keys: aux fields, function libraries and index definitions.
+    fn write_head(
+        &self,
+        is_aof_base: bool,
+        writer: &mut RdbWriter<IoSink<impl Write>>,
+    ) -> io::Result<()> {
+        header(self.form, self.now, is_aof_base, self.origin.as_ref(), writer)?;
+        for source in &self.libraries {
+            writer.function(source)?;
+        }
+        for (name, value) in &self.definitions {
+            writer.aux(name.as_bytes(), value)?;
+        }
+        Ok(())
+    }
+
+    /// Scans the keyspace, and writes the captured keys between the steps of the scan.
     fn walk<T: Target>(
         &self,
         engine: &'static Engine,
@@ -347,13 +372,10 @@ impl Cut {
         writer: &mut RdbWriter<IoSink<T>>,
     ) -> io::Result<()> {
         let records = &self.records;
-        let origin = self.origin.as_ref();
-        let mut result = header(self.form, self.now, (is_aof_base, origin), writer)
-            .and_then(|()| self.libraries.iter().try_for_each(|source| writer.function(source)));
-        for (name, value) in &self.definitions {
-            result = result.and_then(|()| writer.aux(name.as_bytes(), value));
-        }
-        let (mut sections, mut synced) = (Sections::default(), 0);
+        // An error is kept for later, because the scan must run to its end in any case.
+        let mut result = self.write_head(is_aof_base, writer);
+        let mut sections = Sections::default();
+        let mut synced = 0;
         let mut share = Share::new(&self.clock);
         let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), || {
             if engine.saves.is_cancelled() {
@@ -363,8 +385,10 @@ impl Cut {
                 return records.discard();
             }
             let is_pressed = records.is_pressed();
-            result = drain(records, false, &self.sizes, &mut sections, writer)
-                .map(|keys| after_keys(engine, keys));
+            match drain(records, false, &self.sizes, &mut sections, writer) {
+                Ok(keys) => after_keys(engine, keys),
+                Err(error) => result = Err(error),
+            }
             if self.rests {
                 share.rest(is_pressed);
             }
@@ -431,8 +455,10 @@ pub(super) fn without_keys(
     let form = Form::of(settings, engine.saves.predecessor(), reader, content);
     let mut writer = RdbWriter::new(sink, form.dialect, settings.rdb_checksum);
     let origin = (reader == Reader::AofBase).then(|| Origin::at_cut(engine));
-    header(form, now, (reader == Reader::AofBase, origin.as_ref()), &mut writer)?;
-    sources.iter().try_for_each(|source| writer.function(source))?;
+    header(form, now, reader == Reader::AofBase, origin.as_ref(), &mut writer)?;
+    for source in &sources {
+        writer.function(source)?;
+    }
     writer.finish()?.0.flush()?;
     Ok(temporary)
 }
@@ -454,10 +480,12 @@ fn sizes(engine: &Engine) -> Sizes {
 fn header(
     form: Form,
     now: Now,
-    (is_aof_base, origin): (bool, Option<&Origin>),
+    is_aof_base: bool,
+    origin: Option<&Origin>,
     writer: &mut RdbWriter<IoSink<impl Write>>,
 ) -> io::Result<()> {
-    let (ctime, used) = ((now.unix_ms / 1000).to_string(), ochre_base::memory::used().to_string());
+    let ctime = (now.unix_ms / 1000).to_string();
+    let used = ochre_base::memory::used().to_string();
     let mut facts: Vec<(&[u8], &[u8])> = vec![
         (form.server.version_fact().as_bytes(), form.version.as_bytes()),
         (b"redis-bits", b"64"),
@@ -473,6 +501,7 @@ fn header(
     writer.header(&facts)
 }
 
+/// Writes the records that were captured so far. Returns the number of their keys.
 fn drain(
     records: &Records,
     is_last: bool,
@@ -480,7 +509,8 @@ fn drain(
     sections: &mut Sections,
     writer: &mut RdbWriter<IoSink<impl Write>>,
 ) -> io::Result<u64> {
-    let (current, mut keys) = (sections.current, Ok(0));
+    let current = sections.current;
+    let mut keys = Ok(0);
     let mut write = |run: &Encoded| {
         if sections.current != Some(run.db) {
             sections.current = Some(run.db);
@@ -494,8 +524,10 @@ fn drain(
         writer.records(&run.bytes)
     };
     records.drain(is_last, current, |run| {
-        if let Ok(before) = keys {
-            keys = write(run).map(|()| before + run.keys).inspect_err(|_| records.give_up());
+        let Ok(before) = keys else { return };
+        keys = write(run).map(|()| before + run.keys);
+        if keys.is_err() {
+            records.give_up();
         }
     });
     keys
@@ -513,6 +545,7 @@ fn after_keys(engine: &Engine, keys: u64) {
         let mut left = match delay {
             0 => return,
             1.. => Duration::from_micros(delay.unsigned_abs()),
+            // A negative delay is a fraction: -100 sleeps for a microsecond every 100 keys.
             _ if key % delay.unsigned_abs() == 0 => Duration::from_micros(1),
             _ => Duration::ZERO,
         };
@@ -528,7 +561,8 @@ fn after_keys(engine: &Engine, keys: u64) {
     }
 }
 
-/// Takes a snapshot on a thread of its own. Its cut is taken at once, unless the calling thread holds locks.
+/// Takes a snapshot on a thread of its own. Its point in time is fixed at once, unless the calling
+/// thread holds locks.
 pub(crate) fn in_background(
     engine: &'static Engine,
     claim: Claim,
@@ -553,7 +587,7 @@ pub(crate) fn in_background(
     Ok(())
 }
 
-/// Saves at shutdown if required. Returns false on failure. Cancels a running snapshot, whose cut
+/// Saves at shutdown if required. Returns false on failure. Cancels a running snapshot, whose data
 /// may be old.
 pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
     if engine.loading.is_on() || engine.loading.is_incomplete() {
@@ -586,8 +620,11 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
         return None;
     }
     let dirty = i64::try_from(engine.unsaved_changes()).unwrap_or(i64::MAX);
-    let due = points.iter().find(|p| dirty >= p.changes && now_s - state.last_s > p.seconds);
-    let point = due.filter(|_| dirty > 0)?;
+    if dirty == 0 {
+        return None;
+    }
+    let age_s = now_s - state.last_s;
+    let point = points.iter().find(|point| dirty >= point.changes && age_s > point.seconds)?;
     let claim = saves.try_claim(Work::BackgroundSave, now_s)?;
     log::notice(&format!("{} changes in {} seconds. Saving...", point.changes, point.seconds));
     Some(claim)

@@ -84,6 +84,7 @@ impl<'c> Share<'c> {
                 self.percent = next(self.percent, &last, &now);
             }
         }
+        debug_assert!((LEAST..=100).contains(&self.percent));
         if self.percent < 100 && !is_pressed {
             // Use CPU time, not wall time: waiting for the disk or a CPU costs other threads
             // nothing.
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_what_is_to_spare() {
+    fn the_cpu_share_grows_with_idle_time_and_shrinks_under_load() {
         assert_eq!(after(100, 100, 100), 100);
         assert_eq!(after(100, 0, 100), 50);
         assert_eq!(after(LEAST, 10, 150), LEAST);
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_tells() {
+    fn idle_time_is_read_from_proc_stat() {
         let clock = Clock::new();
         let first = look(&clock).expect("there is a /proc/stat");
         let second = look(&clock).expect("there is a /proc/stat");

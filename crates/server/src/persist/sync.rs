@@ -101,6 +101,7 @@ impl Rules {
         let mut next = Due::Nothing;
         for (at, first) in waiting.iter().enumerate() {
             let wants = |one: &&Waiting| one.request.wants == first.request.wants;
+            // Each group is decided once, at its oldest member.
             if waiting[..at].iter().any(|one| wants(&one)) {
                 continue;
             }
@@ -118,23 +119,26 @@ impl Rules {
     /// Decides for replicas with identical requirements. `enough` means that the total replica
     /// count ends the delay.
     fn due_alike(&self, waiting: &[&Waiting], enough: bool, now_ms: i64) -> Due {
-        let streams = |one: &&&Waiting| {
-            let has_keys = one.request.wants.content == SnapshotContent::All;
-            self.is_diskless && one.request.takes_stream && has_keys
-        };
-        let client = |one: &&Waiting| one.request.client;
-        let by_file: Vec<u64> = waiting.iter().filter(|one| !streams(one)).map(client).collect();
+        let mut by_file = Vec::new();
+        for Waiting { request, .. } in waiting {
+            let has_keys = request.wants.content == SnapshotContent::All;
+            let can_stream = self.is_diskless && request.takes_stream && has_keys;
+            if !can_stream {
+                by_file.push(request.client);
+            }
+        }
+        // Only a diskless sync is delayed.
         if !by_file.is_empty() {
             return Due::File(by_file);
         }
-        let Some(first_ms) = waiting.iter().map(|one| one.since_ms).min() else {
+        let Some(first_ms) = waiting.iter().map(|replica| replica.since_ms).min() else {
             return Due::Nothing;
         };
         let left_ms = first_ms.saturating_add(self.delay_ms).saturating_sub(now_ms);
         if left_ms > 0 && !enough {
             return Due::Later(left_ms);
         }
-        Due::Stream(waiting.iter().map(client).collect())
+        Due::Stream(waiting.iter().map(|replica| replica.request.client).collect())
     }
 }
 
@@ -177,7 +181,7 @@ impl Syncs {
     /// Serves waiting replicas until the queue is empty.
     fn attend(&self, engine: &'static Engine, clock: &'static Clock) {
         loop {
-            self.forget_the_gone(engine);
+            self.remove_disconnected(engine);
             let now = clock.now();
             let mut queue = self.lock();
             let rules = Rules::of(engine);
@@ -203,8 +207,9 @@ impl Syncs {
     }
 
     /// Removes disconnected replicas from the queue, or all of them at shutdown.
-    fn forget_the_gone(&self, engine: &Engine) {
+    fn remove_disconnected(&self, engine: &Engine) {
         let over = engine.stopping.load(Ordering::Relaxed);
+        // The IDs are copied, because no other lock may be taken under that of the queue.
         let waiting: Vec<u64> = self.lock().waiting.iter().map(|w| w.request.client).collect();
         let gone = |client: &u64| over || engine.clients.by_id(*client).is_none();
         let gone: Vec<u64> = waiting.into_iter().filter(gone).collect();
@@ -270,7 +275,8 @@ impl Start {
             history: self.history.clone(),
             announces: request.announces,
         };
-        let (client, snapshot) = (request.client, Some(snapshot));
+        let client = request.client;
+        let snapshot = Some(snapshot);
         engine.send_to(request.event_loop, Message::Snapshot { client, snapshot });
     }
 }
@@ -278,7 +284,8 @@ impl Start {
 /// Notifies the replicas' event loops that the snapshot failed.
 fn refuse(engine: &Engine, requests: &[SyncRequest]) {
     for request in requests {
-        let (client, snapshot) = (request.client, None);
+        let client = request.client;
+        let snapshot = None;
         engine.send_to(request.event_loop, Message::Snapshot { client, snapshot });
     }
 }
@@ -421,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_is_waited_for_unless_there_are_enough() {
+    fn a_diskless_sync_is_delayed_unless_enough_replicas_wait() {
         let two = [waiting(1, 1000, true), waiting(2, 3000, true)];
         assert_eq!(due((true, 5000, 0), &[], 9), "Nothing");
         assert_eq!(due((true, 5000, 0), &two, 3000), "Later(3000)");
@@ -432,14 +439,14 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_take_a_stream_gets_a_file_at_once() {
+    fn a_replica_without_diskless_support_gets_a_file_at_once() {
         let mixed = [waiting(1, 1000, true), waiting(2, 1000, false), waiting(3, 1000, false)];
         assert_eq!(due((true, 5000, 0), &mixed, 1000), "File([2, 3])");
         assert_eq!(due((false, 5000, 0), &mixed, 1000), "File([1, 2, 3])");
     }
 
     #[test]
-    fn replicas_that_want_the_same_share_a_snapshot() {
+    fn replicas_with_equal_requirements_share_a_snapshot() {
         let mut all = [waiting(1, 1000, true), waiting(2, 2000, true), waiting(3, 1000, true)];
         all[1].request.wants.reader = ochre_engine::state::transfer::ReplicaVersion::Valkey91;
         assert_eq!(due((true, 5000, 0), &all, 1000), "Later(5000)");

@@ -145,7 +145,7 @@ impl Slabs {
         Some(Self { query, lookup })
     }
 
-    /// Asks one of the two controls about an allocation. `T` consists of integers.
+    /// Queries a jemalloc control about an allocation. `T` must consist of integers.
     fn ask<T: Default>(&self, control: &[usize], allocation: &Allocation<'_>) -> Option<T> {
         let mut address = allocation.as_ptr();
         let mut answer = T::default();
@@ -262,14 +262,19 @@ mod tests {
     /// One value of each type, with `elements` elements of `len` bytes.
     fn values(elements: usize, len: usize) -> Vec<Value> {
         let limits = Limits::default();
-        let (mut list, mut hash, mut set) = (List::new(), Hash::new(), Set::new());
-        let (mut zset, mut stream) = (Zset::new(), Stream::new());
-        let (mut integers, mut expiring) = (Set::new(), Hash::new());
+        let mut list = List::new();
+        let mut hash = Hash::new();
+        let mut set = Set::new();
+        let mut zset = Zset::new();
+        let mut stream = Stream::new();
+        let mut integers = Set::new();
+        let mut expiring = Hash::new();
         let mut group = Group::default();
         let owner = Some(group.add_consumer(b"consumer", 0).0);
         let mut bloom = Bloom::new(bloom::Options::default()).unwrap();
         let mut cuckoo = Cuckoo::new(cuckoo::Options::default()).unwrap();
-        let (mut cms, mut digest) = (Cms::new(5000, 4).unwrap(), TDigest::new(100).unwrap());
+        let mut cms = Cms::new(5000, 4).unwrap();
+        let mut digest = TDigest::new(100).unwrap();
         let mut top = TopK::new(20, 100, 4, 0.9).unwrap();
         for n in 0..elements {
             let text = format!("{n:0len$}!").into_bytes();
@@ -311,11 +316,12 @@ mod tests {
 
     /// A value's reported size equals its allocated size, including spare capacity.
     #[test]
-    fn values_know_what_they_hold() {
+    fn a_value_reports_about_the_bytes_that_it_has_allocated() {
         let mut wrong = Vec::new();
         for (elements, len) in [(3, 20), (25, 20), (40, 100), (200, 12), (200, 200), (5000, 150)] {
             for value in values(elements, len) {
-                let (said, with) = (value.heap_bytes() as f64, held());
+                let said = value.heap_bytes() as f64;
+                let with = held();
                 let kind = value.type_of();
                 drop(value);
                 let real = (with - held()) as f64;
@@ -329,7 +335,7 @@ mod tests {
 
     /// `used_memory` adds up `occupied` over all allocations. jemalloc also has a class of 8 bytes.
     #[test]
-    fn the_count_of_an_allocation_is_jemallocs() {
+    fn an_allocation_is_counted_with_its_size_in_jemalloc() {
         for size in (9..20_000).chain((20_000..9_000_000).step_by(9973)) {
             let before = held();
             let buffer = std::hint::black_box(Vec::<u8>::with_capacity(size));

@@ -57,7 +57,7 @@ mod tests {
     use crate::testing::scratch_folder;
 
     #[test]
-    fn the_file_holds_the_number_until_it_is_removed() {
+    fn the_pid_file_holds_the_pid_until_it_is_removed() {
         let folder = scratch_folder("pid");
         let path = folder.join("ochre.pid");
         let file = PidFile::write(&path).unwrap();

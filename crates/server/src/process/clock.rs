@@ -65,7 +65,8 @@ impl Clock {
     pub(crate) fn now(&self) -> Now {
         // If the thread is preempted between the two readings, the date counts as older than it is.
         let mono_us = self.ticks_ns() / 1000;
-        let (date, steady) = (date(), self.started + Duration::from_micros(mono_us));
+        let date = date();
+        let steady = self.started + Duration::from_micros(mono_us);
         #[cfg(test)]
         let (date, steady) = self.frozen_ns.get().map_or((date, steady), |_| {
             let steady = FROZEN_US + mono_us;
@@ -73,7 +74,8 @@ impl Clock {
             (Duration::from_micros(date), Duration::from_micros(steady))
         });
         let ahead = Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
-        let (date, steady_ms) = (date + ahead, (steady + ahead).as_millis() as i64);
+        let date = date + ahead;
+        let steady_ms = (steady + ahead).as_millis() as i64;
         Now {
             unix_ms: date.as_millis() as i64,
             unix_us: date.as_micros() as u64,

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
+use anyhow::anyhow;
 use ochre_config::parse::{self, Files};
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Surroundings, Value, table};
@@ -26,9 +27,9 @@ impl Files for Disk {
 }
 
 /// Builds the default configuration of `ochre-server`.
-pub(crate) fn defaults() -> Result<Config, String> {
+pub(crate) fn defaults() -> anyhow::Result<Config> {
     let cores = thread::processors();
-    let folder = ochre_os::process::directory().map_err(|error| reason(&error))?;
+    let folder = ochre_os::process::directory().map_err(|error| anyhow!(reason(&error)))?;
     let mut config = Config::new(&Surroundings { cores, folder });
     if container::is_unprotected() {
         config.replace(const { table::id("protected-mode") }, Value::Bool(false));
@@ -38,7 +39,7 @@ pub(crate) fn defaults() -> Result<Config, String> {
 
 /// Applies the file, stdin and options on top of the defaults, in that order. Also returns notices
 /// about ineffective values. The error is the message to print.
-pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec<Notice>), String> {
+pub(crate) fn load(mut config: Config, args: &[OsString]) -> anyhow::Result<(Config, Vec<Notice>)> {
     let (file, options) = match args.split_first() {
         Some((first, rest)) if !first.as_encoded_bytes().starts_with(b"-") => (Some(first), rest),
         _ => (None, args),
@@ -46,8 +47,9 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec
     let mut text = Vec::new();
     if let Some(path) = file {
         let failed = |error: io::Error| {
-            let (path, reason) = (path.display(), reason(&error));
-            format!("Fatal error, can't open config file '{path}': {reason}")
+            let path = path.display();
+            let reason = reason(&error);
+            anyhow!("Fatal error, can't open config file '{path}': {reason}")
         };
         let path = std::path::absolute(path).map_err(failed)?;
         text = text_file::read(&path).map_err(failed)?;
@@ -56,13 +58,13 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec
     let mut from_stdin = Vec::new();
     if args.iter().any(|arg| arg == "-") {
         io::Read::read_to_end(&mut io::stdin().lock(), &mut from_stdin)
-            .map_err(|error| format!("Reading config from stdin: {}", reason(&error)))?;
+            .map_err(|error| anyhow!("Reading config from stdin: {}", reason(&error)))?;
     }
     let options: Vec<&[u8]> =
         options.iter().filter(|arg| *arg != "-").map(|arg| arg.as_encoded_bytes()).collect();
     let text = parse::joined(&text, &from_stdin, &parse::options_text(&options));
-    let loaded =
-        parse::load(&mut config, &text, &Disk).map_err(|error| error.report(REPORTED_AS))?;
+    let loaded = parse::load(&mut config, &text, &Disk)
+        .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
     check_renames(&loaded.renames)?;
     config.set_renames(loaded.renames);
     check_users(&config, &loaded.users, ochre_engine::commands::table::standard())?;
@@ -74,18 +76,18 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec
 /// Name and version in reports about the configuration.
 pub(crate) const REPORTED_AS: &str = concat!("Ochre ", env!("CARGO_PKG_VERSION"));
 
-/// Formats a fatal configuration error without a line number.
-pub(crate) fn fatal(line: &str, message: &str) -> String {
+/// Builds a fatal configuration error without a line number.
+pub(crate) fn fatal(line: &str, message: &str) -> anyhow::Error {
     let shown = if line.is_empty() { String::new() } else { format!(">>> '{line}'\n") };
-    format!("\n*** FATAL CONFIG FILE ERROR ({REPORTED_AS}) ***\n{shown}{message}\n")
+    anyhow!("\n*** FATAL CONFIG FILE ERROR ({REPORTED_AS}) ***\n{shown}{message}\n")
 }
 
 /// Checks that each `rename-command` names an existing command and an unused new name.
-fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
+fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> anyhow::Result<()> {
     ochre_engine::commands::table::renamed(lines, false).map(drop).map_err(|(at, why)| {
         let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
         let words = lines.get(at).map(|(old, new)| format!("{} \"{}\"", text(old), text(new)));
-        fatal(&format!("rename-command {}", words.unwrap_or_default()), why)
+        fatal(&format!("rename-command {}", words.unwrap_or_default()), &why.to_string())
     })
 }
 
@@ -94,7 +96,7 @@ pub(crate) fn check_users(
     config: &Config,
     lines: &[Vec<Vec<u8>>],
     commands: &Registry,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let settings = Settings::of(config);
     if !lines.is_empty() && settings.aclfile.is_some() {
         return Err(fatal(
@@ -112,7 +114,7 @@ pub(crate) fn check_users(
 }
 
 /// Changes to the working directory and checks that the log file is writable.
-pub(crate) fn prepare(config: &mut Config) -> Result<(), String> {
+pub(crate) fn prepare(config: &mut Config) -> anyhow::Result<()> {
     let dir = const { table::id("dir") };
     let settings = Settings::of(config);
     let path = enter_folder(&settings.dir)
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_yet_is_refused_by_name() {
+    fn an_unsupported_setting_is_refused_by_name() {
         for (words, expected) in [
             (&["--rename-command", "NOSUCH", "x"][..], "No such command in rename-command"),
             (&["--rename-command", "GET", "set"], "Target command name already exists"),
@@ -149,13 +151,13 @@ mod tests {
             (&["--dir", "/no/such/folder"], ">>> 'dir \"/no/such/folder\"'"),
             (&["/no/such/file.conf"], "can't open config file '/no/such/file.conf': No such file"),
         ] {
-            let text = load(defaults().unwrap(), &args(words)).map(drop).unwrap_err();
+            let text = load(defaults().unwrap(), &args(words)).map(drop).unwrap_err().to_string();
             assert!(text.contains(expected), "{words:?}: {text}");
         }
     }
 
     #[test]
-    fn the_line_that_the_peers_write_for_the_default_user_is_accepted() {
+    fn the_default_user_line_of_redis_and_valkey_is_accepted() {
         let words = ["--user", "default", "on", "nopass", "sanitize-payload", "~*", "&*", "+@all"];
         assert!(load(defaults().unwrap(), &args(&words)).is_ok());
     }

@@ -14,6 +14,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
+use anyhow::anyhow;
 use ochre_disk as disk;
 
 use crate::process::usage::memory_max;
@@ -22,7 +23,9 @@ use crate::process::{log, reason};
 /// Under the name `ochre-entrypoint`, replaces this process. Returns an exit code if that fails.
 pub(crate) fn enter(args: &[OsString]) -> Option<ExitCode> {
     let (name, words) = args.split_first()?;
-    Path::new(name).file_name().filter(|name| *name == "ochre-entrypoint")?;
+    if Path::new(name).file_name()? != "ochre-entrypoint" {
+        return None;
+    }
     let is_for_server = |word: &[u8]| word.starts_with(b"-") || word.ends_with(b".conf");
     let (program, words) = match words.split_first() {
         Some((first, rest)) if !is_for_server(first.as_encoded_bytes()) => (first.clone(), rest),
@@ -39,22 +42,24 @@ pub(crate) fn is_unprotected() -> bool {
 }
 
 /// Creates the configuration file that the arguments name from its template, unless it exists.
-pub(crate) fn create_config(args: &[OsString]) -> Result<(), String> {
-    let file = args.first().filter(|first| !first.as_encoded_bytes().starts_with(b"-"));
-    let file = file.map(Path::new).filter(|file| !disk::may_exist(file));
-    let (Some(file), Some(template)) = (file, std::env::var_os("OCHRE_INITIAL_CONFIG")) else {
+pub(crate) fn create_config(args: &[OsString]) -> anyhow::Result<()> {
+    let Some(first) = args.first() else { return Ok(()) };
+    let file = Path::new(first);
+    if first.as_encoded_bytes().starts_with(b"-") || disk::may_exist(file) {
         return Ok(());
-    };
-    let copy = || disk::replace_private(file, &disk::read(Path::new(&template))?);
-    copy().map_err(|error| {
-        format!("Cannot create {} from {}: {}", file.display(), template.display(), reason(&error))
+    }
+    let Some(template) = std::env::var_os("OCHRE_INITIAL_CONFIG") else { return Ok(()) };
+    let copied =
+        disk::read(Path::new(&template)).and_then(|text| disk::replace_private(file, &text));
+    copied.map_err(|error| {
+        anyhow!("Cannot create {} from {}: {}", file.display(), template.display(), reason(&error))
     })
 }
 
 /// Warns if a full server would exceed the memory of its container or machine.
 pub(crate) fn check_maxmemory(maxmemory: u64) {
-    let (needed, limit) =
-        (maxmemory.saturating_add(maxmemory / 5 + (20 << 20)), memory_max() as u64);
+    let needed = maxmemory.saturating_add(maxmemory / 5 + (20 << 20));
+    let limit = memory_max() as u64;
     if maxmemory > 0 && needed > limit {
         log::warning(&format!(
             "WARNING: maxmemory is {} MB, so a full server needs {} MB, but this process may use only \

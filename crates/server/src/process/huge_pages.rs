@@ -68,7 +68,7 @@ mod tests {
     const GB: u64 = 1 << 30;
 
     #[test]
-    fn sparse_memory_does_without() {
+    fn huge_pages_are_off_while_memory_is_sparse() {
         assert!(is_wanted(true, GB, GB + GB / 8));
         assert!(!is_wanted(true, GB / 2, GB));
         // Hysteresis: no change between the two bounds.
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_process_does_without() {
+    fn huge_pages_are_off_in_a_small_process() {
         assert!(!is_wanted(false, LEAST - 1, LEAST));
         assert!(is_wanted(false, LEAST, LEAST + SLACK / 4));
         assert!(is_wanted(true, LEAST - 1, LEAST));

@@ -78,6 +78,8 @@ pub(crate) fn spawn_with<T: Send + 'static>(
     work: impl FnOnce(T) + Send + 'static,
     give_up: impl FnOnce(T),
 ) -> io::Result<()> {
+    // A failed spawn drops its closure. The input travels through a channel, so that it comes
+    // back in that case.
     let (sender, receiver) = channel();
     let spawned = spawn(name, move || {
         if let Ok(input) = receiver.recv() {
@@ -118,6 +120,14 @@ pub(crate) fn fail(why: &str) -> ! {
     resume_unwind(Box::new(why.to_owned()))
 }
 
+/// A panic or a fatal error has stopped an embedded server.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Stopped {
+    /// The message of the panic, or the line that [`fail`] has logged.
+    message: String,
+}
+
 /// An embedded server's log, threads and first failure.
 #[derive(Debug, Default)]
 pub(crate) struct Instance {
@@ -140,14 +150,14 @@ impl Instance {
 
     /// Runs `work` with this instance as the current one. A panic or fatal error stops the server
     /// and returns the reason.
-    pub(crate) fn run<R>(self: &Arc<Self>, work: impl FnOnce() -> R) -> Result<R, String> {
+    pub(crate) fn run<R>(self: &Arc<Self>, work: impl FnOnce() -> R) -> Result<R, Stopped> {
         let before = CURRENT.replace(Some(Arc::clone(self)));
         let result = catch_unwind(AssertUnwindSafe(work));
         CURRENT.set(before);
         result.map_err(|payload| {
             let why = reason_of(&*payload);
             self.fail(&why);
-            why
+            Stopped { message: why }
         })
     }
 
@@ -202,16 +212,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_stays_with_its_server() {
-        let (one, other) = (Arc::new(Instance::default()), Arc::new(Instance::default()));
+    fn a_fatal_error_is_recorded_only_by_its_own_instance() {
+        let one = Arc::new(Instance::default());
+        let other = Arc::new(Instance::default());
         let result = one.run(|| spawn("fails", || fail("the disk is gone")));
         assert!(result.is_ok_and(|spawned| spawned.is_ok()));
         one.join();
         assert_eq!(one.failure().as_deref(), Some("the disk is gone"));
         assert_eq!(other.failure(), None);
         assert!(current().is_none());
-        let failed: Result<(), String> = other.run(|| fail("here, too"));
-        assert_eq!(failed, Err("here, too".to_owned()));
+        let failed: Result<(), Stopped> = other.run(|| fail("here, too"));
+        assert_eq!(failed.unwrap_err().message, "here, too");
         assert!(current().is_none());
     }
 }

@@ -104,12 +104,22 @@ pub(crate) fn written_by(writer: Writer) {
     });
 }
 
-/// The role character that follows the PID, and the role name used by the other formats.
-fn role(writer: Option<&Writer>) -> (char, &'static str) {
+/// The server's role as a log line shows it.
+#[derive(Clone, Copy)]
+struct Role {
+    /// The character after the PID in the legacy format.
+    letter: char,
+    /// The value of `role` in logfmt and JSON.
+    name: &'static str,
+}
+
+fn role(writer: Option<&Writer>) -> Role {
     match writer {
-        Some(Writer::Sentinel) => ('X', "sentinel"),
-        Some(Writer::Server(engine)) if engine.primary_link.is_on() => ('S', "replica"),
-        _ => ('M', "primary"),
+        Some(Writer::Sentinel) => Role { letter: 'X', name: "sentinel" },
+        Some(Writer::Server(engine)) if engine.primary_link.is_on() => {
+            Role { letter: 'S', name: "replica" }
+        }
+        _ => Role { letter: 'M', name: "primary" },
     }
 }
 
@@ -217,13 +227,8 @@ fn emit(rules: &Rules, writer: Option<&Writer>, level: LogLevel, text: &str) {
     }
 }
 
-fn format(
-    rules: &Rules,
-    (letter, role): (char, &str),
-    level: LogLevel,
-    unix_ms: i64,
-    text: &str,
-) -> String {
+fn format(rules: &Rules, role: Role, level: LogLevel, unix_ms: i64, text: &str) -> String {
+    let Role { letter, name: role } = role;
     let pid = ochre_os::process::id();
     let stamp = stamp(rules, unix_ms);
     let mut out = String::new();
@@ -364,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_are_local_times() {
+    fn timestamps_are_in_local_time() {
         let india = || TimeZone::fixed(Offset::from_seconds(19_800).unwrap());
         let at = 1_795_346_031_098;
         for (stamps, zone, expected) in [
@@ -381,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn each_format_escapes_what_it_must() {
+    fn each_log_format_escapes_its_special_characters() {
         let rules = |format| rules(format, TimestampFormat::Iso8601, TimeZone::UTC);
         let text = "say \"hi\"\n";
         let role = role(None);

@@ -55,8 +55,9 @@ impl OomScore {
         }
     }
 
-    /// All event loops race here. The role is read under the lock, so a late loop writes no old score.
-    /// The version is stored last, so no loop replies while another is still writing.
+    /// Updates the OOM score after a role change. All event loops may call this at once. The role
+    /// is read under the lock, so a late loop writes no old score. The version is stored last, so
+    /// no loop replies while another is still writing.
     #[cold]
     fn change_role(&self, version: u64, is_replica: impl FnOnce() -> bool) {
         let mut state = self.state.lock();
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_added_or_taken() {
+    fn a_relative_score_is_added_and_an_absolute_one_replaces() {
         let rule = |mode| Rule { mode, primary: 10, replica: 2000 };
         assert_eq!(score(rule(OomMode::Relative), 5, false), 15);
         assert_eq!(score(rule(OomMode::Absolute), 5, false), 10);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_than_the_hard_limit_is_refused_with_what_fits() {
+    fn too_many_clients_are_refused_with_the_number_that_fits() {
         assert_eq!(allow(1, 1), Ok(()));
         let limit = getrlimit(Resource::Nofile);
         match limit.maximum {

@@ -74,7 +74,10 @@ fn sweep(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
         let is_named = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX));
-        let Some(meta) = is_named.then(|| entry.metadata().ok()).flatten() else { continue };
+        if !is_named {
+            continue;
+        }
+        let Ok(meta) = entry.metadata() else { continue };
         let age = meta.modified().ok().and_then(|at| at.elapsed().ok());
         let is_settled = age.is_some_and(|age| age >= SETTLED);
         if meta.is_dir() && meta.uid() == user && is_settled && is_abandoned(&entry.path()) {
@@ -109,7 +112,8 @@ mod tests {
         let parent = crate::testing::scratch_folder("private");
         let live = PrivateFolder::within(&parent).unwrap();
         let dead = parent.join(format!("{PREFIX}1-0"));
-        let (fresh, foreign) = (parent.join(format!("{PREFIX}1-1")), parent.join("other"));
+        let fresh = parent.join(format!("{PREFIX}1-1"));
+        let foreign = parent.join("other");
         for folder in [&dead, &fresh, &foreign] {
             std::fs::create_dir(folder).unwrap();
             File::create(folder.join("lock")).unwrap();

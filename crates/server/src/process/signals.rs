@@ -91,9 +91,11 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
 }
 
 fn last_save(flags: ShutdownFlags) -> LastSave {
-    match (flags.save(), flags.no_save()) {
-        (true, _) => LastSave::Always,
-        (_, true) => LastSave::Never,
-        _ => LastSave::AsConfigured,
+    if flags.save() {
+        LastSave::Always
+    } else if flags.no_save() {
+        LastSave::Never
+    } else {
+        LastSave::AsConfigured
     }
 }

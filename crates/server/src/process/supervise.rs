@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_decides() {
+    fn the_service_manager_is_detected_from_the_environment() {
         let socket = ("NOTIFY_SOCKET", "/run/s");
         let job = ("UPSTART_JOB", "x");
         let systemd = Manager::Systemd("/run/s".into());
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn systemd_is_told_by_path_and_by_abstract_name() {
+    fn systemd_is_notified_by_socket_path_or_abstract_name() {
         let folder = scratch_folder("notify");
         let path = folder.join("notify");
         let name = format!("ochre-unit-{}", std::process::id());

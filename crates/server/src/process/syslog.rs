@@ -65,7 +65,7 @@ mod tests {
     use crate::testing::scratch_folder;
 
     #[test]
-    fn a_line_as_the_loggers_read_it() {
+    fn a_line_is_sent_in_the_syslog_format() {
         let folder = scratch_folder("syslog");
         let path = folder.join("log");
         let logger = UnixDatagram::bind(&path).unwrap();

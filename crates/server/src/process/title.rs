@@ -46,10 +46,8 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
     if !is_wanted || has_title() || args.iter().skip(1).any(|arg| arg == "-") {
         return;
     }
-    let Some((name, program)) = args.first().and_then(|name| Some((name, program(name, folder)?)))
-    else {
-        return;
-    };
+    let Some(name) = args.first() else { return };
+    let Some(program) = program(name, folder) else { return };
     let mut command = Command::new(program);
     command.arg0(title(config, name, mode)).current_dir(folder);
     command.env(TITLED, ochre_os::process::id().to_string());
@@ -68,9 +66,10 @@ fn program(name: &OsStr, folder: &Path) -> Option<PathBuf> {
     let identity = |path: &Path| path.metadata().ok().map(|meta| (meta.dev(), meta.ino()));
     let own = std::env::current_exe().ok()?;
     let search = std::env::var_os("PATH").unwrap_or_default();
-    let candidates: Vec<PathBuf> = match name.as_encoded_bytes().contains(&b'/') {
-        true => vec![folder.join(name)],
-        false => std::env::split_paths(&search).map(|place| place.join(name)).collect(),
+    let candidates: Vec<PathBuf> = if name.as_encoded_bytes().contains(&b'/') {
+        vec![folder.join(name)]
+    } else {
+        std::env::split_paths(&search).map(|place| place.join(name)).collect()
     };
     let same = candidates.into_iter().find(|path| identity(path) == identity(&own));
     same.or(Some(own))
@@ -107,7 +106,7 @@ mod tests {
     use ochre_config::{Surroundings, parse};
 
     #[test]
-    fn the_parts_of_a_title() {
+    fn the_placeholders_of_the_title_template_are_replaced() {
         for (options, mode, expected) in [
             ("port 1", "", "/bin/x *:1"),
             ("port 1\nbind ::1 127.0.0.1", "[cluster]", "/bin/x [::1]:1 [cluster]"),

@@ -79,7 +79,7 @@ pub(crate) fn memory_max() -> usize {
     limits.into_iter().chain(of_group).flatten().fold(system_memory() as u64, u64::min) as usize
 }
 
-/// The bytes that this process can still allocate. It follows limits that `prlimit` has changed.
+/// The bytes that this process can still allocate. Reflects limits that `prlimit` has changed.
 pub(crate) fn memory_room() -> usize {
     static AT_START: OnceLock<usize> = OnceLock::new();
     if simulation::is_on() {

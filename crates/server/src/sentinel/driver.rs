@@ -17,7 +17,7 @@ use ochre_config::snapshot::LogLevel;
 use ochre_engine::actions::pubsub;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::sentinel;
-use ochre_observe::report::Report;
+use ochre_observe::report::{Report, Table};
 use ochre_observe::{fields, parts};
 use ochre_os::poll::{Events, Poll, Registry, Token};
 use ochre_os::sync::Mutex;
@@ -137,6 +137,7 @@ impl sentinel::Sentinel for Watcher {
         driver.machine.at(driver.now());
         let start = reply.len();
         match args {
+            // ROLE is the only command without arguments that comes here.
             [_] => driver.machine.role(reply),
             [name, channel, text] if is(name, "publish") => {
                 driver.machine.publish(channel, text, reply);
@@ -164,19 +165,19 @@ impl sentinel::Sentinel for Watcher {
     fn describe(&self, out: &mut Report) {
         let status = self.0.lock().machine.status();
         fields!(out,
-            "sentinel_masters": status.primaries.len(),
-            "sentinel_tilt": status.tilt_ms.is_some(),
-            "sentinel_tilt_since_seconds": status.tilt_ms.map_or(-1, |ms| ms / 1000),
-            "sentinel_running_scripts": status.running_scripts,
-            "sentinel_scripts_queue_length": status.queued_scripts,
-            "sentinel_simulate_failure_flags": status.simulated_failures,
+            SENTINEL_MASTERS: status.primaries.len(),
+            SENTINEL_TILT: status.tilt_ms.is_some(),
+            SENTINEL_TILT_SINCE_SECONDS: status.tilt_ms.map_or(-1, |ms| ms / 1000),
+            SENTINEL_RUNNING_SCRIPTS: status.running_scripts,
+            SENTINEL_SCRIPTS_QUEUE_LENGTH: status.queued_scripts,
+            SENTINEL_SIMULATE_FAILURE_FLAGS: status.simulated_failures,
         );
         for (at, it) in status.primaries.iter().enumerate() {
             let line = parts!(
-                "name": it.name, "status": it.state, "address": it.address,
-                "slaves": it.replicas, "sentinels": it.sentinels,
+                NAME: it.name, STATUS: it.state, ADDRESS: it.address,
+                SLAVES: it.replicas, SENTINELS: it.sentinels,
             );
-            out.add(format!("master{at}"), line);
+            out.add_row(Table::MASTER, at, line);
         }
     }
 
@@ -208,19 +209,16 @@ impl Driver {
 
     // Links.
 
-    fn open(&mut self, id: LinkId, ip: &str, port: u16) {
-        let place = (&self.registry, Token(id as usize));
+    fn connect(&self, id: LinkId, ip: &str, port: u16) -> io::Result<Link> {
         let now_ms = self.now_ms();
         let settings = &self.engine.runtime().0.settings;
-        let route = (ip, port, settings.bind_source.as_deref());
-        let opened = match settings.tls.replication {
-            false => Link::open(route, None, place, now_ms),
-            true => self
-                .tls
-                .connector(ip)
-                .and_then(|connector| Link::open(route, Some(&connector), place, now_ms)),
-        };
-        match opened {
+        let source = settings.bind_source.as_deref();
+        let connector = if settings.tls.replication { Some(self.tls.connector(ip)?) } else { None };
+        Link::open(ip, port, source, connector.as_ref(), &self.registry, Token(id as usize), now_ms)
+    }
+
+    fn open(&mut self, id: LinkId, ip: &str, port: u16) {
+        match self.connect(id, ip, port) {
             Ok(link) => drop(self.links.insert(id, link)),
             Err(error) => {
                 log::debug(&format!("Failed to connect to {ip}:{port}: {}", reason(&error)));

@@ -61,9 +61,12 @@ pub(super) struct Link {
 impl Link {
     /// Starts connecting, with TLS if a connector is given.
     pub(super) fn open(
-        (ip, port, source): (&str, u16, Option<&str>),
+        ip: &str,
+        port: u16,
+        source: Option<&str>,
         connector: Option<&Connector>,
-        (registry, token): (&Registry, Token),
+        registry: &Registry,
+        token: Token,
         now_ms: i64,
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::Path;
 
+use anyhow::{anyhow, bail};
 use ochre_base::clock::Now;
 use ochre_config::parse::{self, Loaded};
 use ochre_config::{Config, Settings, Surroundings, Value, table};
@@ -26,45 +27,47 @@ pub(crate) fn is_asked_for(args: &[OsString]) -> bool {
 }
 
 /// Reads a sentinel's configuration. `args` excludes the program name.
-pub(crate) fn configuration(args: &[OsString]) -> Result<(Config, Loaded), String> {
-    // After the file, `--sentinel` with values is a directive, as in `--sentinel announce-ip HOST`.
-    let has_values = |at: usize| {
-        at > 0 && args.get(at + 1).is_some_and(|it| !it.as_encoded_bytes().starts_with(b"--"))
-    };
-    let kept = args.iter().enumerate().filter(|(at, arg)| *arg != "--sentinel" || has_values(*at));
-    let args = Vec::from_iter(kept.map(|(_, arg)| arg.clone()));
-    load(&args)
+pub(crate) fn configuration(args: &[OsString]) -> anyhow::Result<(Config, Loaded)> {
+    let mut kept = Vec::new();
+    for (at, arg) in args.iter().enumerate() {
+        let has_value =
+            args.get(at + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"--"));
+        // After the file, `--sentinel` with values is a directive: `--sentinel announce-ip HOST`.
+        let is_directive = at > 0 && has_value;
+        if arg != "--sentinel" || is_directive {
+            kept.push(arg.clone());
+        }
+    }
+    load(&kept)
 }
 
-fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {
-    let folder = ochre_os::process::directory().map_err(|error| reason(&error))?;
+fn load(args: &[OsString]) -> anyhow::Result<(Config, Loaded)> {
+    let folder = ochre_os::process::directory().map_err(|error| anyhow!(reason(&error)))?;
     let mut config = Config::new(&Surroundings { cores: 1, folder });
     config.replace(const { table::id("port") }, Value::Int(PORT));
     config.replace(const { table::id("protected-mode") }, Value::Bool(false));
     let (file, options) = match args.split_first() {
         Some((first, rest)) if !first.as_encoded_bytes().starts_with(b"-") => (first, rest),
         _ => {
-            return Err(
-                "Sentinel needs config file on disk in order to save state. Exiting...".into()
-            );
+            bail!("Sentinel needs config file on disk in order to save state. Exiting...");
         }
     };
     let shown = file.to_string_lossy().into_owned();
     let failed = |error: std::io::Error| {
-        format!("Fatal error, can't open config file '{shown}': {}", reason(&error))
+        anyhow!("Fatal error, can't open config file '{shown}': {}", reason(&error))
     };
     let path = std::path::absolute(file).map_err(failed)?;
     let text = crate::process::text_file::read(&path).map_err(failed)?;
     ochre_disk::File::open_log(&path).map_err(|error| {
-        format!("Sentinel config file {shown} is not writable: {}. Exiting...", reason(&error))
+        anyhow!("Sentinel config file {shown} is not writable: {}. Exiting...", reason(&error))
     })?;
     config.set_file(path);
     let options: Vec<&[u8]> = options.iter().map(|arg| arg.as_encoded_bytes()).collect();
     let text = parse::joined(&text, b"", &parse::options_text(&options));
     let loaded = parse::load_sentinel(&mut config, &text, &Disk)
-        .map_err(|error| error.report(REPORTED_AS))?;
-    let commands =
-        commands::table::renamed(&loaded.renames, true).map_err(|(_, why)| fatal("", why))?;
+        .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
+    let commands = commands::table::renamed(&loaded.renames, true)
+        .map_err(|(_, why)| fatal("", &why.to_string()))?;
     config.set_renames(loaded.renames.clone());
     check_users(&config, &loaded.users, &commands)?;
     // The file may come from a server. A sentinel has no data.
@@ -74,9 +77,7 @@ fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {
     config.replace(const { table::id("cluster-enabled") }, Value::Bool(false));
     config.replace(const { table::id("maxmemory") }, Value::Memory(0));
     if Settings::of(&config).web.console.port != 0 {
-        return Err(
-            "A sentinel has no console. Set console-port on the servers that it watches.".into()
-        );
+        bail!("A sentinel has no console. Set console-port on the servers that it watches.");
     }
     config.set_users(loaded.users.clone());
     prepare(&mut config)?;
@@ -98,10 +99,10 @@ impl Host for Machine {
     }
 }
 
-fn random_hex(bytes: usize) -> Result<String, String> {
+fn random_hex(bytes: usize) -> anyhow::Result<String> {
     let mut random = vec![0; bytes];
     ochre_os::random::fill(&mut random)
-        .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
+        .map_err(|error| anyhow!("cannot get random bytes from the OS: {error}"))?;
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
@@ -117,7 +118,7 @@ pub(crate) fn machine(
     settings: &Settings,
     now: Now,
     seed: u64,
-) -> Result<Sentinel, String> {
+) -> anyhow::Result<Sentinel> {
     let lines: Vec<_> = loaded.sentinel.iter().map(|(_, words)| words.clone()).collect();
     let myid = match myid_of(&lines) {
         Some(myid) => myid,

@@ -15,15 +15,15 @@ use ochre_acl::User;
 pub(crate) struct Guest {
     /// The name in CLIENT LIST.
     pub(crate) name: &'static str,
-    /// The remote and the local address of the person's own connection.
+    /// The remote and the local address of the external connection that this one acts for.
     pub(crate) addresses: (String, String),
-    /// Protected mode would admit the person.
+    /// Protected mode would admit the external client that this connection acts for.
     pub(crate) is_local: bool,
     /// The user, who has logged in already.
     pub(crate) user: Arc<User>,
 }
 
-/// The way into the event loops.
+/// Opens client connections to the event loops from inside the process.
 pub(crate) trait Entrance: Sync + std::fmt::Debug {
     /// Opens a connection. The returned end blocks.
     fn connect(&self, guest: Guest) -> io::Result<UnixStream>;

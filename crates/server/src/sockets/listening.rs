@@ -37,17 +37,17 @@ pub(crate) struct Listening {
 /// Sockets opened before daemonizing, so that clients can connect as soon as the parent process
 /// exits. Their connections queue until the server accepts.
 #[derive(Debug, Default)]
-pub(crate) struct Early(Vec<(Place, Listener)>);
+pub(crate) struct Early(Vec<(Endpoint, Listener)>);
 
 impl Early {
     /// Opens as many sockets as possible. Failures are retried and reported when the server starts
     /// listening.
     pub(crate) fn open(settings: &Settings) -> Self {
-        let tcp = wanted(settings).unwrap_or_default().into_iter().map(|wanted| wanted.place);
-        let unix = settings.unixsocket.iter().map(|path| Place::unix(path, settings));
-        let open = |place: Place| {
-            let listener = place.listen(settings.tcp_backlog)?;
-            Ok((place, listener))
+        let tcp = wanted(settings).unwrap_or_default().into_iter().map(|wanted| wanted.endpoint);
+        let unix = settings.unixsocket.iter().map(|path| Endpoint::unix(path, settings));
+        let open = |endpoint: Endpoint| {
+            let listener = endpoint.listen(settings.tcp_backlog)?;
+            Ok((endpoint, listener))
         };
         // Open the Unix socket last and only if all ports were free, because it would replace a
         // running server's socket.
@@ -60,11 +60,11 @@ impl Early {
         let socket = ochre_os::net::Socket::listen((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG)?;
         let addr = socket.local_addr()?;
         let listener = Listener::Tcp(socket);
-        Ok((Self(vec![(Place::Tcp(addr), listener)]), addr.port()))
+        Ok((Self(vec![(Endpoint::Tcp(addr), listener)]), addr.port()))
     }
 
-    fn take(&mut self, place: &Place) -> Option<Listener> {
-        let at = self.0.iter().position(|(known, _)| known == place)?;
+    fn take(&mut self, endpoint: &Endpoint) -> Option<Listener> {
+        let at = self.0.iter().position(|(known, _)| known == endpoint)?;
         Some(self.0.swap_remove(at).1)
     }
 }
@@ -83,12 +83,13 @@ struct State {
 #[derive(Debug)]
 struct Open {
     token: usize,
-    place: Place,
+    endpoint: Endpoint,
     listener: Listener,
 }
 
+/// An address that the server listens on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum Endpoint {
     Tcp(SocketAddr),
     /// A TCP address for TLS connections.
     Tls(SocketAddr),
@@ -101,9 +102,10 @@ enum Place {
     },
 }
 
-impl Place {
+impl Endpoint {
     fn unix(path: &Path, settings: &Settings) -> Self {
-        let (mode, group) = (settings.unixsocket_mode, settings.unixsocket_group.clone());
+        let mode = settings.unixsocket_mode;
+        let group = settings.unixsocket_group.clone();
         Self::Unix { path: path.to_owned(), mode, group }
     }
 
@@ -113,7 +115,9 @@ impl Place {
             Self::Unix { path, mode, group } => {
                 let id = (!group.is_empty()).then(|| group_id(group)).transpose()?;
                 let listener = Listener::unix(path, *mode, backlog)?;
-                id.map_or(Ok(()), |id| std::os::unix::fs::chown(path, None, Some(id)))?;
+                if id.is_some() {
+                    std::os::unix::fs::chown(path, None, id)?;
+                }
                 Ok(listener)
             }
         }
@@ -137,10 +141,12 @@ impl Place {
 
     /// Whether two different addresses conflict.
     fn overlaps(&self, other: &Self) -> bool {
-        let (Some(a), Some(b)) = (self.addr(), other.addr()) else { return false };
-        a.port() == b.port()
-            && a.is_ipv4() == b.is_ipv4()
-            && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
+        let Some(ours) = self.addr() else { return false };
+        let Some(theirs) = other.addr() else { return false };
+        let has_wildcard = ours.ip().is_unspecified() || theirs.ip().is_unspecified();
+        ours.port() == theirs.port()
+            && ours.is_ipv4() == theirs.is_ipv4()
+            && (has_wildcard || ours.ip() == theirs.ip())
     }
 }
 
@@ -179,27 +185,26 @@ impl Listening {
     pub(crate) fn change(&self, settings: &Settings) -> Result<(), CannotListen> {
         let wanted = wanted(settings)?;
         let mut state = self.state();
-        let stays = |open: &Open| match &open.place {
-            Place::Tcp(_) | Place::Tls(_) => wanted.iter().any(|one| one.place == open.place),
-            Place::Unix { .. } => true,
+        let stays = |open: &Open| match &open.endpoint {
+            Endpoint::Tcp(_) | Endpoint::Tls(_) => {
+                wanted.iter().any(|one| one.endpoint == open.endpoint)
+            }
+            Endpoint::Unix { .. } => true,
         };
         let (mut kept, mut leaving): (Vec<Open>, Vec<Open>) = state.open.drain(..).partition(stays);
         let kept_before = kept.len();
-        let mut in_the_way: Vec<Place> = Vec::new();
+        let mut in_the_way: Vec<Endpoint> = Vec::new();
         let mut failed = false;
-        for Wanted { word, optional, place, port } in wanted {
-            if kept.iter().any(|open| open.place == place) {
+        for Wanted { word, optional, endpoint, port } in wanted {
+            if kept.iter().any(|open| open.endpoint == endpoint) {
                 continue;
             }
-            leaving.retain(|open| {
-                let goes = open.place.overlaps(&place);
-                if goes {
-                    in_the_way.push(open.place.clone());
-                }
-                !goes
-            });
+            // An old socket that conflicts with the new one must be closed before the bind.
+            for open in leaving.extract_if(.., |open| open.endpoint.overlaps(&endpoint)) {
+                in_the_way.push(open.endpoint);
+            }
             let busy: Vec<usize> = kept.iter().chain(&leaving).map(|open| open.token).collect();
-            match self.open(&state, place, settings.tcp_backlog, &busy) {
+            match self.open(&state, endpoint, settings.tcp_backlog, &busy) {
                 Ok(open) => kept.push(open),
                 Err(error) => {
                     crate::process::log::warning(&format!(
@@ -216,16 +221,17 @@ impl Listening {
         if !failed {
             drop(leaving);
             state.open = kept;
-            (state.port, state.tls_port) = (settings.port, settings.tls.port);
+            state.port = settings.port;
+            state.tls_port = settings.tls.port;
             state.words.clone_from(&settings.bind);
             return Ok(());
         }
         // Roll back: close the new sockets and reopen the closed ones.
         kept.truncate(kept_before);
         kept.append(&mut leaving);
-        for place in in_the_way {
+        for endpoint in in_the_way {
             let busy: Vec<usize> = kept.iter().map(|open| open.token).collect();
-            match self.open(&state, place, settings.tcp_backlog, &busy) {
+            match self.open(&state, endpoint, settings.tcp_backlog, &busy) {
                 Ok(open) => kept.push(open),
                 Err(error) => crate::process::log::warning(&format!(
                     "Failed to restore a previous listening socket: {}. Check bind and port.",
@@ -242,23 +248,30 @@ impl Listening {
         let Some(path) = &settings.unixsocket else { return Ok(()) };
         let mut state = self.state();
         let busy: Vec<usize> = state.open.iter().map(|open| open.token).collect();
-        let open = self.open(&state, Place::unix(path, settings), settings.tcp_backlog, &busy)?;
+        let open =
+            self.open(&state, Endpoint::unix(path, settings), settings.tcp_backlog, &busy)?;
         state.open.push(open);
         Ok(())
     }
 
-    fn open(&self, state: &State, place: Place, backlog: u32, busy: &[usize]) -> io::Result<Open> {
+    fn open(
+        &self,
+        state: &State,
+        endpoint: Endpoint,
+        backlog: u32,
+        busy: &[usize],
+    ) -> io::Result<Open> {
         let ended = || io::Error::other("the server has stopped");
         let registry = state.registry.as_ref().ok_or_else(ended)?;
-        let early = self.early.lock().take(&place);
+        let early = self.early.lock().take(&endpoint);
         let mut listener = match early {
             Some(listener) => listener,
-            None => place.listen(backlog)?,
+            None => endpoint.listen(backlog)?,
         };
         // There are fewer listeners than tokens: `bind` takes at most sixteen addresses, for two ports.
         let token = (FIRST_TOKEN..).find(|token| !busy.contains(token)).unwrap_or(FIRST_TOKEN);
         listener.register(registry, Token(token))?;
-        Ok(Open { token, place, listener })
+        Ok(Open { token, endpoint, listener })
     }
 
     /// Accepts one connection. Returns `None` if none is pending or the listener is closed.
@@ -268,7 +281,7 @@ impl Listening {
             let Some(open) = state.open.iter().find(|open| open.token == token) else {
                 return Ok(None);
             };
-            (open.listener.accept()?, matches!(open.place, Place::Tls(_)))
+            (open.listener.accept()?, matches!(open.endpoint, Endpoint::Tls(_)))
         };
         match socket {
             Some(Socket::Tcp(stream)) if is_tls => self.tls.accept(stream).map(Some),
@@ -278,7 +291,7 @@ impl Listening {
 
     /// Whether the listener with this token accepts TLS connections.
     pub(crate) fn is_tls(&self, token: usize) -> bool {
-        let is_it = |open: &Open| open.token == token && matches!(open.place, Place::Tls(_));
+        let is_it = |open: &Open| open.token == token && matches!(open.endpoint, Endpoint::Tls(_));
         self.state().open.iter().any(is_it)
     }
 
@@ -303,7 +316,7 @@ impl Listening {
     /// The distinct listener types in use.
     pub(crate) fn kinds(&self) -> Vec<&'static str> {
         let state = self.state();
-        let is_there = |kind: &&str| state.open.iter().any(|open| open.place.kind() == *kind);
+        let is_there = |kind: &&str| state.open.iter().any(|open| open.endpoint.kind() == *kind);
         ["tcp", "unix", "tls"].into_iter().filter(is_there).collect()
     }
 
@@ -312,8 +325,8 @@ impl Listening {
         let kinds = self.kinds();
         let state = self.state();
         let words: String = state.words.iter().map(|word| format!(",bind={word}")).collect();
-        let path = state.open.iter().find_map(|open| match &open.place {
-            Place::Unix { path, .. } => Some(path.display().to_string()),
+        let path = state.open.iter().find_map(|open| match &open.endpoint {
+            Endpoint::Unix { path, .. } => Some(path.display().to_string()),
             _ => None,
         });
         let line = |kind| match kind {
@@ -331,19 +344,19 @@ struct Wanted<'a> {
     word: &'a str,
     /// The address has a `-` prefix and may be unavailable.
     optional: bool,
-    place: Place,
+    endpoint: Endpoint,
     port: u16,
 }
 
-/// Constructor of a TCP or TLS `Place`.
-type AsPlace = fn(SocketAddr) -> Place;
+/// Constructor of a TCP or TLS `Endpoint`.
+type AsEndpoint = fn(SocketAddr) -> Endpoint;
 
 /// The configured addresses, deduplicated.
 fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
     let mut wanted: Vec<Wanted<'_>> = Vec::new();
-    let kinds: [AsPlace; 2] = [Place::Tcp, Place::Tls];
+    let kinds: [AsEndpoint; 2] = [Endpoint::Tcp, Endpoint::Tls];
     let ports = [settings.port, settings.tls.port].into_iter().zip(kinds);
-    for (port, place) in ports.filter(|(port, _)| *port != 0) {
+    for (port, endpoint) in ports.filter(|(port, _)| *port != 0) {
         for word in &settings.bind {
             let Some(addr) = BindAddr::resolve(word) else {
                 crate::process::log::warning(&format!(
@@ -355,9 +368,9 @@ fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
                 }
                 continue;
             };
-            let place = place(SocketAddr::new(addr.ip, port));
-            if !wanted.iter().any(|other| other.place == place) {
-                wanted.push(Wanted { word, optional: addr.optional, place, port });
+            let endpoint = endpoint(SocketAddr::new(addr.ip, port));
+            if !wanted.iter().any(|other| other.endpoint == endpoint) {
+                wanted.push(Wanted { word, optional: addr.optional, endpoint, port });
             }
         }
     }
@@ -417,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_change_in_place() {
+    fn bind_addresses_can_change_while_the_server_listens() {
         let (_poll, listening) = listening();
         let port = free_port();
         listening.change(&settings(port, &["127.0.0.1"])).unwrap();
@@ -439,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_change_changes_nothing() {
+    fn a_failed_reconfiguration_keeps_the_old_listeners() {
         let (_poll, listening) = listening();
         let port = free_port();
         listening.change(&settings(port, &["*"])).unwrap();
@@ -462,9 +475,10 @@ mod tests {
 
     /// The TLS port has its own sockets, and can swap numbers with the plain port.
     #[test]
-    fn ports_change_places() {
+    fn the_tls_listener_can_take_over_the_plain_port() {
         let (_poll, listening) = listening();
-        let (one, two) = (free_port(), free_port());
+        let one = free_port();
+        let two = free_port();
         let with = |port, tls_port| {
             let mut settings = settings(port, &["127.0.0.1"]);
             settings.tls.port = tls_port;
@@ -493,7 +507,7 @@ mod tests {
 
     /// A client that connects to a pre-opened socket before it is adopted is served.
     #[test]
-    fn sockets_that_are_open_are_taken_over() {
+    fn pre_opened_sockets_are_adopted() {
         let (_poll, listening) = listening();
         let settings = settings(free_port(), &["127.0.0.1"]);
         listening.adopt(Early::open(&settings));
@@ -503,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unix_socket_with_its_permissions() {
+    fn a_unix_socket_gets_the_configured_permissions() {
         use std::os::unix::fs::PermissionsExt;
         let folder = crate::testing::scratch_folder("unix");
         let path = folder.join("s");
@@ -511,8 +525,8 @@ mod tests {
         // A plain file is replaced.
         std::fs::write(&path, "x").unwrap();
         let mut settings_of_unix = settings(0, &[]);
-        (settings_of_unix.unixsocket, settings_of_unix.unixsocket_mode) =
-            (Some(path.clone()), 0o700);
+        settings_of_unix.unixsocket = Some(path.clone());
+        settings_of_unix.unixsocket_mode = 0o700;
         listening.add_unix(&settings_of_unix).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
         assert_eq!(listening.kinds(), ["unix"]);

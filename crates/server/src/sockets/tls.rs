@@ -11,19 +11,14 @@
 use std::io;
 use std::sync::Arc;
 
-use ochre_config::snapshot::{TlsClients, TlsSettings, TlsUser};
+use ochre_config::snapshot::{TlsSettings, TlsUser};
 use ochre_config::{Id, Settings, table};
 use ochre_net::socket::Socket;
 use ochre_net::tls::config::{ConfigError, Made};
-use ochre_net::tls::{
-    Acceptor, Connector, Options, SessionLimits, Stamp, TlsStream, Verify, subject,
-};
+use ochre_net::tls::{Acceptor, Connector, Options, Stamp, TlsStream, subject};
 use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::{instance, log};
-
-/// Session cache size when no limit is configured. Its memory is bounded separately.
-const SESSIONS_MAX: usize = 1 << 20;
 
 /// The server's reloadable TLS configuration.
 #[derive(Debug, Default)]
@@ -72,38 +67,6 @@ pub(crate) fn concerns(id: Id) -> bool {
     (id.directive().name.starts_with("tls-") && !apart.contains(&id)) || console.contains(&id)
 }
 
-/// Converts the settings to the TLS layer's options.
-fn options(settings: &TlsSettings) -> Options {
-    let sessions = SessionLimits {
-        entries: match settings.session_cache_entries {
-            0 => SESSIONS_MAX,
-            entries => entries.min(SESSIONS_MAX),
-        },
-        seconds: settings.session_cache_timeout_s,
-    };
-    Options {
-        cert_file: settings.cert_file.clone(),
-        key_file: settings.key_file.clone(),
-        key_pass: settings.key_pass.clone(),
-        client_cert_file: settings.client_cert_file.clone(),
-        client_key_file: settings.client_key_file.clone(),
-        client_key_pass: settings.client_key_pass.clone(),
-        ca_file: settings.ca_file.clone(),
-        ca_dir: settings.ca_dir.clone(),
-        verify: match settings.clients {
-            TlsClients::No => Verify::No,
-            TlsClients::Optional => Verify::Optional,
-            TlsClients::Yes => Verify::Yes,
-        },
-        verifies_host: settings.verifies_host,
-        protocols: settings.protocols.clone(),
-        ciphers: settings.ciphers.clone(),
-        cipher_suites: settings.cipher_suites.clone(),
-        prefer_server_ciphers: settings.prefer_server_ciphers,
-        sessions: settings.session_caching.then_some(sessions),
-    }
-}
-
 /// Selects whether to build the acceptor and the connector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Wanted {
@@ -120,32 +83,37 @@ fn wanted(settings: &TlsSettings) -> Wanted {
 
 /// Builds the TLS configuration from its files, logging any warnings.
 fn make(options: &Options, wanted: Wanted) -> Result<Both, CannotConfigure> {
-    let mut told = Vec::new();
-    let mut both = || -> Result<Both, ConfigError> {
-        Ok(Both {
-            acceptor: match wanted.acceptor {
-                true => Some(noted(Acceptor::new(options)?, &mut told)),
-                false => None,
-            },
-            connector: match wanted.connector {
-                true => Some(noted(Connector::new(options)?, &mut told)),
-                false => None,
-            },
-        })
-    };
-    let made = both();
-    told.iter().for_each(|line| log::notice(line));
-    made.map_err(|error| {
+    let mut notices = Vec::new();
+    let built = build(options, wanted, &mut notices);
+    for line in &notices {
+        log::notice(line);
+    }
+    built.map_err(|error| {
         log::warning(&error.to_string());
         CannotConfigure
     })
 }
 
-/// Logs each warning of a build once and returns the result.
-fn noted<T>(made: Made<T>, told: &mut Vec<String>) -> T {
+fn build(
+    options: &Options,
+    wanted: Wanted,
+    notices: &mut Vec<String>,
+) -> Result<Both, ConfigError> {
+    let mut both = Both::default();
+    if wanted.acceptor {
+        both.acceptor = Some(noted(Acceptor::new(options)?, notices));
+    }
+    if wanted.connector {
+        both.connector = Some(noted(Connector::new(options)?, notices));
+    }
+    Ok(both)
+}
+
+/// Adds the new notices of a build to `notices`, and returns the built value.
+fn noted<T>(made: Made<T>, notices: &mut Vec<String>) -> T {
     for line in made.notices {
-        if !told.contains(&line) {
-            told.push(line);
+        if !notices.contains(&line) {
+            notices.push(line);
         }
     }
     made.made
@@ -171,9 +139,9 @@ impl Tls {
         if !wanted.acceptor && !wanted.connector {
             return Ok(Prepared { made: Both::default(), stamp: None });
         }
-        let options = options(&settings.tls);
-        let stamp = Some(options.stamp());
-        Ok(Prepared { made: make(&options, wanted)?, stamp })
+        let options = &settings.tls.options;
+        let stamp = Some(Stamp::of(options));
+        Ok(Prepared { made: make(options, wanted)?, stamp })
     }
 
     /// Installs a configuration and returns the previous one, for rollback.
@@ -217,10 +185,11 @@ impl Tls {
             if state.looking || now_ms.abs_diff(state.looked_ms) < interval_ms {
                 return;
             }
-            (state.looking, state.looked_ms) = (true, now_ms);
+            state.looking = true;
+            state.looked_ms = now_ms;
             state.version
         };
-        let options = options(settings);
+        let options = settings.options.clone();
         let started = instance::spawn("tls-reload", move || {
             self.reload(&options, wanted, version);
             self.state().looking = false;
@@ -234,7 +203,7 @@ impl Tls {
     }
 
     fn reload(&self, options: &Options, wanted: Wanted, version: u64) {
-        let stamp = options.stamp();
+        let stamp = Stamp::of(options);
         if self.state().stamp.as_ref() == Some(&stamp) {
             return;
         }
@@ -256,7 +225,9 @@ impl Tls {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::process::configuration::Disk;
     use ochre_config::{Config, Surroundings};
+    use ochre_net::tls::{SessionLimits, Verify};
 
     fn settings() -> Settings {
         let surroundings = Surroundings { cores: 1, folder: "/".into() };
@@ -264,22 +235,23 @@ mod tests {
     }
 
     #[test]
-    fn settings_in_other_words() {
-        let mut settings = settings();
-        let made = options(&settings.tls);
-        assert_eq!(made.verify, Verify::Yes);
-        assert_eq!(made.sessions, Some(SessionLimits { entries: 20480, seconds: 300 }));
-        settings.tls.session_cache_entries = 0;
-        settings.tls.clients = TlsClients::No;
-        let made = options(&settings.tls);
-        assert_eq!(made.sessions.map(|limits| limits.entries), Some(SESSIONS_MAX));
-        assert_eq!(made.verify, Verify::No);
-        settings.tls.session_caching = false;
-        assert_eq!(options(&settings.tls).sessions, None);
+    fn tls_directives_are_translated_to_options() {
+        let mut config = Config::new(&Surroundings { cores: 1, folder: "/".into() });
+        let mut options_after = |lines: &str| {
+            ochre_config::parse::load(&mut config, lines.as_bytes(), &Disk).unwrap();
+            Settings::of(&config).tls.options
+        };
+        let options = options_after("");
+        assert_eq!(options.verify, Verify::Yes);
+        assert_eq!(options.sessions, Some(SessionLimits { entries: 20480, seconds: 300 }));
+        let options = options_after("tls-session-cache-size 0\ntls-auth-clients no\n");
+        assert_eq!(options.sessions.map(|limits| limits.entries), Some(1 << 20));
+        assert_eq!(options.verify, Verify::No);
+        assert_eq!(options_after("tls-session-caching no\n").sessions, None);
     }
 
     #[test]
-    fn without_a_port_or_links_there_is_nothing_to_make() {
+    fn tls_is_configured_only_if_a_port_or_a_link_uses_it() {
         let mut settings = settings();
         let nothing = Tls::prepare(&settings).unwrap();
         assert!(nothing.made.acceptor.is_none() && nothing.made.connector.is_none());
@@ -289,10 +261,12 @@ mod tests {
         settings.tls.port = 1;
         assert_eq!(wanted(&settings.tls), Wanted { acceptor: true, connector: false });
         assert_eq!(Tls::prepare(&settings).map(drop), Err(CannotConfigure));
-        (settings.tls.port, settings.tls.replication) = (0, true);
+        settings.tls.port = 0;
+        settings.tls.replication = true;
         assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, connector: true });
         assert_eq!(Tls::prepare(&settings).map(drop), Err(CannotConfigure));
-        (settings.tls.replication, settings.tls.cluster) = (false, true);
+        settings.tls.replication = false;
+        settings.tls.cluster = true;
         assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, connector: true });
         assert!(concerns(table::id("tls-replication")) && concerns(table::id("tls-cluster")));
         assert!(concerns(table::id("tls-cert-file")) && concerns(table::id("tls-port")));

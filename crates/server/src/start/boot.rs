@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use anyhow::{Context, anyhow, bail};
 use ochre_config::Settings;
 use ochre_engine::version::{OCHRE, REPORTED};
 
@@ -53,7 +54,7 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Some(undo::OPTION) => return extract(&args[1..]),
+        Some(undo::OPTION) => return extract(&args[1..]).unwrap_or_else(report),
         #[cfg(feature = "in-process")]
         Some("--in-process") => return crate::start::in_process::run(&args[1..]),
         _ => {}
@@ -65,32 +66,33 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
     if as_sentinel {
         return run_sentinel(&args);
     }
+    run_server(args).unwrap_or_else(report)
+}
+
+/// Prints an error that occurs before the log is open.
+fn report(error: anyhow::Error) -> ExitCode {
+    eprintln!("{}", error.to_string().trim_end());
+    ExitCode::FAILURE
+}
+
+/// Runs as a server until shutdown, or lists the recovery points.
+fn run_server(mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
     let bare = args.is_empty();
     // Loading the configuration changes the working directory.
     let folder = ochre_os::process::directory().unwrap_or_default();
-    let lists = args.extract_if(.., |arg| arg == "--recover-list").count() > 0;
-    let started =
-        take_recovery(&mut args).and_then(|recovery| Ok((recovery, load(defaults()?, &args)?)));
-    match started {
-        Ok((recovery, (config, _))) if lists => list(&Settings::of(&config), recovery.until),
-        Ok((recovery, (config, notices))) => {
-            if recovery.until.is_some()
-                && recovery.from.is_none()
-                && !Settings::of(&config).append_only
-            {
-                eprintln!("--recover-until replays the AOF and requires 'appendonly yes'");
-                return ExitCode::FAILURE;
-            }
-            let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
-            title::take(&config, mode, &folder);
-            crate::process::crash::install();
-            serve::serve(config, &notices, bare, running::Purpose::Data(&recovery), &folder)
-        }
-        Err(text) => {
-            eprintln!("{}", text.trim_end());
-            ExitCode::FAILURE
-        }
+    let only_lists = args.extract_if(.., |arg| arg == "--recover-list").count() > 0;
+    let recovery = take_recovery(&mut args)?;
+    let (config, notices) = load(defaults()?, &args)?;
+    if only_lists {
+        return Ok(list(&Settings::of(&config), recovery.until));
     }
+    if recovery.until.is_some() && recovery.from.is_none() && !Settings::of(&config).append_only {
+        bail!("--recover-until replays the AOF and requires 'appendonly yes'");
+    }
+    let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
+    title::take(&config, mode, &folder);
+    crate::process::crash::install();
+    Ok(serve::serve(config, &notices, bare, running::Purpose::Data(&recovery), &folder))
 }
 
 /// Runs as a sentinel until shutdown.
@@ -104,32 +106,43 @@ fn run_sentinel(args: &[OsString]) -> ExitCode {
             let purpose = running::Purpose::Sentinel(&loaded);
             serve::serve(config, &loaded.notices, false, purpose, &folder)
         }
-        Err(text) => {
-            eprintln!("{}", text.trim_end());
-            ExitCode::FAILURE
-        }
+        Err(error) => report(error),
     }
 }
 
-/// Runs as the second process of a recovery. The first argument is the hold's directory.
-fn extract(args: &[OsString]) -> ExitCode {
+/// Runs as the child process that extracts deleted keys for a recovery. The first argument is the
+/// directory of the retained files.
+fn extract(args: &[OsString]) -> anyhow::Result<ExitCode> {
     // If memory runs out, the kernel should end this process and not the server.
     #[expect(clippy::disallowed_methods, reason = "a setting of the kernel")]
     drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
-    let run = || {
-        let (folder, options) = args.split_first().ok_or("the held directory is missing")?;
-        let (config, _) = load(defaults()?, options)?;
-        let settings = Settings::of(&config);
-        let parts = running::assemble(config, &settings, &Manager::Nobody, false);
-        aof::extract::run(parts.map_err(|error| error.to_string())?.engine, folder.as_ref())
-    };
-    run().inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    let (folder, options) = args.split_first().context("the held directory is missing")?;
+    let (config, _) = load(defaults()?, options)?;
+    let settings = Settings::of(&config);
+    let parts = running::assemble(config, &settings, &Manager::Nobody, false)?;
+    aof::extract::run(parts.engine, folder.as_ref())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Removes an option and its value from `args`, and returns the value. `needs` describes it.
+fn take_option(
+    args: &mut Vec<OsString>,
+    option: &str,
+    needs: &str,
+) -> anyhow::Result<Option<OsString>> {
+    let Some(at) = args.iter().position(|arg| arg == option) else { return Ok(None) };
+    args.remove(at);
+    if at == args.len() {
+        bail!("{option} requires {needs}");
+    }
+    Ok(Some(args.remove(at)))
 }
 
 /// Removes the recovery options from `args`. They apply to this start only: as part of the
 /// configuration they could be written to a file and applied again.
-fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
-    /// The server of `--recover-from` may share its directory with the one that owns the files.
+fn take_recovery(args: &mut Vec<OsString>) -> anyhow::Result<Recovery> {
+    /// Options that keep a `--recover-from` server from changing the existing files. It may share
+    /// its directory with the server that owns them.
     const WRITES_NOTHING: [&str; 10] = [
         "--appendonly",
         "no",
@@ -142,18 +155,14 @@ fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
         "--recovery-hold",
         "0",
     ];
-    let mut take = |option: &str, needs: &str| {
-        let Some(at) = args.iter().position(|arg| arg == option) else { return Ok(None) };
-        args.remove(at);
-        (at < args.len()).then(|| Some(args.remove(at))).ok_or(format!("{option} requires {needs}"))
-    };
-    let until = take("--recover-until", "a target (time:, offset: or before:)")?;
+    let until = take_option(args, "--recover-until", "a target (time:, offset: or before:)")?;
     let until = until.map(|text| Until::parse(&text.to_string_lossy())).transpose()?;
-    let from = take("--recover-from", "a directory")?.map(std::path::absolute).transpose();
-    let from = from.map_err(|error| format!("--recover-from: {error}"))?;
+    let from =
+        take_option(args, "--recover-from", "a directory")?.map(std::path::absolute).transpose();
+    let from = from.map_err(|error| anyhow!("--recover-from: {error}"))?;
     if from.is_some() {
         if args.first().is_some_and(|arg| !arg.as_encoded_bytes().starts_with(b"--")) {
-            return Err("--recover-from takes options, but no configuration file".to_owned());
+            bail!("--recover-from takes options, but no configuration file");
         }
         args.extend(WRITES_NOTHING.map(OsString::from));
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use ochre_config::get_set::SetContext;
 use ochre_config::{Config, Settings, Surroundings, parse};
 use ochre_engine::actions::shutdown;
@@ -30,7 +31,7 @@ use crate::process::instance::Instance;
 use crate::process::private_folder::PrivateFolder;
 use crate::process::supervise::Manager;
 use crate::sockets::listening::Early;
-use crate::start::host::refused_if_embedded;
+use crate::start::host::{NotApplied, refused_if_embedded};
 use crate::start::running::{self, Running};
 
 /// Interval for checking whether an unresponsive server has stopped.
@@ -92,11 +93,11 @@ impl Ochre {
         let folder = PrivateFolder::new()?;
         let instance = Arc::new(Instance::default());
         let started = instance.run(|| start(folder.path(), options));
-        let running = match started.and_then(|started| started) {
+        let running = match started.unwrap_or_else(|stopped| Err(stopped.into())) {
             Ok(running) => running,
             Err(why) => {
                 instance.join();
-                return Err(io::Error::other(why));
+                return Err(io::Error::other(why.to_string()));
             }
         };
         let url = url(&running.engine.runtime().0.settings);
@@ -156,12 +157,9 @@ fn ended(failure: Option<String>) -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, why)
 }
 
-fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
+fn start(folder: &Path, options: &[&str]) -> anyhow::Result<Running> {
     if options.contains(&"-") {
-        return Err(
-            "'-' (read the configuration from stdin) is not supported in an embedded server"
-                .to_owned(),
-        );
+        bail!("'-' (read the configuration from stdin) is not supported in an embedded server");
     }
     let mut config = Config::new(&Surroundings { cores: 1, folder: folder.to_owned() });
     let socket = folder.join("socket");
@@ -176,21 +174,21 @@ fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
         socket.as_os_str().as_encoded_bytes(),
     ];
     parse::load(&mut config, &parse::options_text(&defaults), &Disk)
-        .map_err(|error| error.report(REPORTED_AS))?;
+        .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
     let options: Vec<OsString> = options.iter().map(OsString::from).collect();
     let (config, _) = configuration::load(config, &options)?;
     let settings = Settings::of(&config);
-    if let Some((id, why)) = refused_if_embedded(&settings) {
-        return Err(format!("{}: {why}", id.directive().name));
+    if let Some(NotApplied { id, cause }) = refused_if_embedded(&settings) {
+        bail!("{}: {cause}", id.directive().name);
     }
     running::start(
         config,
         &settings,
         &Manager::Nobody,
         running::Purpose::Data(&Default::default()),
-        (Early::default(), || ()),
+        Early::default(),
+        || (),
     )
-    .map_err(|error| error.to_string())
 }
 
 /// Builds the URL that clients connect to.
@@ -212,9 +210,8 @@ fn url(settings: &Settings) -> String {
 /// Percent-encodes characters that are special in a URL.
 fn encoded(text: &[u8]) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte);
-    let encode = |byte: &u8| match is_plain(*byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let encode = |byte: &u8| {
+        if is_plain(*byte) { char::from(*byte).to_string() } else { format!("%{byte:02X}") }
     };
     text.iter().map(encode).collect()
 }
@@ -232,7 +229,9 @@ fn listen(running: &Running) -> io::Result<u16> {
 
 /// Shuts the server down: saves as configured, joins its threads and frees its data.
 fn stop(running: Running, instance: &Instance) {
-    let (engine, shared, host) = (running.engine, running.shared, running.host);
+    let engine = running.engine;
+    let shared = running.shared;
+    let host = running.host;
     let waited_from_ns = shared.clock.ticks_ns();
     let waited = || Duration::from_nanos(shared.clock.ticks_ns() - waited_from_ns);
     while shared.aof.writes_first(engine) && waited() < FIRST_FILE {
@@ -261,14 +260,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_survive_odd_names() {
+    fn special_characters_in_the_url_are_percent_encoded() {
         let mut settings =
             Settings::of(&Config::new(&Surroundings { cores: 1, folder: "/".into() }));
         settings.unixsocket = Some("/tmp/a b%/s".into());
         assert_eq!(url(&settings), "redis+unix:///tmp/a%20b%25/s");
         settings.requirepass = b"p&q".to_vec();
         assert_eq!(url(&settings), "redis+unix:///tmp/a%20b%25/s?pass=p%26q");
-        (settings.unixsocket, settings.port) = (None, 7000);
+        settings.unixsocket = None;
+        settings.port = 7000;
         assert_eq!(url(&settings), "redis://:p%26q@127.0.0.1:7000");
     }
 }

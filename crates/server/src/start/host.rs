@@ -12,12 +12,14 @@ use std::sync::{Arc, OnceLock};
 use ochre_acl::User;
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
+use ochre_command::ReplyError;
+use ochre_config::get_set::SetError;
 use ochre_config::snapshot::{OomMode, Supervised};
 use ochre_config::{Id, Settings, table};
 use ochre_disk as disk;
 use ochre_engine::actions::events;
 use ochre_engine::engine::Engine;
-use ochre_engine::host::{Facts, Host, MemoryFacts};
+use ochre_engine::host::{AskError, Facts, Host, LoadFailed, MemoryFacts};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
@@ -45,7 +47,7 @@ use crate::sockets::listening::Listening;
 use crate::sockets::tls::{self, Tls};
 use crate::web::console::Console;
 use crate::web::metrics::Metrics;
-use crate::web::port::Port;
+use crate::web::port::{Port, PortError};
 
 /// The server's implementation of the engine's `Host` interface.
 #[derive(Debug)]
@@ -59,7 +61,7 @@ pub(crate) struct Process {
     movers: Arc<Movers>,
     /// Replicas that wait for a snapshot.
     syncs: Arc<Syncs>,
-    /// Set once the engine is constructed.
+    /// The engine, once it is constructed.
     engine: OnceLock<&'static Engine>,
     fixed: Facts,
     /// The process' OOM killer score.
@@ -68,11 +70,11 @@ pub(crate) struct Process {
     loops: usize,
     /// Memory in use just after startup, in bytes.
     startup_memory: usize,
-    /// Whether the start has loaded the data.
+    /// Whether startup has loaded the data.
     pub(crate) has_loaded: AtomicBool,
     /// Directory in use; `dir` may change it.
     folder: Mutex<PathBuf>,
-    /// The way into the event loops, for the console and for recovery.
+    /// Opens connections to the event loops, for the console and for recovery.
     entrance: &'static dyn Entrance,
     metrics: Port,
     console: Port,
@@ -80,8 +82,48 @@ pub(crate) struct Process {
     manager: Manager,
 }
 
-/// Error text for an OOM score that the kernel rejects.
-const OOM_FAILED: &str = "Failed to set current oom_score_adj. Check server logs.";
+/// A directive whose new value the process cannot apply.
+#[derive(Debug)]
+pub(crate) struct NotApplied {
+    pub(super) id: Id,
+    pub(super) cause: Cause,
+}
+
+/// The reason that a directive cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Cause {
+    #[error("it affects the whole process, which an embedded server does not own")]
+    WholeProcess,
+    #[error(
+        "memory is not counted unless the program's global allocator is ochre_server::Allocator"
+    )]
+    MemoryNotCounted,
+    #[error("the AOF would stay in the old directory. Set appendonly to no first")]
+    AofIsOn,
+    #[error("{}", reason(.0))]
+    Directory(io::Error),
+    #[error(
+        "The operating system is not able to handle the specified number of clients, try with \
+         {most}"
+    )]
+    OpenFiles { most: u32 },
+    #[error("Unable to update TLS configuration. Check server logs.")]
+    Tls,
+    #[error("Failed to set current oom_score_adj. Check server logs.")]
+    OomScore,
+    #[error("Unable to listen on this port. Check server logs.")]
+    Port,
+    #[error("Failed to bind to specified addresses.")]
+    Bind,
+    #[error(transparent)]
+    Web(PortError),
+}
+
+impl Cause {
+    fn of(self, id: Id) -> NotApplied {
+        NotApplied { id, cause: self }
+    }
+}
 
 impl Process {
     /// Collects the information that is constant for the life of the process.
@@ -128,13 +170,17 @@ impl Process {
         &self,
         engine: &'static Engine,
         settings: &Settings,
-    ) -> Result<(), (Id, String)> {
-        let (metrics, console) = const { (table::id("metrics-port"), table::id("console-port")) };
-        let (web, around) = (&settings.web, (self.clock, &self.listening.tls));
-        self.metrics.change(&web.metrics, around, Metrics(engine)).map_err(|why| (metrics, why))?;
+    ) -> Result<(), NotApplied> {
+        let metrics = const { table::id("metrics-port") };
+        let console = const { table::id("console-port") };
+        let web = &settings.web;
+        let tls = &self.listening.tls;
+        self.metrics
+            .change(&web.metrics, self.clock, tls, Metrics(engine))
+            .map_err(|error| Cause::Web(error).of(metrics))?;
         self.console
-            .change(&web.console, around, Console::new(engine, self.entrance))
-            .map_err(|why| (console, why))
+            .change(&web.console, self.clock, tls, Console::new(engine, self.entrance))
+            .map_err(|error| Cause::Web(error).of(console))
     }
 
     /// Closes the ports of the metrics and the console.
@@ -207,13 +253,14 @@ impl Process {
     }
 
     fn start_rewrite(&self, engine: &'static Engine, claim: Claim, after: After) -> io::Result<()> {
-        let (clock, aof) = (self.clock, self.aof);
+        let clock = self.clock;
+        let aof = self.aof;
         let rewrite = move |claim| aof.rewrite(engine, claim, after, &|| clock.now());
         let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms / 1000, false);
         instance::spawn_with("aof-rewrite", claim, rewrite, give_up)
     }
 
-    fn go_back(&self, before: PathBuf) {
+    fn restore_folder(&self, before: PathBuf) {
         // If the old directory has just disappeared, the only option is to stay in the new one.
         if enter_folder(&before).is_ok() {
             *self.folder.lock() = before;
@@ -222,61 +269,65 @@ impl Process {
 }
 
 /// Finds a directive that an embedded server does not support, with the reason.
-pub(super) fn refused_if_embedded(settings: &Settings) -> Option<(Id, String)> {
-    const PROCESS: &str = "it affects the whole process, which an embedded server does not own";
-    const COUNTS: &str =
-        "memory is not counted unless the program's global allocator is ochre_server::Allocator";
+pub(super) fn refused_if_embedded(settings: &Settings) -> Option<NotApplied> {
     let counts = ochre_base::memory::used() > 0;
     [
-        (settings.daemonize, const { table::id("daemonize") }, PROCESS),
-        (settings.supervised != Supervised::No, const { table::id("supervised") }, PROCESS),
-        (settings.pidfile.is_some(), const { table::id("pidfile") }, PROCESS),
-        (settings.huge_pages, const { table::id("huge-pages") }, PROCESS),
-        (settings.oom_score.mode != OomMode::Left, const { table::id("oom-score-adj") }, PROCESS),
-        (settings.maxmemory > 0 && !counts, const { table::id("maxmemory") }, COUNTS),
+        (settings.daemonize, const { table::id("daemonize") }, Cause::WholeProcess),
+        (
+            settings.supervised != Supervised::No,
+            const { table::id("supervised") },
+            Cause::WholeProcess,
+        ),
+        (settings.pidfile.is_some(), const { table::id("pidfile") }, Cause::WholeProcess),
+        (settings.huge_pages, const { table::id("huge-pages") }, Cause::WholeProcess),
+        (
+            settings.oom_score.mode != OomMode::Left,
+            const { table::id("oom-score-adj") },
+            Cause::WholeProcess,
+        ),
+        (
+            settings.maxmemory > 0 && !counts,
+            const { table::id("maxmemory") },
+            Cause::MemoryNotCounted,
+        ),
     ]
     .into_iter()
-    .find_map(|(is_refused, id, why)| is_refused.then(|| (id, why.to_owned())))
+    .find_map(|(is_refused, id, why)| is_refused.then(|| why.of(id)))
 }
 
 impl Process {
     /// Applies changed directives. Fallible steps come first and are rolled back if a later one
     /// fails.
-    fn apply_all(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)> {
+    fn apply_all(&self, settings: &Settings, changed: &[Id]) -> Result<(), NotApplied> {
         if !instance::owns_process()
             && let Some(refused) = refused_if_embedded(settings)
         {
             return Err(refused);
         }
-        let (dir, maxclients) = const { (table::id("dir"), table::id("maxclients")) };
+        let dir = const { table::id("dir") };
+        let maxclients = const { table::id("maxclients") };
         let runtime =
             self.engine.get().filter(|_| changed.contains(&dir)).map(|engine| engine.runtime().0);
         if settings.append_only && runtime.is_some_and(|old| old.settings.dir != settings.dir) {
-            let text = "the AOF would stay in the old directory. Set appendonly to no first";
-            return Err((dir, text.to_owned()));
+            return Err(Cause::AofIsOn.of(dir));
         }
         if changed.contains(&maxclients) && instance::owns_process() {
-            open_files::allow(settings.maxclients, self.loops).map_err(|most| {
-                let text = format!(
-                    "The operating system is not able to handle the specified number of clients, \
-                     try with {most}"
-                );
-                (maxclients, text)
-            })?;
+            open_files::allow(settings.maxclients, self.loops)
+                .map_err(|most| Cause::OpenFiles { most }.of(maxclients))?;
         }
         let tls_id = changed.iter().copied().find(|id| tls::concerns(*id));
         let prepared = match tls_id {
-            Some(id) => Some(Tls::prepare(settings).map_err(|_| {
-                (id, "Unable to update TLS configuration. Check server logs.".to_owned())
-            })?),
+            Some(id) => Some(Tls::prepare(settings).map_err(|_| Cause::Tls.of(id))?),
             None => None,
         };
         let mut before = None;
         if changed.contains(&dir) {
-            before = Some(self.change_folder(settings).map_err(|error| (dir, reason(&error)))?);
+            before = Some(
+                self.change_folder(settings).map_err(|error| Cause::Directory(error).of(dir))?,
+            );
         }
-        let (oom, oom_values) =
-            const { (table::id("oom-score-adj"), table::id("oom-score-adj-values")) };
+        let oom = const { table::id("oom-score-adj") };
+        let oom_values = const { table::id("oom-score-adj-values") };
         let is_replica = self.engine.get().is_some_and(|engine| engine.primary_link.is_on());
         let mut oom_before = None;
         if let Some(id) = changed.iter().copied().find(|id| [oom, oom_values].contains(id)) {
@@ -285,22 +336,23 @@ impl Process {
                 Err(error) => {
                     log::warning(&format!("Unable to write oom_score_adj: {error}"));
                     if let Some(before) = before {
-                        self.go_back(before);
+                        self.restore_folder(before);
                     }
-                    return Err((id, OOM_FAILED.to_owned()));
+                    return Err(Cause::OomScore.of(id));
                 }
             }
         }
         // Install TLS before opening the port, so that the first client can use it.
         let tls_before = prepared.map(|prepared| self.listening.tls.put(prepared));
-        let (port, tls_port, bind) =
-            const { (table::id("port"), table::id("tls-port"), table::id("bind")) };
+        let port = const { table::id("port") };
+        let tls_port = const { table::id("tls-port") };
+        let bind = const { table::id("bind") };
         let address = changed.iter().copied().find(|id| [port, tls_port, bind].contains(id));
         if let Some(id) = address
             && self.listening.change(settings).is_err()
         {
             if let Some(before) = before {
-                self.go_back(before);
+                self.restore_folder(before);
             }
             if let Some(before) = oom_before {
                 // Restores a value that the kernel accepted before.
@@ -309,12 +361,8 @@ impl Process {
             if let Some(before) = tls_before {
                 self.listening.tls.put(before);
             }
-            let text = if id != bind {
-                "Unable to listen on this port. Check server logs."
-            } else {
-                "Failed to bind to specified addresses."
-            };
-            return Err((id, text.to_owned()));
+            let cause = if id == bind { Cause::Bind } else { Cause::Port };
+            return Err(cause.of(id));
         }
         let allocator_thread = const { table::id("jemalloc-bg-thread") };
         if changed.contains(&allocator_thread) && instance::owns_process() {
@@ -348,25 +396,26 @@ impl Host for Process {
         self.clock.ticks_ns()
     }
 
-    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)> {
+    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError> {
         let is_web =
             |id: &Id| ["metrics-", "console-"].iter().any(|it| id.directive().name.starts_with(it));
         let engine = self.engine.get().filter(|_| changed.iter().any(is_web));
         let opened = engine.map_or(Ok(()), |engine| self.open_web(engine, settings));
         let result = opened.and_then(|()| self.apply_all(settings, changed));
-        if let (Err(_), Some(engine)) = (&result, engine)
-            && let Err((_, why)) = self.open_web(engine, &engine.runtime().0.settings)
+        let Err(NotApplied { id, cause }) = result else { return Ok(()) };
+
+        // The engine still has the old settings, so this moves the HTTP ports back.
+        if let Some(engine) = engine
+            && let Err(refused) = self.open_web(engine, &engine.runtime().0.settings)
         {
-            log::warning(&why);
+            log::warning(&refused.cause.to_string());
         }
-        if let Err((id, _)) = &result {
-            log::warning(&format!(
-                "Failed applying new configuration. Possibly related to new {} setting. \
-                 Restoring previous settings.",
-                id.directive().name
-            ));
-        }
-        result
+        log::warning(&format!(
+            "Failed applying new configuration. Possibly related to new {} setting. \
+             Restoring previous settings.",
+            id.directive().name
+        ));
+        Err(SetError::not_applied(id, cause.to_string()))
     }
 
     fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
@@ -400,7 +449,7 @@ impl Host for Process {
         crate::process::allocator::stats()
     }
 
-    fn save(&self, engine: &'static Engine, claim: Claim) -> Result<(), String> {
+    fn save(&self, engine: &'static Engine, claim: Claim) -> io::Result<()> {
         save::save(engine, claim)
     }
 
@@ -438,13 +487,14 @@ impl Host for Process {
         save::before_end(engine, how) && is_logged
     }
 
-    fn reload(&self, engine: &'static Engine) -> Result<(), String> {
+    fn reload(&self, engine: &'static Engine) -> Result<(), LoadFailed> {
         let path = engine.runtime().0.settings.dbfilename.clone();
         let now = self.clock.now();
         let size = load::size_at_start(engine);
         let _loading = engine.loading.begin(now.steady_ms / 1000, size);
-        load::load(engine, &path, now, load::Twice::Replaced).map(drop).inspect_err(|why| {
+        load::load(engine, &path, now, load::Duplicates::Replaced).map(drop).map_err(|why| {
             log::warning(&format!("Error loading the DB: {why}"));
+            LoadFailed
         })
     }
 
@@ -465,10 +515,11 @@ impl Host for Process {
         self.start_rewrite(engine, claim, if is_wanted { After::Written } else { After::Off })
     }
 
-    fn reload_aof(&self, engine: &'static Engine) -> Result<(), String> {
+    fn reload_aof(&self, engine: &'static Engine) -> Result<(), LoadFailed> {
         self.aof.finish(engine);
-        self.aof.reload(engine, &|| self.clock.now()).inspect_err(|why| {
+        self.aof.reload(engine, &|| self.clock.now()).map_err(|why| {
             log::warning(&format!("Error loading the AOF: {why}"));
+            LoadFailed
         })
     }
 
@@ -494,11 +545,12 @@ impl Host for Process {
         deletion: Deletion,
         user: Arc<User>,
         asker: &ClientInfo,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReplyError> {
         // The client has passed protected mode with its own connection.
         let addresses = (asker.addr.clone(), asker.laddr.clone());
         let guest = Guest { name: "recovery", addresses, is_local: true, user };
-        undo::start(engine, self.entrance, deletion, (guest, events::who(asker)))
+        undo::start(engine, self.entrance, deletion, guest, events::who(asker))
+            .map_err(|error| ReplyError::new(format!("ERR {error}")))
     }
 
     fn migrate(&self, engine: &'static Engine, round: Box<Round>) {
@@ -513,7 +565,12 @@ impl Host for Process {
         instance::spawn(name, work)
     }
 
-    fn ask_node(&self, engine: &Engine, node: &NodeId, command: &[&str]) -> Result<Value, String> {
+    fn ask_node(
+        &self,
+        engine: &Engine,
+        node: &NodeId,
+        command: &[&str],
+    ) -> Result<Value, AskError> {
         crate::link::node::ask(engine, &self.listening.tls, node, command)
     }
 

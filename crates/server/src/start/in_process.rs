@@ -127,7 +127,8 @@ impl Driver {
     fn run(&mut self, requests: &[u8]) {
         self.input.clear();
         self.input.extend_from_slice(requests);
-        let (worker, session) = (&mut self.worker, &mut self.session);
+        let worker = &mut self.worker;
+        let session = &mut self.session;
         process(self.engine, worker, session, &mut self.parser, &mut self.input, &mut self.out);
         let replies = self.out.plain().unwrap_or_default();
         assert!(!replies.starts_with(b"-"), "{}", String::from_utf8_lossy(replies));
@@ -158,8 +159,11 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     for key in 0..KEYS {
         filler.run(&request(&[b"SET", &key_name(key), &value]));
     }
-    let (ready, stop) = (Barrier::new(threads + 1), AtomicBool::new(false));
-    let (parts, ready, stop) = (&parts, &ready, &stop);
+    let ready = Barrier::new(threads + 1);
+    let stop = AtomicBool::new(false);
+    let parts = &parts;
+    let ready = &ready;
+    let stop = &stop;
     let (commands, cpu_ns, elapsed) = std::thread::scope(|scope| {
         let mut handles = Vec::new();
         for index in 0..threads {
@@ -170,7 +174,8 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
         let began = parts.shared.clock.ticks_ns();
         std::thread::sleep(time);
         stop.store(true, Ordering::Relaxed);
-        let (mut commands, mut cpu_ns) = (0, 0);
+        let mut commands = 0;
+        let mut cpu_ns = 0;
         for handle in handles {
             let done = handle.join().map_err(|_| anyhow::anyhow!("a thread failed"))?;
             commands += done.0;
@@ -198,7 +203,8 @@ fn drive(
     let mut driver = Driver::new(parts, index);
     driver.begin_iteration();
     ready.wait();
-    let (mut commands, began) = (0, thread_ns());
+    let mut commands = 0;
+    let began = thread_ns();
     'work: loop {
         for round in batches.chunks(ROUND) {
             driver.begin_iteration();
@@ -226,7 +232,9 @@ fn batch(workload: Workload, rng: &mut Rng) -> Vec<u8> {
             Workload::Mset => {
                 let keys: Vec<_> = (0..10).map(|_| key()).collect();
                 let mut words: Vec<&[u8]> = vec![b"MSET"];
-                keys.iter().for_each(|key| words.extend([&key[..], &value]));
+                for key in keys.iter() {
+                    words.extend([&key[..], &value]);
+                }
                 request(&words)
             }
             Workload::Script => {
@@ -243,7 +251,8 @@ fn batch(workload: Workload, rng: &mut Rng) -> Vec<u8> {
 /// time, and the maximum in nanoseconds.
 fn touch(bytes: usize) -> (u64, u64) {
     let mut memory = vec![0u8; bytes];
-    let (mut over, mut longest) = (0, 0);
+    let mut over = 0;
+    let mut longest = 0;
     for page in memory.chunks_mut(PAGE) {
         let began = thread_ns();
         page[0] = 1;
@@ -262,7 +271,9 @@ fn grow(keys: u64) -> anyhow::Result<String> {
     let mut driver = Driver::new(&parts, 0);
     let value = [b'x'; VALUE];
     // A histogram of insert times with power-of-two microsecond buckets, and the maximum.
-    let (mut below, mut longest, mut over) = ([0u64; 24], 0, 0u64);
+    let mut below = [0u64; 24];
+    let mut longest = 0;
+    let mut over = 0u64;
     let mut peak = 0;
     for key in 0..keys {
         let one = request(&[b"SET", &key_name(key), &value]);

@@ -38,7 +38,7 @@ use crate::sockets::tls::Tls;
 use crate::start::host::Process;
 use crate::{cluster, link};
 
-/// What a process is started for.
+/// The mode that a process is started in.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Purpose<'a> {
     /// To hold data, which may come from a recovery.
@@ -83,7 +83,8 @@ pub(crate) fn assemble(
         allocator::run_in_background(settings.allocator_thread);
     }
     let mut polls = Vec::new();
-    let (mut mailboxes, mut intakes) = (Vec::new(), Vec::new());
+    let mut mailboxes = Vec::new();
+    let mut intakes = Vec::new();
     for _ in 0..settings.io_threads.max(1) {
         let poll = LoopPoll::new()?;
         mailboxes.push(Mailbox::new(Box::new(poll.waker())));
@@ -156,7 +157,8 @@ pub(crate) fn start(
     settings: &Settings,
     manager: &Manager,
     purpose: Purpose<'_>,
-    (early, listens): (Early, impl FnOnce()),
+    early: Early,
+    listens: impl FnOnce(),
 ) -> anyhow::Result<Running> {
     let Parts { engine, shared, host, polls, seed } =
         assemble(config, settings, manager, purpose.is_sentinel())?;
@@ -173,8 +175,8 @@ pub(crate) fn start(
         listens();
         running.prepare(settings)?;
         match purpose {
-            Purpose::Data(recovery) => running.begin(settings, recovery, (polls, seed)),
-            Purpose::Sentinel(loaded) => running.watch(settings, loaded, (polls, seed)),
+            Purpose::Data(recovery) => running.begin(settings, recovery, polls, seed),
+            Purpose::Sentinel(loaded) => running.watch(settings, loaded, polls, seed),
         }
     });
     if let Err(error) = begun {
@@ -191,18 +193,25 @@ pub(crate) fn start(
 pub(crate) fn free(engine: &'static Engine, shared: &'static Shared) {
     shared.aof.close();
     shared.listening.close();
-    shared.intakes.iter().for_each(Intake::clear);
+    for intake in &shared.intakes {
+        intake.clear();
+    }
     engine.free();
 }
 
 impl Running {
     /// Waits for shutdown and finalizes the files.
     pub(crate) fn wait(self) -> anyhow::Result<()> {
-        let (engine, shared) = (self.engine, self.shared);
+        let engine = self.engine;
+        let shared = self.shared;
         shared.pool.join();
         self.host.close_web();
-        self.backups.into_iter().for_each(Backups::finish);
-        self.watcher.into_iter().for_each(Watcher::finish);
+        if let Some(backups) = self.backups {
+            backups.finish();
+        }
+        if let Some(watcher) = self.watcher {
+            watcher.finish();
+        }
         shared.aof.finish(engine);
         // There is such a file only if a background save is running.
         drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
@@ -259,26 +268,30 @@ impl Running {
         &mut self,
         settings: &Settings,
         loaded: &Loaded,
-        (polls, seed): (Vec<LoopPoll>, u64),
+        polls: Vec<LoopPoll>,
+        seed: u64,
     ) -> anyhow::Result<()> {
-        let machine = sentinel::machine(loaded, settings, self.shared.clock.now(), seed)
-            .map_err(anyhow::Error::msg)?;
+        let machine = sentinel::machine(loaded, settings, self.shared.clock.now(), seed)?;
         self.watcher = Some(Watcher::start(self.engine, &self.shared.listening.tls, machine)?);
         self.start_loops(polls, seed)?;
         self.manager.ready();
         Ok(())
     }
 
+    /// Loads the data, and starts the threads of a server that holds data.
     fn begin(
         &mut self,
         settings: &Settings,
         recovery: &Recovery,
-        (mut polls, seed): (Vec<LoopPoll>, u64),
+        mut polls: Vec<LoopPoll>,
+        seed: u64,
     ) -> anyhow::Result<()> {
-        let (engine, shared) = (self.engine, self.shared);
-        let node = match settings.cluster.enabled {
-            true => Some(join_cluster(engine, shared, u64::from_le_bytes(random_bytes()?))?),
-            false => None,
+        let engine = self.engine;
+        let shared = self.shared;
+        let node = if settings.cluster.enabled {
+            Some(join_cluster(engine, shared, u64::from_le_bytes(random_bytes()?))?)
+        } else {
+            None
         };
         log::notice("Server initialized");
         let began = shared.clock.now();
@@ -288,10 +301,13 @@ impl Running {
         }
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::role::take_primary(engine);
-        let bytes = match settings.append_only {
-            _ if recovery.from.is_some() => 1,
-            true => shared.aof.find(engine)?,
-            false => load::size_at_start(engine),
+        let bytes = if recovery.from.is_some() {
+            // The size is not known here. Any number above 0 begins the loading state.
+            1
+        } else if settings.append_only {
+            shared.aof.find(engine)?
+        } else {
+            load::size_at_start(engine)
         };
         // Event loops reply -LOADING if there is data to load.
         let loading = (bytes > 0).then(|| engine.loading.begin(began.steady_ms / 1000, bytes));
@@ -302,7 +318,7 @@ impl Running {
         let busy = loading.as_ref().and_then(|_| self.manager.busy("Loading data"));
         let until = recovery.until.as_ref();
         let loaded = match &recovery.from {
-            Some(folder) => recover::load_copy(engine, folder, until).map_err(anyhow::Error::msg),
+            Some(folder) => recover::load_copy(engine, folder, until).map_err(anyhow::Error::from),
             None if settings.append_only => shared.aof.start(engine, &now, until),
             None => load::at_start(engine, began, &now),
         };
@@ -342,10 +358,11 @@ impl Running {
     }
 
     fn start_loops(&self, polls: Vec<LoopPoll>, seed: u64) -> io::Result<()> {
-        let (engine, shared) = (self.engine, self.shared);
+        let engine = self.engine;
+        let shared = self.shared;
         // Once a loop runs, only CONFIG SET may change the ports.
         let settings = &engine.runtime().0.settings;
-        self.host.open_web(engine, settings).map_err(|(_, why)| io::Error::other(why))?;
+        self.host.open_web(engine, settings).map_err(|refused| io::Error::other(refused.cause))?;
         let (bin, queue) = LazyFree::with_thread();
         instance::spawn("lazy-free", move || lazyfree::drain(&queue))?;
         for (index, poll) in polls.into_iter().enumerate() {
@@ -355,14 +372,15 @@ impl Running {
         }
         // The watchdog, and its successor. Starting that one during the first slow command would
         // take its memory from the keys of a full cache.
-        (1..=2).try_for_each(|spare| {
+        for spare in 1..=2 {
             let worker = Worker::new(engine, 0, bin.clone(), seed ^ spare);
-            EventLoop::spare(engine, shared, worker).start()
-        })
+            EventLoop::spare(engine, shared, worker).start()?;
+        }
+        Ok(())
     }
 }
 
-/// Keeps a copy of the loaded data if the start is about to delete some of its keys.
+/// Keeps a copy of the loaded data if startup is about to delete some of its keys.
 fn keep_foreign_keys(engine: &'static Engine) -> anyhow::Result<()> {
     if foreign_slots(engine).is_empty() {
         return Ok(());
@@ -392,7 +410,7 @@ fn join_cluster(
         stands_still: Box::new(|| engine.primary_link.is_halted()),
         seed,
     };
-    let driver = Driver::new(parts).map_err(anyhow::Error::msg)?;
+    let driver = Driver::new(parts)?;
     engine.cluster.join(driver.handle());
     let data = NodeData::start(engine, driver.handle(), Box::new(|| shared.clock.now()))?;
     Ok((driver, data))

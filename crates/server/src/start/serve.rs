@@ -29,28 +29,27 @@ pub(crate) fn serve(
     purpose: Purpose<'_>,
     folder: &Path,
 ) -> ExitCode {
-    let ended = run(config, notices, bare, purpose);
-    match ended.and_then(|restarts| if restarts { Err(restart(folder)) } else { Ok(()) }) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            log::warning(&format!("{error}"));
-            ExitCode::FAILURE
-        }
-    }
+    let error = match run(config, notices, bare, purpose) {
+        Ok(false) => return ExitCode::SUCCESS,
+        Ok(true) => restart(folder),
+        Err(error) => error,
+    };
+    log::warning(&error.to_string());
+    ExitCode::FAILURE
 }
 
 /// Executes this program again with the same arguments. Returns only if that fails.
 fn restart(folder: &Path) -> anyhow::Error {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    let error = std::env::current_exe().map_or_else(
-        |error| error,
-        |program| Command::new(program).arg0(name).args(args).current_dir(folder).exec(),
-    );
+    let error = match std::env::current_exe() {
+        Ok(program) => Command::new(program).arg0(name).args(args).current_dir(folder).exec(),
+        Err(error) => error,
+    };
     anyhow::anyhow!("Can't restart: {error}")
 }
 
-/// Returns whether the process is to start again.
+/// Runs the server until shutdown. Returns whether the process is to start again.
 fn run(
     mut config: Config,
     notices: &[Notice],
@@ -77,12 +76,11 @@ fn run(
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;
     let listens = || pid_file = write_pid_file(&settings, background);
-    let result = running::start(config, &settings, &manager, purpose, (early, listens)).and_then(
-        |running| {
+    let result =
+        running::start(config, &settings, &manager, purpose, early, listens).and_then(|running| {
             let engine = running.engine;
             running.wait().map(|()| engine.shutdown.restarts.load(Ordering::Relaxed))
-        },
-    );
+        });
     if let Some(file) = pid_file {
         file.remove();
     }

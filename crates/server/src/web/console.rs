@@ -30,23 +30,12 @@ use ochre_engine::state::registry::{Row, Run};
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 use ochre_resp::{Protocol, Reply, push_command};
 
-use super::{Answer, Peer, Site};
+use super::{Answer, Peer, Site, Unprotected};
 use crate::process::reason;
 use crate::sockets::guest::{Entrance, Guest};
 
-/// The commands of the session and the server that change nothing.
-const LOOKING: &str = "\
-    acl|cat acl|dryrun acl|getuser acl|list acl|log acl|users acl|whoami client|info client|list \
-    cluster|countkeysinslot cluster|getslotmigrations cluster|info cluster|keyslot cluster|links \
-    cluster|myid cluster|nodes cluster|shards cluster|slot-stats cluster|slots command command|count \
-    command|docs command|info command|list commandlog|get commandlog|len config|get echo function|list \
-    function|stats info lastsave latency|doctor latency|histogram latency|history latency|latest \
-    memory|doctor memory|prefixes memory|stats module|list monitor ping psubscribe pubsub|channels \
-    pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub readonly recorder|events \
-    recorder|findings recorder|samples recorder|slow recover|list recover|preview role select \
-    slowlog|get slowlog|len ssubscribe subscribe time";
-
-/// These commands would change the connection's user, or turn it into a link between servers.
+/// Flags of the commands that the console refuses. They would change the connection's user, or turn
+/// it into a link between servers.
 const NEVER: Flags = Flags::NO_AUTH.union(Flags::SPEAKS_TO_REPLICA).union(Flags::SPEAKS_TO_SOURCE);
 
 /// The site of `console-port`.
@@ -63,15 +52,13 @@ impl Site for Console {
     const PATH: &'static str = "/";
     const BODY_MAX: usize = 1 << 20;
 
-    fn may_be_public(&self, port: &WebPort) -> Result<(), String> {
-        match () {
-            () if !port.has_tls => {
-                Err("an address other than loopback needs console-tls yes".into())
-            }
-            () if self.engine.acl.needs_no_password() => {
-                Err("an address other than loopback needs a password for the user default".into())
-            }
-            () => Ok(()),
+    fn may_be_public(&self, port: &WebPort) -> Result<(), Unprotected> {
+        if !port.has_tls {
+            Err(Unprotected::NoTls)
+        } else if self.engine.acl.needs_no_password() {
+            Err(Unprotected::NoPassword)
+        } else {
+            Ok(())
         }
     }
 
@@ -86,7 +73,8 @@ impl Console {
     }
 
     fn route(&mut self, request: &Request<'_>, peer: &Peer) -> Result<Answer, Response> {
-        let (engine, runtime) = (self.engine, self.engine.runtime().0);
+        let engine = self.engine;
+        let runtime = self.engine.runtime().0;
         let host = guard::check_host(request, &runtime.settings.web.console_hosts)?;
         // A proxy on this machine makes every browser look local, but passes on its host.
         let is_local = peer.is_local && guard::is_loopback(host) && !guard::is_forwarded(request);
@@ -125,9 +113,11 @@ impl Console {
                 let mut commands =
                     screen(engine, request.body, session.changes_left_ms(now_ms) > 0)?;
                 if action == "commands" {
+                    // The server then closes the connection, which ends the response.
                     push_command(&mut commands, &["QUIT"]);
                 }
-                let (addresses, user) = (peer.addresses.clone(), Arc::clone(&session.user));
+                let addresses = peer.addresses.clone();
+                let user = Arc::clone(&session.user);
                 let stream =
                     self.entrance.connect(Guest { name: "console", addresses, is_local, user });
                 return Ok(Answer::Relay(
@@ -178,7 +168,8 @@ fn commands(mut body: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, Response> {
     let invalid = || Response::text(400, "The body is not a list of RESP commands.");
     let limits =
         ReplyLimits { bulk_bytes: body.len() as u64, elements: body.len() as u64, depth: 1 };
-    let (mut parser, mut commands) = (ReplyParser::new(limits), Vec::new());
+    let mut parser = ReplyParser::new(limits);
+    let mut commands = Vec::new();
     while !body.is_empty() {
         let Ok((taken, Some(Value::Array(items)))) = parser.next(body) else {
             return Err(invalid());
@@ -225,7 +216,7 @@ fn only_looks(row: &Row, args: &[&[u8]]) -> bool {
         {
             false
         }
-        Run::Server => LOOKING.split(' ').any(|name| name == row.full_name),
+        Run::Server => flags.contains(Flags::INSPECTS),
     }
 }
 
@@ -235,12 +226,11 @@ fn directives(reply: &mut Reply<'_>) {
     for directive in shown {
         let default = ochre_config::Value::default_of(directive).show(directive.kind);
         reply.array(5);
-        [directive.name.as_bytes(), &default, directive.doc.as_bytes()]
-            .iter()
-            .for_each(|it| reply.bulk(it));
-        [directive.immutable, directive.sensitive]
-            .iter()
-            .for_each(|it| reply.integer((*it).into()));
+        reply.bulk(directive.name);
+        reply.bulk(&default);
+        reply.bulk(directive.doc);
+        reply.integer(directive.immutable.into());
+        reply.integer(directive.sensitive.into());
     }
 }
 
@@ -249,12 +239,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_commands_that_only_look_exist_and_do_not_write() {
-        for name in LOOKING.split(' ') {
-            let row = ochre_engine::commands::table::standard().by_full_name(name.as_bytes());
-            let flags = row.filter(|row| row.full_name == name).map(|row| row.spec.flags);
-            let changes = Flags::WRITE | Flags::MAY_REPLICATE | Flags::BARRIER | NEVER;
-            assert!(flags.is_some_and(|flags| !flags.intersects(changes)), "{name}");
+    fn inspection_commands_have_no_write_flags() {
+        let changes = Flags::WRITE | Flags::MAY_REPLICATE | Flags::BARRIER | NEVER;
+        for row in ochre_engine::commands::table::standard().rows() {
+            if row.spec.flags.contains(Flags::INSPECTS) {
+                assert!(!row.spec.flags.intersects(changes), "{}", row.full_name);
+            }
         }
     }
 }

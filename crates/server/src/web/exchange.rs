@@ -18,7 +18,7 @@ use super::{Answer, Peer, Site};
 
 const REQUEST_MS: i64 = 10_000;
 const RESPONSE_MS: i64 = 60_000;
-/// The most bytes of replies in one response.
+/// Maximum bytes of command replies in one HTTP response.
 const RELAY_MAX: usize = 8 << 20;
 const CHUNK: usize = 32 << 10;
 
@@ -56,7 +56,8 @@ impl Outbox {
             };
             self.sent += count;
         }
-        (self.bytes, self.sent) = (Vec::new(), 0);
+        self.bytes = Vec::new();
+        self.sent = 0;
         self.socket.finish_write()
     }
 }
@@ -102,9 +103,10 @@ impl Exchange {
             return Ok(Progress::Done);
         }
         let mut chunk = [0; CHUNK];
-        let progress = match self.is_reading() {
-            true => self.read(&mut chunk, site, (registry, now_ms)),
-            false => self.write(&mut chunk),
+        let progress = if self.is_reading() {
+            self.read(&mut chunk, site, registry, now_ms)
+        } else {
+            self.write(&mut chunk)
         };
         let buffers = [
             self.request.as_ref(),
@@ -119,10 +121,13 @@ impl Exchange {
         &mut self,
         chunk: &mut [u8],
         site: &mut S,
-        (registry, now_ms): (&Registry, i64),
+        registry: &Registry,
+        now_ms: i64,
     ) -> io::Result<Progress> {
-        let (socket, input) = (&mut self.browser.socket, self.request.get_or_insert_default());
-        match if socket.handshake()? { socket.read(chunk)? } else { None } {
+        let socket = &mut self.browser.socket;
+        let input = self.request.get_or_insert_default();
+        let received = if socket.handshake()? { socket.read(chunk)? } else { None };
+        match received {
             Some(0) => return Ok(Progress::Done),
             Some(count) => input.extend_from_slice(&chunk[..count]),
             None if socket.may_hold_more(0, 1) => return Ok(Progress::More),
@@ -132,7 +137,8 @@ impl Exchange {
             Parsed::Incomplete => return Ok(Progress::More),
             Parsed::Invalid(response) => Answer::Whole(response),
             Parsed::Complete(request) => {
-                let (addresses, is_local) = (socket.addresses(""), socket.is_local());
+                let addresses = socket.addresses("");
+                let is_local = socket.is_local();
                 site.answer(&request, &Peer { addresses, is_local, has_tls: socket.is_tls() })
             }
         };
@@ -145,7 +151,8 @@ impl Exchange {
                 Response::open_ended_head()
             }
         };
-        (self.request, self.deadline_ms) = (None, now_ms + RESPONSE_MS);
+        self.request = None;
+        self.deadline_ms = now_ms + RESPONSE_MS;
         Ok(Progress::More)
     }
 
@@ -163,7 +170,8 @@ impl Exchange {
         }
         // A server that refuses the connection stops reading, but has written the reason.
         if server.flush().is_err() {
-            (server.bytes, server.sent) = (Vec::new(), 0);
+            server.bytes = Vec::new();
+            server.sent = 0;
         }
         match server.socket.read(chunk) {
             Ok(None) => return Ok(Progress::Waiting),

@@ -1,5 +1,7 @@
 //! `/metrics` for Prometheus, and the probes `/livez` and `/readyz`. None of them needs a login.
 
+use std::fmt::Display;
+
 use ochre_console::http::{Request, Response};
 use ochre_engine::engine::Engine;
 use ochre_engine::report;
@@ -17,10 +19,6 @@ impl Site for Metrics {
     const BODY_MAX: usize = 0;
 
     fn answer(&mut self, request: &Request<'_>, _: &Peer) -> Answer {
-        let probe = |result: Result<(), String>| match result {
-            Ok(()) => Response::text(200, "ok"),
-            Err(why) => Response::text(503, &why),
-        };
         let response = match request.path {
             _ if !matches!(request.method, "GET" | "HEAD") => {
                 Response::text(405, "Only GET is allowed.")
@@ -41,5 +39,13 @@ impl Site for Metrics {
             _ => Response::text(404, "This port has /metrics, /livez and /readyz."),
         };
         Answer::Whole(response.for_method(request.method))
+    }
+}
+
+/// The response to a probe: 200, or 503 with the reason.
+fn probe(health: Result<(), impl Display>) -> Response {
+    match health {
+        Ok(()) => Response::text(200, "ok"),
+        Err(why) => Response::text(503, &why.to_string()),
     }
 }

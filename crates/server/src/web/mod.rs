@@ -25,7 +25,7 @@ pub(crate) trait Site: Send + 'static {
     const BODY_MAX: usize;
 
     /// Fails with the reason if the site must not be reachable from other machines.
-    fn may_be_public(&self, _port: &WebPort) -> Result<(), String> {
+    fn may_be_public(&self, _port: &WebPort) -> Result<(), Unprotected> {
         Ok(())
     }
 
@@ -49,4 +49,13 @@ pub(crate) enum Answer {
     Whole(Response),
     /// Commands for a connection to the server. Its replies are the response's body.
     Relay(UnixStream, Vec<u8>),
+}
+
+/// The reason that a site may listen only on loopback addresses.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unprotected {
+    #[error("an address other than loopback needs console-tls yes")]
+    NoTls,
+    #[error("an address other than loopback needs a password for the user default")]
+    NoPassword,
 }

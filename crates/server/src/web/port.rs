@@ -13,8 +13,8 @@ use ochre_net::socket::Socket;
 use ochre_os::poll::{Events, Poll, Token, Waker};
 use ochre_os::sync::Mutex;
 
-use super::Site;
 use super::exchange::{Exchange, Progress};
+use super::{Site, Unprotected};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 use crate::sockets::listening::forgiven;
@@ -22,13 +22,37 @@ use crate::sockets::tls::Tls;
 
 const CONNECTIONS_MAX: usize = 64;
 const BACKLOG: u32 = 128;
-/// The longest sleep. Deadlines are checked, and failed accepts tried again, after it.
+/// Maximum poll timeout. After it, deadlines are checked and failed accepts are retried.
 const TICK: Duration = Duration::from_secs(1);
-/// All sockets share one token. There are so few that each wake-up looks at all of them.
+/// The poll token of all sockets. There are so few that each wake-up checks them all.
 pub(super) const ANY: Token = Token(0);
 
 /// The listening sockets. The thread ends when they are gone.
 type Listeners = Arc<Mutex<Vec<Listener>>>;
+
+/// An HTTP port that cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("Cannot serve the {site} on port {port}: {cause}")]
+pub(crate) struct PortError {
+    site: &'static str,
+    port: u16,
+    cause: Cause,
+}
+
+/// The reason that an HTTP port cannot be opened.
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error("{word} is no address of this machine")]
+    UnknownAddress { word: String },
+    #[error(transparent)]
+    Unprotected(#[from] Unprotected),
+    #[error("{word}: {}", reason(.error))]
+    Listen { word: String, error: io::Error },
+    #[error("none of its addresses is available")]
+    NoAddress,
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+}
 
 /// An HTTP port that can be opened, moved and closed.
 #[derive(Debug, Default)]
@@ -55,9 +79,10 @@ impl Port {
     pub(crate) fn change<S: Site>(
         &self,
         place: &WebPort,
-        (clock, tls): (&'static Clock, &'static Tls),
+        clock: &'static Clock,
+        tls: &'static Tls,
         site: S,
-    ) -> Result<(), String> {
+    ) -> Result<(), PortError> {
         let mut open = self.0.lock();
         if open.as_ref().is_some_and(|open| open.place == *place) {
             return Ok(());
@@ -66,23 +91,9 @@ impl Port {
         if place.port == 0 {
             return Ok(());
         }
-        let failed =
-            |why: String| format!("Cannot serve the {} on port {}: {why}", S::NAME, place.port);
-        let (mut listeners, first) = listen(place, &site).map_err(failed)?;
-        let start = || {
-            let poll = Poll::new()?;
-            let waker = Arc::new(Waker::new(poll.registry(), ANY)?);
-            listeners
-                .iter_mut()
-                .try_for_each(|listener| listener.register(poll.registry(), ANY))?;
-            let listeners = Arc::new(Mutex::new(listeners));
-            let (tls, shared) =
-                (place.has_tls.then_some(tls), (Arc::clone(&listeners), Arc::clone(&waker)));
-            // The thread keeps the waker, because closing it would withdraw its last event.
-            instance::spawn(S::NAME, move || serve(poll, &shared, (clock, tls), site))?;
-            io::Result::Ok(Open { place: place.clone(), listeners, waker })
-        };
-        *open = Some(start().map_err(|error| failed(reason(&error)))?);
+        let failed = |cause| PortError { site: S::NAME, port: place.port, cause };
+        let (listeners, first) = listen(place, &site).map_err(failed)?;
+        *open = Some(start(place, listeners, clock, tls, site).map_err(failed)?);
         let scheme = if place.has_tls { "https" } else { "http" };
         log::notice(&format!("Serving the {} at {scheme}://{first}{}", S::NAME, S::PATH));
         Ok(())
@@ -98,13 +109,14 @@ impl Port {
 fn listen(
     place: &WebPort,
     site: &impl Site,
-) -> Result<(Vec<Listener>, std::net::SocketAddr), String> {
-    let (mut listeners, mut first) = (Vec::new(), None);
+) -> Result<(Vec<Listener>, std::net::SocketAddr), Cause> {
+    let mut listeners = Vec::new();
+    let mut first = None;
     for word in &place.bind {
         let addr = match BindAddr::resolve(word) {
             Some(addr) => addr,
             None if BindAddr::is_optional(word) => continue,
-            None => return Err(format!("{word} is no address of this machine")),
+            None => return Err(Cause::UnknownAddress { word: word.clone() }),
         };
         if !addr.ip.is_loopback() {
             site.may_be_public(place)?;
@@ -112,21 +124,48 @@ fn listen(
         match Listener::tcp(addr.ip, place.port, BACKLOG) {
             Ok(listener) => listeners.push(listener),
             Err(error) if forgiven(addr.optional, &error) => continue,
-            Err(error) => return Err(format!("{word}: {}", reason(&error))),
+            Err(error) => return Err(Cause::Listen { word: word.clone(), error }),
         }
         first = first.or(Some((addr.ip, place.port).into()));
     }
-    Ok((listeners, first.ok_or("none of its addresses is available")?))
+    Ok((listeners, first.ok_or(Cause::NoAddress)?))
 }
 
+/// Starts the thread that serves `site` on these sockets.
+fn start<S: Site>(
+    place: &WebPort,
+    mut listeners: Vec<Listener>,
+    clock: &'static Clock,
+    tls: &'static Tls,
+    site: S,
+) -> Result<Open, Cause> {
+    let poll = Poll::new()?;
+    let waker = Arc::new(Waker::new(poll.registry(), ANY)?);
+    for listener in &mut listeners {
+        listener.register(poll.registry(), ANY)?;
+    }
+    let listeners = Arc::new(Mutex::new(listeners));
+    let tls = place.has_tls.then_some(tls);
+    let thread_listeners = Arc::clone(&listeners);
+    let thread_waker = Arc::clone(&waker);
+    instance::spawn(S::NAME, move || {
+        // The thread keeps the waker, because closing it would withdraw its last event.
+        let _waker = thread_waker;
+        serve(poll, &thread_listeners, clock, tls, site);
+    })?;
+    Ok(Open { place: place.clone(), listeners, waker })
+}
+
+/// Accepts and answers requests until the listening sockets are gone.
 fn serve<S: Site>(
     mut poll: Poll,
-    (listeners, _): &(Listeners, Arc<Waker>),
-    (clock, tls): (&Clock, Option<&Tls>),
+    listeners: &Listeners,
+    clock: &Clock,
+    tls: Option<&Tls>,
     mut site: S,
 ) {
-    let (mut events, mut exchanges) =
-        (Events::with_capacity(CONNECTIONS_MAX), Vec::<Exchange>::new());
+    let mut events = Events::with_capacity(CONNECTIONS_MAX);
+    let mut exchanges = Vec::<Exchange>::new();
     let mut has_more = true;
     while !listeners.lock().is_empty() {
         match poll.poll(&mut events, Some(if has_more { Duration::ZERO } else { TICK })) {
@@ -144,12 +183,14 @@ fn serve<S: Site>(
             (socket, _) => Ok(socket),
         });
         // A connection that cannot be set up is closed, which its client sees.
-        if let Some(Ok(new)) = socket.map(|socket| Exchange::new(socket?, poll.registry(), now_ms))
+        if let Some(Ok(socket)) = socket
+            && let Ok(new) = Exchange::new(socket, poll.registry(), now_ms)
         {
             if exchanges.len() == CONNECTIONS_MAX {
                 exchanges.remove(exchanges.iter().position(Exchange::is_reading).unwrap_or(0));
             }
             exchanges.push(new);
+            debug_assert!(exchanges.len() <= CONNECTIONS_MAX);
         }
         exchanges.retain_mut(|exchange| {
             let progress = exchange.advance(&mut site, poll.registry(), now_ms);

@@ -52,10 +52,12 @@ impl Cluster {
             return self.input(node, Input::Closed { link });
         };
         self.last_inbound += 2;
-        let (near, far) = ((node, link), (to, self.last_inbound));
+        let near = (node, link);
+        let far = (to, self.last_inbound);
         for ((node, link), other) in [(far, near), (near, far)] {
             self.links[node].insert(link, other);
-            let (local, peer) = (address_of(node), address_of(other.0));
+            let local = address_of(node);
+            let peer = address_of(other.0);
             self.input(node, Input::Opened { link, local, peer });
         }
     }
@@ -102,7 +104,8 @@ impl Cluster {
 
 /// Runs a cluster at rest for a node time-out, then crashes a primary. The error names a violation.
 pub fn run(nodes: usize, config: &Config, mutation: Option<Mutation>) -> Result<Figures, String> {
-    let (primaries, timeout) = (nodes / 2, config.node_timeout);
+    let primaries = nodes / 2;
+    let timeout = config.node_timeout;
     let mut cluster = Cluster { links: vec![BTreeMap::new(); nodes], ..Cluster::default() };
     for (node, file) in first_files(primaries, nodes).into_iter().enumerate() {
         let machine = Machine::new(config.clone(), Some(&file), node as u64, now_of(0));
@@ -119,8 +122,11 @@ pub fn run(nodes: usize, config: &Config, mutation: Option<Mutation>) -> Result<
             }),
         );
     }
-    (0..START / TICK).for_each(|_| cluster.tick());
-    (cluster.messages, cluster.bytes) = (0, 0);
+    for _ in 0..START / TICK {
+        cluster.tick();
+    }
+    cluster.messages = 0;
+    cluster.bytes = 0;
     while cluster.now < START + timeout {
         cluster.tick();
         if !cluster.agrees_on(0) {
@@ -128,7 +134,8 @@ pub fn run(nodes: usize, config: &Config, mutation: Option<Mutation>) -> Result<
         }
     }
     let rate = |total: u64| total * 1000 / (nodes as u64 * timeout.unsigned_abs());
-    let (messages_per_s, bytes_per_s) = (rate(cluster.messages), rate(cluster.bytes));
+    let messages_per_s = rate(cluster.messages);
+    let bytes_per_s = rate(cluster.bytes);
     let crashed_at = cluster.now;
     cluster.machines[0] = None;
     cluster.links[0].clone().into_keys().for_each(|link| cluster.close(0, link));

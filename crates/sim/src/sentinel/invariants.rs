@@ -158,7 +158,8 @@ impl Seen {
         for (name, primary) in machine.primaries() {
             let Some(place) = NAMES.into_iter().position(|known| known == name) else { continue };
             let name = NAMES[place];
-            let (epoch, addr) = (primary.config_epoch, primary.current_addr());
+            let epoch = primary.config_epoch;
+            let addr = primary.current_addr();
             let shown = &mut self.shown[index][place];
             let before = std::mem::replace(&mut shown.config_epoch, epoch);
             // Most steps change neither the epoch nor the address.
@@ -188,7 +189,8 @@ impl Seen {
     fn place(&mut self, index: usize, epoch: Epoch, addr: &Addr, at: Time) {
         let known = self.addresses.entry(epoch).or_insert_with(|| addr.clone());
         if !known.is_same(addr) && !self.forced.contains(&epoch) {
-            let (known, addr) = (known.key(), addr.key());
+            let known = known.key();
+            let addr = addr.key();
             let what = format!("epoch {epoch:?} is of {known}, and at sentinel {index} of {addr}");
             self.broken("V4", at, what);
         }
@@ -200,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_tell_of_their_primary() {
+    fn events_name_their_primary() {
         assert_eq!(subject("master m 10.0.0.1 6379 #quorum 2/2"), "m");
         assert_eq!(subject("slave 10.0.0.2:6379 10.0.0.2 6379 @ n 10.0.0.1 6379"), "n");
         assert_eq!(subject("n 10.0.0.1 6379 10.0.0.2 6379"), "n");

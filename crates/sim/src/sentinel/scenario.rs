@@ -78,10 +78,13 @@ impl Scenario {
             groups.push(Group { name, servers: from..from + count as usize, min_replicas });
             from += count as usize;
         }
-        let priority = |rng: &mut Rng| match promises {
-            // Use equal priorities, because priority outranks the replication offset.
-            true => 100,
-            false => [100, 100, 100, 10, 0][rng.below(5) as usize],
+        let priority = |rng: &mut Rng| {
+            if promises {
+                // Use equal priorities, because priority outranks the replication offset.
+                100
+            } else {
+                [100, 100, 100, 10, 0][rng.below(5) as usize]
+            }
         };
         let mut priorities: Vec<u32> = (0..from).map(|_| priority(rng)).collect();
         for group in &groups {

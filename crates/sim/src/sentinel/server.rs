@@ -65,7 +65,8 @@ pub struct Server {
     pub link_down_at: Time,
     /// The server has restarted without its data, and has kept its role since.
     pub has_lost_data: bool,
-    /// Time until which a replica keeps its data from such a primary.
+    /// Time until which a replica keeps its data instead of syncing with a primary that has
+    /// restarted empty.
     pub holds_until: Option<Time>,
     /// Connections that listen to hello messages.
     pub listeners: BTreeSet<ConnId>,
@@ -122,7 +123,9 @@ impl Server {
 
     /// Drops all data, as a crash without persistence does.
     pub fn lose_data(&mut self) {
-        (self.history, self.term, self.has_lost_data) = (Vec::new(), None, true);
+        self.history = Vec::new();
+        self.term = None;
+        self.has_lost_data = true;
     }
 
     /// Discards the state of a closed connection.
@@ -162,7 +165,8 @@ impl Server {
     pub fn turn(&mut self, follows: Follows, now: Time) {
         self.term = None;
         if follows != self.follows {
-            (self.has_lost_data, self.holds_until) = (false, None);
+            self.has_lost_data = false;
+            self.holds_until = None;
             self.follows = follows;
             self.link_up = false;
             self.link_down_at = now;

@@ -28,7 +28,7 @@ use crate::{NodeId, Time};
 /// Time after the last fault from which no server may be considered down. Stuck links reconnect
 /// within it.
 const GRACE: Time = 12_000;
-/// Time after the last fault within which all must agree.
+/// Time after the last fault within which all sentinels and servers must agree.
 const SETTLE: Time = 90_000;
 /// Time for which the agreement must last.
 const STABLE: Time = 5000;
@@ -158,13 +158,15 @@ impl World {
         for index in 0..count {
             let mut disk = Vec::new();
             for group in &self.scenario.groups {
-                let (name, ip, quorum) =
-                    (group.name, server_ip(group.servers.start), self.scenario.quorum);
+                let name = group.name;
+                let ip = server_ip(group.servers.start);
+                let quorum = self.scenario.quorum;
                 disk.push(format!("monitor {name} {ip} {SERVER_PORT} {quorum}"));
                 disk.push(format!("down-after-milliseconds {name} 2000"));
                 disk.push(format!("failover-timeout {name} 5000"));
                 for other in (0..first).filter(|other| *other != index && index < first) {
-                    let (run_id, ip) = (format!("{other:x}").repeat(40), sentinel_ip(other));
+                    let run_id = format!("{other:x}").repeat(40);
+                    let ip = sentinel_ip(other);
                     disk.push(format!("known-sentinel {name} {ip} 26379 {run_id}"));
                 }
             }
@@ -297,8 +299,8 @@ impl World {
     /// Crashes a sentinel just after its vote, and restarts it while the election is still open.
     fn fail_after_vote(&mut self, index: usize) {
         if self.may_crash() && self.rng.below(VOTE_CRASH_ONE_IN) == 0 {
-            let (delay, for_ms) =
-                (5 + self.rng.below(80) as Time, 20 + self.rng.below(200) as Time);
+            let delay = 5 + self.rng.below(80) as Time;
+            let for_ms = 20 + self.rng.below(200) as Time;
             self.last_fault_end = self.last_fault_end.max(self.now() + delay + for_ms);
             let fault = Fault::Crash(self.node(index), for_ms);
             self.queue.after(delay, Event::Begin(Box::new(fault)));

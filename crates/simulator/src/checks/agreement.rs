@@ -11,7 +11,7 @@ use crate::plan::{SERVICE, Topology};
 use crate::run::Run;
 use crate::world::{NodeId, node_at};
 
-/// The server that each server follows. Fails unless that is a primary, and the link is up.
+/// The primary of each server. Fails if a replica's source is not a primary, or its link is down.
 fn followed(run: &Run) -> Result<Vec<Option<NodeId>>> {
     let mut followed = Vec::new();
     for node in run.plan.server_nodes() {
@@ -26,11 +26,11 @@ fn followed(run: &Run) -> Result<Vec<Option<NodeId>>> {
     Ok(followed)
 }
 
-/// All nodes agree on roles, slots and shards, and the links are as they say.
-pub(crate) fn of_roles(run: &Run) -> Result<()> {
+/// Checks that all nodes agree on roles, slots and shards, and that the replication links match.
+pub(crate) fn check_roles(run: &Run) -> Result<()> {
     let followed = followed(run)?;
     if run.plan.topology == Topology::Cluster {
-        return of_shards(run, &followed);
+        return check_shards(run, &followed);
     }
     let primaries = Vec::from_iter(run.plan.server_nodes().filter(|it| followed[*it].is_none()));
     let [primary] = primaries[..] else { bail!("the nodes {primaries:?} are primaries") };
@@ -49,8 +49,8 @@ pub(crate) fn of_roles(run: &Run) -> Result<()> {
     Ok(())
 }
 
-/// All nodes of a cluster have the same view, which is returned. No slot is moving.
-pub(crate) fn of_cluster(run: &Run) -> Result<Vec<Member>> {
+/// Checks that all cluster nodes have the same view and that no slot is moving. Returns that view.
+pub(crate) fn check_cluster(run: &Run) -> Result<Vec<Member>> {
     let members = cluster::view(run, 0)?;
     for node in run.plan.server_nodes().skip(1) {
         for (first, other) in members.iter().zip(cluster::view(run, node)?) {
@@ -60,8 +60,8 @@ pub(crate) fn of_cluster(run: &Run) -> Result<Vec<Member>> {
     Ok(members)
 }
 
-fn of_shards(run: &Run, followed: &[Option<NodeId>]) -> Result<()> {
-    let members = of_cluster(run)?;
+fn check_shards(run: &Run, followed: &[Option<NodeId>]) -> Result<()> {
+    let members = check_cluster(run)?;
     let mut shards = Vec::new();
     for node in run.plan.server_nodes() {
         let info = run.ask(node, "CLUSTER INFO")?;
@@ -78,8 +78,9 @@ fn of_shards(run: &Run, followed: &[Option<NodeId>]) -> Result<()> {
     Ok(())
 }
 
-/// Each replica has its primary's data (I10), and no primary has keys of a foreign slot (I19).
-pub(crate) fn of_data(run: &Run) -> Result<()> {
+/// Checks that each replica has its primary's data (I10), and that no primary has keys of a foreign
+/// slot (I19).
+pub(crate) fn check_data(run: &Run) -> Result<()> {
     for (node, primary) in followed(run)?.into_iter().enumerate() {
         match primary {
             Some(primary) => compare(run, node, primary)?,

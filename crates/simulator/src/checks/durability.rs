@@ -10,7 +10,7 @@ use crate::journals::{EntryId, Outcome};
 use crate::plan::{Persistence, Plan};
 use crate::seconds;
 
-/// The age from which a write is on a sound disk under `everysec`.
+/// The age from which a write must be on a healthy disk under `everysec`.
 const SYNCED_AFTER: Duration = seconds(3);
 
 /// An entry that must be in the files, if the server has kept it in memory since the given time.
@@ -66,7 +66,7 @@ fn promises(plan: &Plan, history: &History, life: &Life) -> Vec<Promise> {
     if life.exit == Some(Exit::Code(0)) && keeps_files {
         // A replica may apply more during its last save.
         let is_primary = life.states.last().is_some_and(|state| state.role == Role::Primary);
-        let since = last_time("Received SIGTERM").filter(|_| !is_primary).unwrap_or(end);
+        let since = if is_primary { end } else { last_time("Received SIGTERM").unwrap_or(end) };
         promise_all(since, "it had at its shutdown");
     }
     // After a full synchronization, an AOF protects nothing until it has been rewritten.

@@ -30,7 +30,8 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     }
 }
 
-/// A node votes for one candidate in an epoch, also across a restart.
+/// Collects the votes, and checks that each node votes for one candidate per epoch, even across a
+/// restart.
 fn collect_votes<'a>(history: &'a History, verdict: &mut Verdict) -> Votes<'a> {
     let mut votes = Votes::new();
     for life in &history.lives {

@@ -12,10 +12,18 @@ use crate::world::{NodeId, node_at};
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     let mut check = Check { plan, history, verdict };
     for life in &history.lives {
-        life.lines("+sdown").for_each(|line| check.suspicion(life, line));
-        life.lines("+selected-slave").for_each(|line| check.choice(life, line));
-        life.lines("as failing (quorum").for_each(|line| check.quorum(life, line));
-        life.lines("Migrating to orphaned").for_each(|line| check.migration(life, line));
+        for line in life.lines("+sdown") {
+            check.suspicion(life, line);
+        }
+        for line in life.lines("+selected-slave") {
+            check.choice(life, line);
+        }
+        for line in life.lines("as failing (quorum") {
+            check.quorum(life, line);
+        }
+        for line in life.lines("Migrating to orphaned") {
+            check.migration(life, line);
+        }
     }
     if plan.topology == Topology::Cluster && plan.shards > 1 {
         check.leases();
@@ -34,7 +42,8 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// A sentinel finds a node down only after a long silence, or if a primary has given up its role.
+    /// Checks that a sentinel marks a node as down only after a long silence, or if a primary has
+    /// stepped down.
     fn suspicion(&mut self, life: &Life, line: &Line) {
         let Some(suspect) = subject(line) else { return };
         // TILT mode can put the verdict off for a minute.
@@ -54,7 +63,8 @@ impl Check<'_> {
         }
     }
 
-    /// A sentinel chooses no replica that lacks what a sound one had when the primary was found down.
+    /// Checks that the replica chosen by a sentinel has all writes that a healthy replica had when
+    /// the primary was marked down.
     fn choice(&mut self, life: &Life, line: &Line) {
         let history = self.history;
         let last = |text| life.lines(text).rfind(|it| it.time <= line.time);
@@ -77,7 +87,8 @@ impl Check<'_> {
                 && !history.suffers(node, &[Cause::FailingDisk], span.clone())
                 && !other.logs("Full resync", down.time..line.time)
                 && !self.plan.servers[node].is_misconfigured;
-            if let Some(had) = other.state_at(down.time).filter(|_| is_sound)
+            if let Some(had) = other.state_at(down.time)
+                && is_sound
                 && let Some(entry) = history.missing(has, had)
                 && other.state_at(line.time).is_some_and(|now| history.missing(now, has).is_none())
             {
@@ -88,7 +99,8 @@ impl Check<'_> {
         }
     }
 
-    /// A cluster finds a node failed only if most primaries have lately been unable to reach it.
+    /// Checks that a cluster marks a node as failed only if most primaries have recently been
+    /// unable to reach it.
     fn quorum(&mut self, life: &Life, line: &Line) {
         let history = self.history;
         let Some(suspect) = subject(line) else { return };
@@ -117,7 +129,7 @@ impl Check<'_> {
         }
     }
 
-    /// A replica that migrates does not leave its primary with only a diverged one.
+    /// Checks that a migrating replica does not leave its primary with only a diverged replica.
     fn migration(&mut self, life: &Life, line: &Line) {
         let history = self.history;
         let others = self.plan.server_nodes().filter(|node| *node != life.node);
@@ -139,7 +151,8 @@ impl Check<'_> {
         }
     }
 
-    /// A primary that has heard from no other node for the node timeout confirms no write.
+    /// Checks that a primary acknowledges no write after it has heard from no other node for the
+    /// node timeout.
     fn leases(&mut self) {
         let history = self.history;
         for entry in &history.journals.entries {

@@ -15,7 +15,7 @@ use crate::seconds;
 /// The time after a fault in which it may still cause a failover.
 const AFTERMATH: Duration = seconds(45);
 
-/// A server has begun to lead a journal.
+/// An event that may explain lost writes: a server has become the primary for a journal.
 struct Excuse {
     journal: usize,
     last: EntryId,
@@ -72,10 +72,11 @@ fn collect_excuses(history: &History, id: LifeId, excuses: &mut Vec<Excuse>) {
         for journal in 0..JOURNALS {
             let mut last = state.last[journal];
             // The server may have taken writes before it was seen in its new role.
-            while let entry = &history.journals.entries[last]
-                && entry.life == id
-                && entry.seen == Some(state.time)
-            {
+            loop {
+                let entry = &history.journals.entries[last];
+                if entry.life != id || entry.seen != Some(state.time) {
+                    break;
+                }
                 last = entry.parent;
             }
             if last != EMPTY || state.claims[journal] || soon.claims[journal] {
@@ -85,7 +86,7 @@ fn collect_excuses(history: &History, id: LifeId, excuses: &mut Vec<Excuse>) {
     }
 }
 
-/// The row that allows a promotion to lose writes, if any does.
+/// The row of `docs/loss.md` that allows a promotion to lose writes, if any does.
 fn row_of_promotion(history: &History, life: &Life, time: Duration) -> Option<&'static str> {
     let around = |length| time.saturating_sub(length)..time + seconds(1);
     let is_planned = life.logs("manual failover can start", before(time, seconds(1)))

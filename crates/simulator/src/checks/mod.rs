@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::history::{History, Violation};
 use crate::plan::Plan;
 
-/// At a line with one of these texts, the checks want to know what all nodes have stored.
+/// Log texts at which the simulator records what all nodes have stored, for the checks.
 pub(crate) const DECISIONS: [&str; 3] =
     ["+elected-leader", "+switch-master", "after successful failover"];
 

@@ -26,14 +26,17 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
             verdict.broken("exit", life.span.end, format!("node {node} has ended: {last}"));
         }
         let is_misconfigured = plan.servers.iter().any(|server| server.is_misconfigured);
-        if let Some(line) = life.lines("== CRITICAL ==").next().filter(|_| !is_misconfigured) {
+        if let Some(line) = life.lines("== CRITICAL ==").next()
+            && !is_misconfigured
+        {
             verdict.broken("stream", line.time, format!("node {node}: {}", line.text));
         }
         check_shutdown(plan, history, life, verdict);
     }
 }
 
-/// With no other trouble, a shutdown is quick, and a planned hand-over takes place.
+/// Checks that a shutdown is quick and that a planned hand-over takes place, unless other faults
+/// interfere.
 fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Verdict) {
     let Some(asked) = life.lines("Received SIGTERM").next().map(|line| line.time) else { return };
     let node = life.node;

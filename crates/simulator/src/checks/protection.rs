@@ -28,7 +28,7 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     }
 }
 
-/// The process that a replica tries to follow.
+/// The process that a replica tries to replicate.
 fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Option<&'a Life> {
     let asked = replica.lines("Connecting to MASTER").rfind(|line| line.time <= time)?.time;
     let primary = history.life_at(replica.primary_at(time)?, time)?;
@@ -36,7 +36,8 @@ fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Optio
     (primary.span.start < asked).then_some(primary)
 }
 
-/// Only a replica that is ahead holds out, and its primary then refuses writes.
+/// Checks that a replica waits for a failover only if it is ahead of its primary, and that the
+/// primary then refuses writes.
 fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut Verdict) {
     let Some(primary) = primary_of(history, replica, time) else { return };
     let Some((own, theirs)) = replica.state_at(time).zip(primary.states.first()) else { return };
@@ -69,7 +70,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
     }
 }
 
-/// A primary that gives way at `time` soon has a successor, unless there is more trouble.
+/// Checks that a primary that steps down at `time` soon has a successor, unless more faults occur.
 fn check_progress(
     plan: &Plan,
     history: &History,
@@ -99,7 +100,8 @@ fn check_progress(
     }
 }
 
-/// A sound primary that gives way at `time` is not replaced by a server with less than it has loaded.
+/// Checks that the successor of a healthy primary that steps down at `time` has no less data than
+/// that primary had loaded.
 fn check_successor(history: &History, primary: &Life, time: Duration, verdict: &mut Verdict) {
     let loaded = &primary.states[0];
     for life in &history.lives {
@@ -134,8 +136,8 @@ fn check_successor(history: &History, primary: &Life, time: Duration, verdict: &
     }
 }
 
-/// A full synchronization, which has ended at `time`, drops nothing without a copy. It drops nothing
-/// at all if a failover could have saved the data.
+/// Checks that the full synchronization that ended at `time` dropped no data without a copy. It
+/// must drop nothing at all if a failover could have saved the data.
 fn check_replacement(
     plan: &Plan,
     history: &History,
@@ -155,7 +157,10 @@ fn check_replacement(
         return;
     }
     let mut old = old.clone();
-    let Some(theirs) = primary.state_at(time).filter(|_| new.role != Role::Loading) else { return };
+    let Some(theirs) = primary.state_at(time) else { return };
+    if new.role == Role::Loading {
+        return;
+    }
     for (journal, last) in old.last.iter_mut().enumerate() {
         if !theirs.claims[journal] {
             *last = crate::journals::EMPTY;
@@ -175,7 +180,8 @@ fn check_replacement(
     }
 }
 
-/// Whether a primary has led since its restart, and restarts of primaries were the only trouble.
+/// Whether a failover was possible: the primary has kept its role since its restart, and restarts
+/// of primaries were the only faults.
 fn could_fail_over(
     plan: &Plan,
     history: &History,

@@ -19,9 +19,9 @@ pub(crate) struct Member {
     pub(crate) id: String,
     /// The flags, without `myself`.
     pub(crate) flags: String,
-    /// The ID of its primary, or `-`.
+    /// The ID of the node's primary, or `-`.
     pub(crate) primary: String,
-    /// The ranges of slots. A node's own line also has the marks of moving slots.
+    /// The node's slot ranges. A node's own line also lists its migrating and importing slots.
     pub(crate) slots: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl Member {
         self.flags.contains("master")
     }
 
-    /// The other node's ID, if the slot has a mark with this arrow.
+    /// The other node's ID, if the slot is listed as migrating or importing with this arrow.
     fn mark(&self, slot: u16, arrow: &str) -> Option<&str> {
         let start = format!("[{slot}{arrow}");
         self.slots.iter().find_map(|word| word.strip_prefix(&start)?.strip_suffix(']'))
@@ -92,7 +92,7 @@ pub(super) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
     Ok(())
 }
 
-/// A slot on its way.
+/// A slot migration in progress.
 struct Move {
     slot: u16,
     source: Member,
@@ -101,7 +101,7 @@ struct Move {
 
 /// Chooses a journal's slot for `target`. As the tools do, it demands that all nodes agree first.
 fn plan_move(run: &Run, target: NodeId, dice: &mut Dice) -> Result<Move> {
-    let members = crate::checks::agreement::of_cluster(run)?;
+    let members = crate::checks::agreement::check_cluster(run)?;
     let slot = journals::slot(dice.below(JOURNALS));
     let source = members.iter().find(|member| member.owns(slot)).context("it has no owner")?;
     ensure!(source.node != target, "the target has the slot already");
@@ -146,7 +146,8 @@ impl Move {
     }
 }
 
-/// Finishes each move that has left a mark, as `ochre-cli --cluster fix` does.
+/// Finishes each move that has left a slot migrating or importing, as `ochre-cli --cluster fix`
+/// does.
 pub(super) fn repair(run: &Run) -> Result<()> {
     if !run.plan.orders.contains(&super::Order::MoveKeys) {
         return Ok(());

@@ -16,7 +16,7 @@ use crate::run::Run;
 use crate::world::{NodeId, PORT, host, node_at};
 use crate::{millis, seconds};
 
-/// The time for which an order may still have effects.
+/// The time for which an operator action may still have effects.
 const AFTERMATH: Duration = seconds(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) enum Order {
     HandOver,
     /// A failover without the primary's help.
     Force,
-    /// Makes a replica follow another server.
+    /// Points a replica at another server.
     Reattach,
     /// Moves a slot atomically.
     MoveSlot,
@@ -64,7 +64,7 @@ fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<String> {
     tell(run, replica, &format!("REPLICAOF {} {PORT}\nCONFIG REWRITE", host(primary)))
 }
 
-/// Puts the servers together, at a random pace.
+/// Connects the servers into their topology, at a random pace.
 pub(crate) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
     for node in run.plan.server_nodes() {
         run.retry(millis(10), || run.ask(node, "PING"))?;
@@ -79,7 +79,7 @@ pub(crate) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
     Ok(())
 }
 
-/// Gives orders for the length of the plan.
+/// Performs operator actions for the planned duration of the run.
 pub(crate) fn give_orders(run: &'static Run, dice: &mut Dice) {
     let end = run.world.now() + run.plan.length;
     loop {
@@ -119,7 +119,7 @@ fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<String> {
     }
 }
 
-/// Gives an order that concerns several servers. `node` is any one.
+/// Performs an operator action that concerns several servers. `node` is an arbitrary server.
 fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<String> {
     let primary = dice.any(&run.with_role(Role::Primary)).context("no primary runs");
     let replica = dice.any(&run.with_role(Role::Replica)).context("no replica runs");
@@ -162,7 +162,7 @@ fn lead(run: &Run, primary: NodeId) -> Result<String> {
     result
 }
 
-/// Restarts a server that has too few databases with enough of them.
+/// Restarts a server that has too few databases, with a corrected configuration.
 pub(crate) fn correct_configuration(run: &Run) {
     for node in run.plan.server_nodes().filter(|node| run.plan.servers[*node].is_misconfigured) {
         run.world.note(format!("the operator gives node {node} its databases"));
@@ -171,7 +171,7 @@ pub(crate) fn correct_configuration(run: &Run) {
     }
 }
 
-/// Undoes the limits, and finishes the orders that have failed halfway.
+/// Lifts the operator's limits, and finishes the operator actions that have failed halfway.
 pub(crate) fn repair(run: &Run) -> Result<()> {
     if run.plan.orders.contains(&Order::LimitMemory) {
         for node in run.plan.server_nodes() {
@@ -185,7 +185,7 @@ pub(crate) fn repair(run: &Run) -> Result<()> {
     }
 }
 
-/// Leaves one primary, which all other servers follow directly.
+/// Leaves one primary, which all other servers replicate directly.
 fn repair_roles(run: &Run) -> Result<()> {
     let mut followed = Vec::new();
     for node in run.plan.server_nodes() {

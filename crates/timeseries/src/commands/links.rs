@@ -17,10 +17,11 @@ use crate::rule::{Change, Links, Name, Rule};
 use crate::sample::Sample;
 use crate::series::{Changes, Series};
 
-/// Admission locks both ends of a rule. This error turns a bug there into an error instead of a panic.
+/// The error for a compaction rule whose other series is not locked. The engine locks both series,
+/// so this reports a bug without a panic.
 const NOT_LOCKED: ReplyError = ReplyError::fixed("ERR TSDB: the other end of a rule is not locked");
 
-/// The links of a series that the other end confirms.
+/// The compaction rules of a series that the series at their other end also records.
 #[derive(Debug, Default)]
 pub(super) struct Live {
     pub(super) source: Option<Name>,
@@ -29,12 +30,13 @@ pub(super) struct Live {
 }
 
 impl Live {
-    /// Locks and checks the other ends of the series at `key`; `None` if the key is absent.
+    /// Locks and checks the source and the destinations of the series at `key`; `None` if the key
+    /// is absent.
     pub(super) fn of(data: &mut Data<'_>, key: Key<'_>) -> Result<Option<Self>> {
         Self::known_as(data, key, key.name)
     }
 
-    /// Like [`Live::of`], for a series that the other ends know by `name`.
+    /// Like [`Live::of`], for a series that its source and destinations know by `name`.
     fn known_as(data: &mut Data<'_>, key: Key<'_>, name: &[u8]) -> Result<Option<Self>> {
         let series = data.peek_module(key).or(Err(WRONG_TYPE))?;
         let Some(Series { links, .. }) = series else { return Ok(None) };
@@ -56,13 +58,13 @@ impl Live {
         Ok(Some(live))
     }
 
-    /// The rules that count among those of `links`.
+    /// The compaction rules in `links` that are not stale.
     pub(super) fn rules<'a>(&self, links: &'a Links) -> impl Iterator<Item = &'a Rule> {
         let mut names = self.destinations.iter().peekable();
         links.rules().iter().filter(move |rule| names.next_if_eq(&&rule.destination).is_some())
     }
 
-    /// Drops all other links of the series at `key`.
+    /// Drops the stale source and rules of the series at `key`.
     pub(super) fn prune(&self, key: Key<'_>, links: &mut Links) {
         let is_current = links.name() == key.name
             && links.source() == self.source.as_ref()
@@ -74,7 +76,7 @@ impl Live {
     }
 }
 
-/// The links of the series called `name`, if there is one.
+/// The source and compaction rules of the series called `name`, if it exists.
 fn other_end<'d>(data: &'d mut Data<'_>, name: &[u8]) -> Result<Option<&'d Links>> {
     let key = Key::new(name);
     if !data.locked.widen(key.hash) {
@@ -90,7 +92,7 @@ pub(super) fn latest(data: &mut Data<'_>, key: Key<'_>) -> Result<Option<Sample>
     Ok(other_end(data, &source)?.and_then(|links| links.rule_for(&source, key.name)?.latest()))
 }
 
-/// Applies the changes that live rules have demanded.
+/// Applies the changes from compaction rules to their destinations.
 pub(super) fn apply(data: &mut Data<'_>, changes: Changes) -> Result {
     for (name, change) in changes {
         let key = Key::new(&name);
@@ -128,7 +130,9 @@ pub(super) fn create_rule(ctx: &mut Ctx<'_>) -> Result {
     if let Some(word) = ctx.args.get(6) {
         grid.align = time(word).ok_or_else(|| unparsable("alignTimestamp"))?;
     }
-    let (from, to, data) = (ctx.key(1), ctx.key(2), &mut ctx.data);
+    let from = ctx.key(1);
+    let to = ctx.key(2);
+    let data = &mut ctx.data;
     if from.name == to.name {
         return Err(error("the source key and destination key should be different"));
     }
@@ -152,7 +156,9 @@ pub(super) fn create_rule(ctx: &mut Ctx<'_>) -> Result {
 }
 
 pub(super) fn delete_rule(ctx: &mut Ctx<'_>) -> Result {
-    let (from, to, data) = (ctx.key(1), ctx.key(2), &mut ctx.data);
+    let from = ctx.key(1);
+    let to = ctx.key(2);
+    let data = &mut ctx.data;
     let from_live = Live::of(data, from)?.ok_or(NO_KEY)?;
     if !from_live.destinations.iter().any(|name| **name == *to.name) {
         return Err(error("compaction rule does not exist"));
@@ -166,7 +172,7 @@ pub(super) fn delete_rule(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Tells the other ends the new name of a series.
+/// Updates a renamed series' name in its source and destinations.
 pub(crate) fn renamed(data: &mut Data<'_>, old: Key<'_>, new: Key<'_>) {
     let live = Live::known_as(data, new, old.name).unwrap_or(None).unwrap_or_default();
     let mut edit = |name: &[u8], change: &dyn Fn(&mut Links)| {

@@ -19,7 +19,7 @@ pub(crate) use self::links::renamed;
 use crate::query::Order::{Forward, Reverse};
 
 const NO_KEY: ReplyError = ReplyError::fixed("ERR TSDB: the key does not exist");
-/// Unlike the core's error, this one has the code ERR.
+/// The wrong-type error of TS.* commands. Unlike that of the core commands, it has the code ERR.
 const WRONG_TYPE: ReplyError =
     ReplyError::fixed("ERR WRONGTYPE Operation against a key holding the wrong kind of value");
 
@@ -33,11 +33,12 @@ const KEY_READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCE
 const KEY_INSERT: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))];
 const KEY_UPDATE: &[KeySpec] = &[KeySpec::one(1, UPDATE)];
 const KEY_DELETE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))];
-/// A new rule copies data out of its source, so it needs the right to read that.
+/// The key specs of TS.CREATERULE. A rule copies data out of its source, so it needs read
+/// permission for the source.
 const KEYS_NEW_RULE: &[KeySpec] =
     &[KeySpec::one(1, UPDATE.union(KeyFlags::ACCESS)), KeySpec::one(2, UPDATE)];
 
-/// A syntax with the options of a series between two texts.
+/// Builds a command's syntax text with the options of a series.
 macro_rules! with_settings {
     ($before:literal, $more:literal) => {
         concat!(
@@ -49,7 +50,7 @@ macro_rules! with_settings {
     };
 }
 
-/// A syntax with the options of a range between two texts.
+/// Builds a command's syntax text with the options of a range.
 macro_rules! with_range {
     ($before:literal, $after:expr) => {
         concat!(
@@ -79,7 +80,7 @@ const IN_RANGES: &str =
     "O(N) where N is the number of samples in the ranges of all matching series";
 const CANDIDATES: &str = "O(N) where N is the number of series with a requested label";
 
-/// The rows of all commands.
+/// The specs of all TS.* commands.
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     row("ts.create", -2, GROWS, write::create).keys(KEY_INSERT).docs(
         "1.0.0",
@@ -191,7 +192,7 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Comm
     CommandSpec::new(name, arity, flags, Group::Module, run)
 }
 
-/// The row of a command that finds its series by their labels.
+/// The spec of a command that finds its series by their labels.
 const fn search_row(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     row(name, arity, Flags::READONLY.union(Flags::WALKS_SHARDS).union(Flags::QUERY), run)
         .extent(Extent::Whole)

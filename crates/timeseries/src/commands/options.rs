@@ -21,7 +21,7 @@ const BAD_CHUNK_SIZE: ReplyError = ReplyError::fixed(
     "ERR TSDB: CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]",
 );
 
-/// An error with the prefix that most errors of this family have.
+/// An error with the prefix that most TS.* errors have.
 pub(super) fn error(text: &str) -> ReplyError {
     ReplyError::new(format!("ERR TSDB: {text}"))
 }
@@ -55,12 +55,13 @@ impl<'a> Options<'a> {
         self.position(keyword).is_some()
     }
 
-    /// All words after the keyword, if it is present.
+    /// All arguments after the keyword, if it is present.
     pub(super) fn after(self, keyword: &str) -> Option<&'a [&'a [u8]]> {
         Some(&self.words[self.position(keyword)? + 1..])
     }
 
-    /// The word after the keyword, if that is present. A missing word is an error of arity.
+    /// The argument after the keyword, if the keyword is present. A missing argument is an arity
+    /// error.
     pub(super) fn word(self, keyword: &str) -> Result<Option<&'a [u8]>> {
         let first = |rest: &[&'a [u8]]| rest.first().copied().ok_or_else(|| self.wrong_arity());
         self.after(keyword).map(first).transpose()
@@ -118,7 +119,7 @@ impl Given {
         }
     }
 
-    /// A new series. `retention` is the server's default.
+    /// Creates a series with these options.
     pub(super) fn into_series(self, name: &[u8]) -> Series {
         let settings = self.over(Settings::default());
         Series::new(name, settings, self.encoding, self.labels.unwrap_or_default())
@@ -181,7 +182,11 @@ fn value(text: &[u8]) -> Option<f64> {
         (count > 0).then_some(at + count)
     };
     let start = skip(0, b"-");
-    let mut end = digits(start).filter(|end| text[start] != b'0' || *end == start + 1)?;
+    let mut end = digits(start)?;
+    // JSON allows no leading zero.
+    if text[start] == b'0' && end > start + 1 {
+        return None;
+    }
     if skip(end, b".") > end {
         end = digits(end + 1)?;
     }

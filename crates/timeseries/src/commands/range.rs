@@ -11,13 +11,13 @@ use crate::aggregate::Aggregator;
 use crate::query::{Aggregation, Order, Query};
 use crate::sample::{Grid, Time};
 
-/// The timestamps of FILTER_BY_TS that RedisTimeSeries reads. It ignores the others.
+/// Maximum number of FILTER_BY_TS timestamps that RedisTimeSeries reads. It ignores the rest.
 const TIMES_MAX: usize = 128;
 
-/// The most aggregators of one range.
+/// Maximum number of aggregators in one range query.
 const AGGREGATORS_MAX: usize = 16;
 
-/// No sample takes fewer bytes in a reply.
+/// Minimum size of a sample in a reply, in bytes.
 const SAMPLE_REPLY_BYTES_MIN: usize = 12;
 
 /// Parses two bounds, which may be `-` and `+`.
@@ -37,19 +37,25 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
     let mut more = Vec::new();
     let mut aggregation = aggregation(options, &mut more)?;
     if let Some(word) = options.word("ALIGN")? {
-        let align = match word {
-            _ if word == b"-" || is(word, "start") => (ctx.arg(at) != b"-")
-                .then_some(from)
-                .ok_or("start alignment can only be used with explicit start timestamp"),
-            _ if word == b"+" || is(word, "end") => (ctx.arg(at + 1) != b"+")
-                .then_some(to)
-                .ok_or("end alignment can only be used with explicit end timestamp"),
-            _ => Ok(time(word).ok_or_else(|| error("unknown ALIGN parameter"))?),
+        let is_start = word == b"-" || is(word, "start");
+        let is_end = word == b"+" || is(word, "end");
+        let align = if is_start {
+            from
+        } else if is_end {
+            to
+        } else {
+            time(word).ok_or_else(|| error("unknown ALIGN parameter"))?
         };
         let Some(aggregation) = &mut aggregation else {
             return Err(error("ALIGN parameter can only be used with AGGREGATION"));
         };
-        aggregation.grid.align = align.map_err(error)?;
+        if is_start && ctx.arg(at) == b"-" {
+            return Err(error("start alignment can only be used with explicit start timestamp"));
+        }
+        if is_end && ctx.arg(at + 1) == b"+" {
+            return Err(error("end alignment can only be used with explicit end timestamp"));
+        }
+        aggregation.grid.align = align;
     }
     let values = options.after("FILTER_BY_VALUE").map(values).transpose()?;
     let times = options.after("FILTER_BY_TS").map(times).transpose()?;
@@ -71,7 +77,7 @@ fn count(options: Options<'_>) -> Result<usize> {
     }
 }
 
-/// Parses the two words after AGGREGATION. The buckets are aligned to 0.
+/// Parses the two arguments after AGGREGATION. The buckets are aligned to 0.
 pub(super) fn buckets(words: &[&[u8]]) -> Result<(Aggregator, Grid)> {
     let width =
         words.get(1).and_then(|it| parse_i64(it)).ok_or_else(|| unparsable("AGGREGATION"))?;

@@ -37,7 +37,9 @@ pub(super) fn get(ctx: &mut Ctx<'_>) -> Result {
 }
 
 pub(super) fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
-    let (key, query) = (ctx.key(1), range::query(ctx, 2, order));
+    let key = ctx.key(1);
+    // An error in the arguments is held back, so that an error about the key comes first.
+    let query = range::query(ctx, 2, order);
     let wants_latest = Options::new(ctx, 4).has("LATEST");
     let latest = if wants_latest { links::latest(&mut ctx.data, key)? } else { None };
     let series = existing(&mut ctx.data, key)?;
@@ -48,10 +50,13 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 3 {
         return Err(wrong_arity(ctx.name()));
     }
-    let (key, is_debug) = (ctx.key(1), Options::new(ctx, 2).has("DEBUG"));
+    let key = ctx.key(1);
+    let is_debug = Options::new(ctx, 2).has("DEBUG");
     let live = Live::of(&mut ctx.data, key)?.unwrap_or_default();
     let series = existing(&mut ctx.data, key)?;
-    let (reply, samples, settings) = (&mut ctx.reply, series.samples(), series.settings());
+    let reply = &mut ctx.reply;
+    let samples = series.samples();
+    let settings = series.settings();
     reply.map(if is_debug { 16 } else { 14 });
     for (name, number) in [
         ("totalSamples", samples.count_from(series.floor()) as i64),
@@ -102,14 +107,14 @@ fn field<'r, 'a>(reply: &'r mut Reply<'a>, name: &str) -> &'r mut Reply<'a> {
     reply
 }
 
-/// An empty series has one empty chunk.
+/// The number of chunks to report. An empty series has one empty chunk.
 fn chunk_count(samples: &Samples) -> usize {
     1.max(samples.blocks().len() + usize::from(!samples.tail().is_empty()))
 }
 
 fn chunks(reply: &mut Reply<'_>, samples: &Samples) {
     reply.array(chunk_count(samples));
-    let mut chunk = |(first, last): (Time, Time), count: usize, bytes: usize| {
+    let mut chunk = |first: Time, last: Time, count: usize, bytes: usize| {
         reply.map(5);
         field(reply, "startTimestamp").integer(first);
         field(reply, "endTimestamp").integer(last);
@@ -119,12 +124,12 @@ fn chunks(reply: &mut Reply<'_>, samples: &Samples) {
     };
     for block in samples.blocks() {
         let summary = &block.summary;
-        chunk((summary.first.time, summary.last.time), summary.count, block.body_bytes());
+        chunk(summary.first.time, summary.last.time, summary.count, block.body_bytes());
     }
     let tail = samples.tail();
     match tail.first().zip(tail.last()) {
-        Some((first, last)) => chunk((first.time, last.time), tail.len(), size_of_val(tail)),
-        None if samples.last().is_none() => chunk((-1, -1), 0, 0),
+        Some((first, last)) => chunk(first.time, last.time, tail.len(), size_of_val(tail)),
+        None if samples.last().is_none() => chunk(-1, -1, 0, 0),
         None => {}
     }
 }

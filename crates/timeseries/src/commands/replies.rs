@@ -19,7 +19,9 @@ pub(super) type Label<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(super) fn samples(reply: &mut Reply<'_>, samples: &[Sample]) {
     let mut text = String::new();
     reply.array(samples.len());
-    samples.iter().for_each(|sample| write_sample(reply, *sample, &mut text));
+    for sample in samples {
+        write_sample(reply, *sample, &mut text);
+    }
 }
 
 /// Writes a sample, or an empty array.
@@ -48,7 +50,9 @@ pub(super) fn range(reply: &mut Reply<'_>, query: &Query, input: Input<'_>) -> R
     for (time, values) in rows {
         reply.array(1 + values.len());
         reply.integer(time);
-        values.into_iter().for_each(|value| write_value(reply, value, &mut text));
+        for value in values {
+            write_value(reply, value, &mut text);
+        }
     }
     Ok(())
 }

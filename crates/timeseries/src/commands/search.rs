@@ -29,7 +29,7 @@ use crate::series::Series;
 const NOT_ALLOWED: ReplyError =
     ReplyError::fixed("NOPERM TSDB: no permission to read a key that matches the filter");
 
-/// The most names that RedisTimeSeries takes after SELECTED_LABELS.
+/// Maximum number of names that RedisTimeSeries accepts after SELECTED_LABELS.
 const SELECTED_MAX: usize = 50;
 
 /// The keywords that end the names after SELECTED_LABELS.
@@ -45,7 +45,7 @@ struct Found<T> {
     labels: Labels,
     /// The source that the series names, which may be stale.
     source: Option<Name>,
-    /// The open bucket of its source, after [`add_latest`].
+    /// The unfinished compaction bucket of the series' source, set by [`add_latest`].
     latest: Option<Sample>,
     taken: T,
 }
@@ -61,7 +61,8 @@ fn find<T>(
     if matchers.is_empty() {
         return Err(error("please provide at least one matcher"));
     }
-    let (env, db) = (data.env, data.db);
+    let env = data.env;
+    let db = data.db;
     let mut found = Vec::new();
     for id in env.shards.ids() {
         token::spend(expressions.len())?;
@@ -74,7 +75,8 @@ fn find<T>(
                 {
                     let Series { labels, links, .. } = series;
                     let source = links.source().filter(|_| links.name() == name).cloned();
-                    let (name, labels) = (name.to_vec(), labels.clone());
+                    let name = name.to_vec();
+                    let labels = labels.clone();
                     found.push(Found { name, labels, source, latest: None, taken: take(series) });
                 }
             }
@@ -105,7 +107,8 @@ fn live_series<'d>(db: &'d Db, name: &[u8], now: Millis) -> Option<&'d Series> {
 
 /// Fetches the open buckets of the sources, for LATEST.
 fn add_latest<T>(data: &mut Data<'_>, found: &mut [Found<T>]) {
-    let (env, db) = (data.env, data.db);
+    let env = data.env;
+    let db = data.db;
     for series in found {
         let Some(source) = &series.source else { continue };
         series.latest = data.with_shard(env.shards.of(Key::new(source).hash), |shard| {
@@ -162,7 +165,9 @@ impl<'a> Shown<'a> {
 pub(super) fn queryindex(ctx: &mut Ctx<'_>) -> Result {
     let found = find(&mut ctx.data, &ctx.args[1..], |_| ())?;
     ctx.reply.set(found.len());
-    found.iter().for_each(|series| ctx.reply.bulk(&series.name));
+    for series in &found {
+        ctx.reply.bulk(&series.name);
+    }
     Ok(())
 }
 
@@ -194,12 +199,15 @@ fn each_entry<T>(
         if ctx.reply.is_full() {
             break;
         }
-        write(&mut ctx.reply, item).inspect_err(|_| ctx.reply.truncate(start))?;
+        if let Err(error) = write(&mut ctx.reply, item) {
+            ctx.reply.truncate(start);
+            return Err(error);
+        }
     }
     Ok(())
 }
 
-/// The samples that a range needs, and the floor of their series.
+/// The samples that a range query needs, and the start of their series' retention period.
 type Excerpt = (Samples, Time);
 
 impl Found<Excerpt> {
@@ -233,7 +241,8 @@ impl<'a> Grouping<'a> {
 }
 
 pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
-    let (query, options) = (range::query(ctx, 1, order)?, Options::new(ctx, 3));
+    let query = range::query(ctx, 1, order)?;
+    let options = Options::new(ctx, 3);
     let start = 1 + options.position("FILTER").ok_or_else(|| error("missing FILTER argument"))?;
     let shown = Shown::parse(options)?;
     let end = options.position("GROUPBY").unwrap_or(options.words.len());
@@ -291,7 +300,8 @@ impl Ranges<'_> {
         let mut query = self.query.clone();
         if query.order == Order::Reverse && query.aggregation.is_some() {
             // RedisTimeSeries aggregates the members of a group forward, which `last` shows.
-            (query.order, query.count) = (Order::Forward, usize::MAX);
+            query.order = Order::Forward;
+            query.count = usize::MAX;
         }
         let mut reduction = Reduction::new(reducer);
         for series in members {
@@ -319,6 +329,8 @@ fn write_resp3_list(reply: &mut Reply<'_>, name: &str, items: &[impl AsRef<[u8]>
         reply.map(1);
         reply.bulk(name);
         reply.array(items.len());
-        items.iter().for_each(|item| reply.bulk(item));
+        for item in items {
+            reply.bulk(item);
+        }
     }
 }

@@ -57,7 +57,8 @@ fn put_new(ctx: &mut Ctx<'_>, options: Options<'_>) -> Result<Vec<String>> {
     Ok(added.split_whitespace().map(String::from).collect())
 }
 
-/// Logs a command with some words in front of its options. The first occurrence of an option counts.
+/// Logs a command with the arguments `added` in front of its options. The first occurrence of an
+/// option counts.
 fn log_with(data: &mut Data<'_>, head: &[&[u8]], added: &[String], options: &[&[u8]]) {
     let added = Vec::from_iter(added.iter().map(String::as_bytes));
     data.effect([head, &added, options].concat().iter());
@@ -73,7 +74,8 @@ fn default_policy(data: &mut Data<'_>, key: Key<'_>) -> Option<Policy> {
 }
 
 pub(super) fn create(ctx: &mut Ctx<'_>) -> Result {
-    let (key, options) = (ctx.key(1), Options::new(ctx, 2));
+    let key = ctx.key(1);
+    let options = Options::new(ctx, 2);
     Given::parse(options)?;
     if ctx.data.find(key).is_some() {
         return Err(error("key already exists"));
@@ -86,7 +88,8 @@ pub(super) fn create(ctx: &mut Ctx<'_>) -> Result {
 }
 
 pub(super) fn alter(ctx: &mut Ctx<'_>) -> Result {
-    let (key, given) = (ctx.key(1), Given::parse(Options::new(ctx, 2))?);
+    let key = ctx.key(1);
+    let given = Given::parse(Options::new(ctx, 2))?;
     // The database lists a value under its labels when it is put.
     let stored = ctx.data.peek_module(key).or(Err(WRONG_TYPE))?;
     let mut series: Series = stored.cloned().ok_or(NO_KEY)?;
@@ -100,7 +103,7 @@ pub(super) fn alter(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What has become of a sample, with the time for the reply.
+/// The outcome of adding a sample, with the time for the reply.
 #[derive(Clone, Copy, Debug)]
 enum Added {
     Stored(Time),
@@ -117,7 +120,8 @@ impl Added {
 /// Adds a sample to an existing series, and to the destinations of its rules.
 fn add_sample(
     data: &mut Data<'_>,
-    (key, live): (Key<'_>, &Live),
+    key: Key<'_>,
+    live: &Live,
     sample: Sample,
     policy: Option<Policy>,
     event: &'static str,
@@ -149,7 +153,8 @@ fn live_for_add(data: &mut Data<'_>, key: Key<'_>) -> Result<Option<Live>> {
 }
 
 pub(super) fn add(ctx: &mut Ctx<'_>) -> Result {
-    let (key, options) = (ctx.key(1), Options::new(ctx, 4));
+    let key = ctx.key(1);
+    let options = Options::new(ctx, 4);
     let sample = options::sample(ctx.arg(2), ctx.arg(3), ctx.now().unix_ms)?;
     let (live, mut policy, mut words) = match live_for_add(&mut ctx.data, key)? {
         Some(live) => (live, options.policy("ON_DUPLICATE")?, Vec::new()),
@@ -160,7 +165,7 @@ pub(super) fn add(ctx: &mut Ctx<'_>) -> Result {
         policy = default_policy(&mut ctx.data, key);
         words.extend(policy.iter().flat_map(|it| ["ON_DUPLICATE".into(), it.name().into()]));
     }
-    let added = add_sample(&mut ctx.data, (key, &live), sample, policy, "ts.add")?;
+    let added = add_sample(&mut ctx.data, key, &live, sample, policy, "ts.add")?;
     if let Added::Stored(time) = added
         && (ctx.arg(2) == b"*" || !words.is_empty())
     {
@@ -186,11 +191,12 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
     };
     ctx.reply.array(triples.len());
     for &[name, time, value] in triples {
-        let (key, data) = (ctx.data.key(name), &mut ctx.data);
+        let key = ctx.data.key(name);
+        let data = &mut ctx.data;
         let policy = default_policy(data, key);
         let added = options::sample(time, value, now).and_then(|sample| {
             let live = live_for_add(data, key)?.ok_or(NOT_SERIES)?;
-            add_sample(data, (key, &live), sample, policy, "ts.add")
+            add_sample(data, key, &live, sample, policy, "ts.add")
         });
         if let Ok(Added::Stored(_)) = added {
             let time = if time == b"*" { now.to_string().into_bytes().into() } else { time.into() };
@@ -216,9 +222,13 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
 
 /// Implements TS.INCRBY and TS.DECRBY. `sign` is 1 or -1.
 pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result {
-    let (key, options) = (ctx.key(1), Options::new(ctx, 3));
+    let key = ctx.key(1);
+    let options = Options::new(ctx, 3);
     let live = Live::of(&mut ctx.data, key)?;
-    let given = live.is_none().then(|| Given::parse(options)).transpose()?;
+    if live.is_none() {
+        // A mistake in the options of a new series is reported before any other.
+        Given::parse(options)?;
+    }
     let amount = parse_f64(ctx.arg(2)).ok_or_else(|| error("invalid increase/decrease value"))?;
     let word = options.word("TIMESTAMP")?.filter(|word| word != b"*");
     let time = word.map_or(Some(ctx.now().unix_ms), options::time).ok_or(BAD_TIME)?;
@@ -229,10 +239,10 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
     } else if last.value.is_nan() {
         return Err(error("cannot increment/decrement NaN value"));
     }
-    let words = if given.is_some() { put_new(ctx, options)? } else { Vec::new() };
-    let (live, sample) =
-        (live.unwrap_or_default(), Sample { time, value: last.value + sign * amount });
-    let added = add_sample(&mut ctx.data, (key, &live), sample, Some(Policy::Last), event)?;
+    let words = if live.is_none() { put_new(ctx, options)? } else { Vec::new() };
+    let live = live.unwrap_or_default();
+    let sample = Sample { time, value: last.value + sign * amount };
+    let added = add_sample(&mut ctx.data, key, &live, sample, Some(Policy::Last), event)?;
     if let Added::Stored(time) = added
         && (word.is_none() || !words.is_empty())
     {
@@ -246,7 +256,8 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
 }
 
 pub(super) fn del(ctx: &mut Ctx<'_>) -> Result {
-    let (key, (from, to)) = (ctx.key(1), range::bounds(ctx.arg(2), ctx.arg(3))?);
+    let key = ctx.key(1);
+    let (from, to) = range::bounds(ctx.arg(2), ctx.arg(3))?;
     let live = Live::of(&mut ctx.data, key)?.ok_or(NO_KEY)?;
     let deleted = ctx.data.edit_module(key, |series: &mut Series| {
         // A bucket that has lost samples to the retention period cannot be computed again.

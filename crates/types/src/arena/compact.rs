@@ -30,7 +30,8 @@ const SORT_MAX: usize = 1024;
 enum Target {
     /// The first page in the list of the class, until it is full.
     Page,
-    /// A free small page. All blocks move without a pause, or rule 2 could move them back.
+    /// A free small page. All blocks move without a pause, or the merging of pages could move them
+    /// back.
     SmallPage,
     /// A separate heap allocation for each block.
     Loose,
@@ -100,7 +101,8 @@ impl Arena {
         if self.is_dense() {
             return Ok(());
         }
-        let (small, others) = (self.pages.small.len(), self.pages.others.len());
+        let small = self.pages.small.len();
+        let others = self.pages.others.len();
         step.each(done, small + others, |_, done| {
             let first = if done < others { SMALL_PAGES as usize } else { small };
             let page = (first + others - 1 - done) as u32;
@@ -187,14 +189,16 @@ impl Arena {
     /// Plans a move from a class's last sparse page to separate allocations (rule 3).
     fn dissolve_page(&self) -> Option<(u32, Target)> {
         let page = self.first_pages().filter(|&page| page >= SMALL_PAGES).find(|&page| {
-            let (class, live) = (usize::from(self.pages[page].class), self.pages[page].live);
+            let class = usize::from(self.pages[page].class);
+            let live = self.pages[page].live;
             let each = memory::class(class_size(class)) + size_of::<Box<[u8]>>();
             // The quota keeps repeated passes over a growing arena from making all blocks loose.
             let quota = if class_size(class) > SMALL_PAGE_CLASS_MAX { LOOSE_BYTES } else { 0 };
             let loose = self.loose_bytes(class) + usize::from(live) * class_size(class);
-            let is_allowed = match self.is_shared {
-                true => self.live < LARGE_ARENA && loose <= quota + PAGE,
-                false => self.is_too_small_for(class),
+            let is_allowed = if self.is_shared {
+                self.live < LARGE_ARENA && loose <= quota + PAGE
+            } else {
+                self.is_too_small_for(class)
             };
             is_allowed && usize::from(live) * each < PAGE * 7 / 8
         })?;
@@ -232,7 +236,8 @@ impl Arena {
         relink: &mut impl FnMut(&Self, Ref, Ref),
     ) -> Progress {
         let class = usize::from(self.pages[source].class);
-        let (size, first) = (class_size(class), self.partial[class]);
+        let size = class_size(class);
+        let first = self.partial[class];
         let Some((page, _)) = self.page(Ref(page_start(source))) else { return Ok(()) };
         let mut copy = [0; LARGE_MIN];
         for from in page.blocks() {

@@ -81,7 +81,8 @@ impl Page<'_> {
 
     /// The references of the live blocks.
     pub(super) fn blocks(&self) -> impl Iterator<Item = Ref> + use<> {
-        let (start, granules) = (self.start.0, self.step / GRANULE);
+        let start = self.start.0;
+        let granules = self.step / GRANULE;
         self.live.iter().map(move |number| Ref(start + (number * granules) as u32))
     }
 }
@@ -144,7 +145,8 @@ mod tests {
     /// Collects all blocks that a scan visits; each must start with its own reference. `between`
     /// runs between steps.
     fn walk(arena: &mut Arena, mut between: impl FnMut(&mut Arena)) -> Vec<Ref> {
-        let (mut blocks, mut at) = (Vec::new(), Ref::FIRST);
+        let mut blocks = Vec::new();
+        let mut at = Ref::FIRST;
         while let Some((page, next)) = arena.page(at) {
             for number in page.live.iter() {
                 let block = page.block(number);
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_is_met_once() {
+    fn a_scan_visits_each_surviving_block_once() {
         let count = if cfg!(miri) { 300 } else { 20_000 };
         for seed in 0..if cfg!(miri) { 1 } else { 8 } {
             let mut rng = Rng::new(seed);
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_arena_has_nothing() {
+    fn a_scan_of_an_empty_arena_finds_no_block() {
         assert_eq!(walk(&mut Arena::new(), |_| ()), []);
     }
 
@@ -207,7 +209,9 @@ mod tests {
         for count in [0, 1, 63, 64, 65, 511, 512] {
             let mut blocks = Blocks::first(count);
             assert!(blocks.iter().eq(0..count));
-            (0..count).step_by(2).for_each(|number| blocks.remove(number));
+            for number in (0..count).step_by(2) {
+                blocks.remove(number);
+            }
             assert!(blocks.iter().eq((1..count).step_by(2)));
             assert_eq!(blocks.is_empty(), count < 2);
         }

@@ -27,7 +27,8 @@ fn blocks_keep_their_bytes() {
         let mut arena = if seed % 2 == 0 { Arena::new() } else { Arena::shared() };
         let mut blocks: Vec<(Ref, usize, u8)> = Vec::new();
         let rounds = if cfg!(miri) { 160 } else { 40_000 };
-        let (mut live, top) = (0, [40, 200, 700, 3000][seed as usize % 4]);
+        let mut live = 0;
+        let top = [40, 200, 700, 3000][seed as usize % 4];
         let mut cursor = Cursor::default();
         for round in 0..rounds {
             let grow = (round / (rounds / 8)) % 2 == 0;
@@ -64,13 +65,16 @@ fn blocks_keep_their_bytes() {
 
 #[test]
 #[cfg_attr(miri, ignore = "too slow")]
-fn compaction_leaves_little_free_and_then_rests() {
+fn compaction_leaves_little_free_space_and_then_stops() {
     for (count, top) in [(2000, 60), (3000, 500), (8000, 128), (60_000, 60), (40_000, 700)] {
-        let (mut arena, mut rng) = (Arena::shared(), Rng::new(count));
+        let mut arena = Arena::shared();
+        let mut rng = Rng::new(count);
         let sizes: Vec<usize> = (0..count).map(|_| 1 + rng.below(top) as usize).collect();
         let blocks: Vec<_> = sizes.iter().map(|&size| (arena.alloc(size), size)).collect();
         let (kept, freed): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|_| rng.below(4) == 0);
-        freed.into_iter().for_each(|(block, size)| arena.free(block, size));
+        for (block, size) in freed {
+            arena.free(block, size);
+        }
         for most in [2 * kept.len(), 0] {
             let mut moves = 0;
             finish(|cursor, step| arena.defrag(kept.len(), cursor, step, |_, _, _| moves += 1));

@@ -82,7 +82,8 @@ fn add(a: __m256i, b: __m256i, c: __m256i) -> (__m256i, __m256i) {
 #[target_feature(enable = "avx2")]
 fn tally(sums: __m256i, line: __m256i) -> __m256i {
     let half = _mm_setr_epi8(0, 1, 1, 2, 1, 2, 2, 3, 1, 2, 2, 3, 2, 3, 3, 4);
-    let (bits, nibble) = (_mm256_broadcastsi128_si256(half), _mm256_set1_epi8(0x0F));
+    let bits = _mm256_broadcastsi128_si256(half);
+    let nibble = _mm256_set1_epi8(0x0F);
     let low = _mm256_shuffle_epi8(bits, _mm256_and_si256(line, nibble));
     let high = _mm256_and_si256(_mm256_srli_epi16::<4>(line), nibble);
     let bytes = _mm256_add_epi8(low, _mm256_shuffle_epi8(bits, high));
@@ -108,7 +109,7 @@ mod tests {
     use ochre_base::rng::Rng;
 
     #[test]
-    fn all_ways_agree() {
+    fn all_popcount_implementations_agree() {
         let mut rng = Rng::new(3);
         let bytes: Vec<u8> = (0..2000).map(|_| rng.next_u64() as u8).collect();
         for (from, to) in [(0, 0), (0, 7), (1, 8), (3, 700), (0, 1999), (5, 2000)] {

@@ -35,7 +35,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn counts(text in bytes(3000), a in 0u64..24100, b in 0u64..24100) {
+    fn bit_counts_agree_with_the_model(text in bytes(3000), a in 0u64..24100, b in 0u64..24100) {
         let model = bits(&text);
         prop_assert_eq!(count_ones(&text), model.iter().filter(|bit| **bit).count() as u64);
         let part = model.iter().take(b as usize).skip(a as usize);
@@ -43,7 +43,7 @@ proptest! {
     }
 
     #[test]
-    fn positions(text in bytes(300), a in 0u64..2500, b in 0u64..2500, wanted: bool) {
+    fn bit_searches_agree_with_the_model(text in bytes(300), a in 0u64..2500, b in 0u64..2500, wanted: bool) {
         let model = bits(&text);
         let within = model.iter().enumerate().take(b as usize).skip(a as usize);
         let mut hits = within.filter(|(_, bit)| **bit == wanted).map(|(at, _)| at as u64);
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn one_bit(mut text in bytes(40), at in 0u64..400, on: bool) {
+    fn single_bit_reads_and_writes_agree_with_the_model(mut text in bytes(40), at in 0u64..400, on: bool) {
         let mut model = bits(&text);
         prop_assert_eq!(bit(&text, at), model.get(at as usize).copied().unwrap_or(false));
         let was = set_bit(&mut text, at, on);
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn combinations(sources in proptest::collection::vec(bytes(60), 1..5), stretch in 0usize..3) {
+    fn bitwise_operations_agree_with_the_model(sources in proptest::collection::vec(bytes(60), 1..5), stretch in 0usize..3) {
         // Some cases span several blocks.
         let sources: Vec<Vec<u8>> = sources.iter().map(|s| s.repeat(1 + stretch * 150)).collect();
         let slices: Vec<&[u8]> = sources.iter().map(Vec::as_slice).collect();
@@ -89,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn fields(mut text in bytes(30), offset in 0u64..240, signed: bool, bits in 1u32..=64, value: i64) {
+    fn bit_fields_agree_with_the_model(mut text in bytes(30), offset in 0u64..240, signed: bool, bits in 1u32..=64, value: i64) {
         let width = if signed { bits } else { bits.min(63) };
         let name = format!("{}{width}", if signed { 'i' } else { 'u' });
         let field = Field::parse(name.as_bytes()).unwrap();
@@ -112,7 +112,7 @@ proptest! {
 }
 
 #[test]
-fn field_names() {
+fn field_types_are_limited_to_i64_and_u63() {
     for name in ["i1", "i64", "u1", "u63", "i8"] {
         assert!(Field::parse(name.as_bytes()).is_some(), "{name}");
     }
@@ -122,7 +122,7 @@ fn field_names() {
 }
 
 #[test]
-fn overflows() {
+fn an_overflow_wraps_saturates_or_fails() {
     let field = |name: &str| Field::parse(name.as_bytes()).unwrap();
     use Overflow::{Fail, Saturate, Wrap};
     assert_eq!(field("u8").add(250, 10, Wrap), Some(4));

@@ -41,7 +41,8 @@ fn trial<S: Subject>(seed: u64, empty: Value, mut model: S::Model) {
         let Some(head) = value.begin_capture() else { continue };
         let pace = 1 + rng.below(size / 3);
         let gives_up_after = if round == 2 { rng.below(8) } else { u64::MAX };
-        let (mut parts, mut steps) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut steps = 0;
         loop {
             if steps == gives_up_after {
                 drop(value.end_capture());
@@ -155,7 +156,7 @@ impl Subject for OfHash {
 }
 
 #[test]
-fn hashes() {
+fn a_hash_capture_ignores_later_writes() {
     for seed in 0..TRIALS {
         let mut hash = Hash::new();
         hash.convert_to_table();
@@ -213,7 +214,7 @@ impl Subject for OfSet {
 }
 
 #[test]
-fn sets() {
+fn a_set_capture_ignores_later_writes() {
     for seed in 0..TRIALS {
         let mut set = Set::new();
         set.convert_to_table();
@@ -276,7 +277,7 @@ impl Subject for OfZset {
 }
 
 #[test]
-fn sorted_sets() {
+fn a_sorted_set_capture_ignores_later_writes() {
     for seed in 0..TRIALS {
         let zset = Zset::with_hint(usize::MAX, 0, &Limits::default());
         trial::<OfZset>(seed, Value::Zset(zset), BTreeMap::new());
@@ -347,7 +348,8 @@ impl Subject for OfList {
     }
 
     fn captured(head: &Head, parts: &[Part]) -> Self::Model {
-        let (mut all, mut pages) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut pages = 0;
         for part in parts {
             let Part::Pages(given) = part else { continue };
             for page in given {
@@ -361,7 +363,7 @@ impl Subject for OfList {
 }
 
 #[test]
-fn lists() {
+fn a_list_capture_ignores_later_writes() {
     for seed in 0..4 * TRIALS {
         trial::<OfList>(seed, Value::List(List::new()), Vec::new());
     }
@@ -474,8 +476,11 @@ impl Subject for OfStream {
     fn captured(head: &Head, parts: &[Part]) -> Self::Model {
         let Head::Stream(head) = head else { panic!("a stream") };
         let mut stream = Stream::new();
-        let (mut blocks, mut rest) = (0, vec![counters(head)]);
-        let (mut groups, mut left, mut group) = (0, 0, Vec::new());
+        let mut blocks = 0;
+        let mut rest = vec![counters(head)];
+        let mut groups = 0;
+        let mut left = 0;
+        let mut group = Vec::new();
         for part in parts {
             match part {
                 Part::Blocks(given) => {
@@ -486,7 +491,9 @@ impl Subject for OfStream {
                 }
                 Part::Group(head) => {
                     assert_eq!(left, 0, "all pending entries of the group before");
-                    (groups, left, group) = (groups + 1, head.pending, head.name.to_vec());
+                    groups += 1;
+                    left = head.pending;
+                    group = head.name.to_vec();
                     rest.push(format!("{group:?} {:?} {:?}", head.last_id, head.entries_read));
                     for consumer in &head.consumers {
                         let ConsumerHead { id, name, seen_ms, active_ms } = consumer;
@@ -508,7 +515,7 @@ impl Subject for OfStream {
 }
 
 #[test]
-fn streams() {
+fn a_stream_capture_ignores_later_writes() {
     for seed in 0..TRIALS / 4 {
         let model = stream_content(&Stream::new());
         trial::<OfStream>(seed, Value::Stream(Box::default()), model);
@@ -517,7 +524,7 @@ fn streams() {
 
 /// A capture's memory is accounted for and fully freed.
 #[test]
-fn captures_leave_nothing_behind() {
+fn captures_free_all_their_memory() {
     let mut hash = Hash::new();
     let limits = Limits { hash_max_listpack_entries: 0, ..Limits::default() };
     for n in 0..5000 {

@@ -90,10 +90,12 @@ fn steps_between_changes_keep_content_and_order() {
     let mut cursor = Cursor::default();
     for (elements, longest) in [(30, 40), (400, 200), (6000, 30), (2000, 700)] {
         for (mut value, mut twin) in empty_values().into_iter().zip(empty_values()) {
-            let (mut rng, mut step) = (Rng::new(elements), shortest_step());
+            let mut rng = Rng::new(elements);
+            let mut step = shortest_step();
             for percent_added in [95, 5, 80, 10] {
                 for _ in 0..2 * elements {
-                    let (n, adds) = (rng.below(elements), rng.below(100) < percent_added);
+                    let n = rng.below(elements);
+                    let adds = rng.below(100) < percent_added;
                     change(&mut value, n, longest, adds);
                     change(&mut twin, n, longest, adds);
                     if value.defrag(&mut cursor, &mut step).is_ok() {
@@ -112,11 +114,14 @@ fn steps_between_changes_keep_content_and_order() {
 fn spare_room_is_reported_and_released() {
     for (elements, longest) in [(1000, 40), (20_000, 40), (10_000, 400)] {
         for mut value in empty_values().into_iter().skip(1).take(3) {
-            (0..elements).for_each(|n| change(&mut value, n, longest, true));
+            for n in 0..elements {
+                change(&mut value, n, longest, true);
+            }
             assert_eq!(value.spare_bytes(), 0);
             let removed = (0..elements).filter(|n| n % 7 != 0);
             removed.for_each(|n| change(&mut value, n, longest, false));
-            let (before, spare) = (value.heap_bytes(), value.spare_bytes());
+            let before = value.heap_bytes();
+            let spare = value.spare_bytes();
             finish(|cursor, step| value.defrag(cursor, step));
             let released = before - value.heap_bytes();
             assert!(spare > before / 3 && released > spare * 3 / 4, "{released} {spare} {before}");

@@ -174,7 +174,8 @@ fn estimate_steps(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEPS;
     }
-    let (mut radius, mut steps) = (radius, 1);
+    let mut radius = radius;
+    let mut steps = 1;
     while radius < HALF_MAP {
         radius *= 2.0;
         steps += 1;
@@ -188,7 +189,8 @@ fn estimate_steps(radius: f64, latitude: f64) -> u32 {
 /// Whether a cell and its neighbours cover the part of the bounds that is on the map.
 fn reaches(cell: Cell, bounds: &Bounds) -> bool {
     let ([west, east], [south, north]) = MAP.edges(cell);
-    let (wide, high) = (east - west, north - south);
+    let wide = east - west;
+    let high = north - south;
     let covers = |low: f64, high: f64, min: f64, max: f64, edge: f64| {
         (low <= min || low <= -edge) && (high >= max || high >= edge)
     };
@@ -241,15 +243,20 @@ fn bounds_of(corners: &[Position]) -> Bounds {
 
 /// The centroid: the mean of the corners in 3D, projected onto the sphere.
 fn centroid(corners: &[Position]) -> Position {
-    let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+    let mut x = 0.0;
+    let mut y = 0.0;
+    let mut z = 0.0;
     for at in corners {
-        let (longitude, latitude) = (at.longitude.to_rad(), at.latitude.to_rad());
+        let longitude = at.longitude.to_rad();
+        let latitude = at.latitude.to_rad();
         x += latitude.cos() * longitude.cos();
         y += latitude.cos() * longitude.sin();
         z += latitude.sin();
     }
     let count = corners.len() as f64;
-    let (x, y, z) = (x / count, y / count, z / count);
+    let x = x / count;
+    let y = y / count;
+    let z = z / count;
     Position { longitude: y.atan2(x).to_deg(), latitude: z.atan2((x * x + y * y).sqrt()).to_deg() }
 }
 

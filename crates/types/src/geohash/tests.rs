@@ -26,7 +26,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn a_place_comes_back(place in anywhere()) {
+    fn a_decoded_position_is_close_to_the_original(place in anywhere()) {
         let bits = encode(place);
         prop_assert!(bits < 1 << 52);
         let back = decode(bits as f64);
@@ -36,14 +36,14 @@ proptest! {
     }
 
     #[test]
-    fn distances_are_those_of_a_metric(a in anywhere(), b in anywhere(), c in anywhere()) {
+    fn distances_satisfy_the_metric_axioms(a in anywhere(), b in anywhere(), c in anywhere()) {
         prop_assert_eq!(distance(a, a), 0.0);
         prop_assert!((distance(a, b) - distance(b, a)).abs() < 1e-3);
         prop_assert!(distance(a, c) <= distance(a, b) + distance(b, c) + 1e-3);
     }
 
     #[test]
-    fn every_place_of_an_area_is_covered(
+    fn the_score_ranges_cover_every_position_in_an_area(
         centre in inland(), size in 1.0f64..3e6, flat in 0.2f64..5.0, east in -1.2f64..1.2, north in -1.2f64..1.2,
     ) {
         // Positions around the edge of the area.
@@ -71,8 +71,9 @@ proptest! {
 }
 
 #[test]
-fn known_places() {
-    let (palermo, catania) = (at(13.361389, 38.115556), at(15.087269, 37.502669));
+fn known_places_have_their_documented_geohashes() {
+    let palermo = at(13.361389, 38.115556);
+    let catania = at(15.087269, 37.502669);
     assert_eq!(encode(palermo), 3479099956230698);
     assert_eq!(encode(catania), 3479447370796909);
     assert_eq!(&text(3479099956230698.0), b"sqc8b49rny0");
@@ -82,7 +83,7 @@ fn known_places() {
 }
 
 #[test]
-fn the_edges_of_the_map() {
+fn the_edges_of_the_map_can_be_encoded() {
     for (longitude, latitude) in [(180.0, 85.05112878), (-180.0, -85.05112878), (180.0, 0.0)] {
         let place = at(longitude, latitude);
         assert!(place.is_on_map());
@@ -95,7 +96,7 @@ fn the_edges_of_the_map() {
 }
 
 #[test]
-fn scores_that_are_no_places() {
+fn scores_that_are_not_geohashes_still_decode() {
     for score in [-5.0, 1e300, f64::INFINITY, f64::NEG_INFINITY, 0.5, -0.0] {
         assert!(decode(score).is_on_map(), "{score}");
         assert_eq!(text(score).len(), TEXT_LEN);
@@ -107,7 +108,7 @@ fn scores_that_are_no_places() {
 }
 
 #[test]
-fn polygons() {
+fn a_polygon_matches_only_positions_inside_it() {
     let square = vec![at(10.0, 36.0), at(16.0, 36.0), at(16.0, 40.0), at(10.0, 40.0)];
     let area = Area::polygon(square);
     let far = area.distance(decode(3479099956230698.0)).map(|far| format!("{far:.4}"));

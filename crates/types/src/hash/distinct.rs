@@ -22,7 +22,8 @@ pub(crate) fn select<T>(
     random: &mut impl FnMut() -> u64,
     mut emit: impl FnMut(T),
 ) {
-    let (mut wanted, mut left) = (n.min(len), len);
+    let mut wanted = n.min(len);
+    let mut left = len;
     for item in all {
         if wanted == 0 {
             return;
@@ -60,6 +61,7 @@ pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
             emit(item);
         }
     }
-    let (missing, left) = (n - seen.len(), len - seen.len());
+    let missing = n - seen.len();
+    let left = len - seen.len();
     select(missing, left, all.filter(|item| !seen.contains(item)), random, emit);
 }

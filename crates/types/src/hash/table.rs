@@ -56,6 +56,7 @@ impl<'a> Block<'a> {
     #[inline]
     fn parse(bytes: &'a [u8]) -> Option<Self> {
         let &[flags, name_len, value_len, ..] = bytes.first_chunk::<3>()?;
+        // Fast path: both lengths are below 128, so each varint is one byte.
         let (name_len, value_len, mut at) = if (name_len | value_len) & 0x80 == 0 {
             (usize::from(name_len), usize::from(value_len), 3)
         } else {
@@ -132,7 +133,8 @@ pub(crate) fn write_varint(out: &mut [u8], mut at: usize, mut n: usize) -> usize
 /// Decodes the varint at `at`. Also returns the offset after it.
 #[inline]
 pub(crate) fn read_varint(bytes: &[u8], mut at: usize) -> Option<(usize, usize)> {
-    let (mut n, mut shift) = (0, 0);
+    let mut n = 0;
+    let mut shift = 0;
     loop {
         let byte = *bytes.get(at)?;
         n |= usize::from(byte & 0x7F) << shift;
@@ -310,7 +312,9 @@ impl HashTable {
         };
         self.keep(hash, name);
         let block = self.block(self.table.value(slot));
-        let (old_size, old_expiry) = (block.size, block.expiry);
+        let old_size = block.size;
+        let old_expiry = block.expiry;
+        // The value is copied, because the rewrite overwrites or frees its block.
         let value: SmallVec<[u8; 256]> = SmallVec::from_slice(block.value);
         self.rewrite(slot, old_size, name, &value, expiry);
         self.note_expiry(slot, old_expiry, expiry);
@@ -329,6 +333,7 @@ impl HashTable {
         let at = Ref::from_raw(self.table.value(slot));
         let Block { expiry, size, .. } = Block::read(self.arena.bytes(at));
         if expiry != 0 {
+            debug_assert!(self.table.deadlines() > 0, "a field's expiry is not counted");
             self.table.drop_deadline(slot);
         }
         self.table.remove(slot, Fields(&self.arena));
@@ -346,7 +351,8 @@ impl HashTable {
         let Some(last_ms) = now_ms.checked_sub(1) else {
             return 0;
         };
-        let (mut n, mut from) = (0, 0);
+        let mut n = 0;
+        let mut from = 0;
         while n < most {
             let Some(segment) = self.table.due_segment(from, last_ms) else {
                 break;

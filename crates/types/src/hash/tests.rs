@@ -163,7 +163,9 @@ proptest! {
         steps in prop::collection::vec(any_step(), 0..150),
     ) {
         let limits = limits(entries);
-        let (mut hash, mut model, mut now) = (Hash::new(), Model::new(), 1000);
+        let mut hash = Hash::new();
+        let mut model = Model::new();
+        let mut now = 1000;
         let mut exceeded = false;
         for step in steps {
             apply(&mut hash, &mut model, &limits, &mut now, step);
@@ -186,7 +188,7 @@ proptest! {
 }
 
 #[test]
-fn encodings_turn_at_the_thresholds() {
+fn encodings_change_at_the_thresholds() {
     let limits = limits(3);
     let mut hash = Hash::new();
     for name in [&b"a"[..], b"b", b"c", b"a"] {
@@ -202,7 +204,7 @@ fn encodings_turn_at_the_thresholds() {
 }
 
 #[test]
-fn triples_are_pairs_again_without_expiries() {
+fn a_packed_hash_drops_its_expiry_slots_with_the_last_expiry() {
     let limits = Limits::default();
     let mut hash = Hash::new();
     hash.set(&limits, b"a", b"1", 0);
@@ -220,7 +222,7 @@ fn triples_are_pairs_again_without_expiries() {
 }
 
 #[test]
-fn a_large_hash_expires_in_portions() {
+fn a_large_hash_expires_its_fields_in_batches() {
     let limits = Limits::default();
     let mut hash = Hash::new();
     for i in 0..20_000u32 {
@@ -262,7 +264,7 @@ fn large_values_move_and_shrink() {
 }
 
 #[test]
-fn sixteen_and_sixteen_bytes_take_about_48() {
+fn a_16_byte_field_with_a_16_byte_value_takes_about_48_bytes() {
     let limits = Limits::default();
     let mut hash = Hash::new();
     for i in 0..300_000 {
@@ -331,7 +333,7 @@ fn samples_are_live_and_distinct() {
 }
 
 #[test]
-fn samples_are_even() {
+fn samples_are_uniform() {
     let mut rng = Rng::new(11);
     let limits = limits(0);
     let mut hash = Hash::new();

@@ -170,7 +170,9 @@ impl<'a> HashRef<'a> {
         let Self::Table(table) = self else {
             let live: SmallVec<[Field<'a>; 32]> = self.iter(now_ms).collect();
             if !live.is_empty() {
-                (0..n).for_each(|_| emit(live[below(random(), live.len())]));
+                for _ in 0..n {
+                    emit(live[below(random(), live.len())]);
+                }
             }
             return;
         };
@@ -241,7 +243,8 @@ impl<'a> HashRef<'a> {
             Self::PackedEx(buf, named) => Hash::PackedEx(buf.to_vec(), named),
             Self::Table(_) => {
                 let mut table = Box::<HashTable>::default();
-                let (mut name, mut value) = ([0; 20], [0; 20]);
+                let mut name = [0; 20];
+                let mut value = [0; 20];
                 for field in self.iter_any() {
                     let expiry = field.expire_at_ms.unwrap_or(0);
                     table.put(field.name.text(&mut name), field.value.text(&mut value), |_| expiry);

@@ -19,7 +19,8 @@ const BLOCK: usize = 64;
 /// Raises register `index` to at least `value`. Returns whether it changed.
 #[inline]
 pub(super) fn raise(registers: &mut [u8], index: usize, value: u8) -> bool {
-    let (at, shift) = (index * 6 / 8, index * 6 % 8);
+    let at = index * 6 / 8;
+    let shift = index * 6 % 8;
     // Only the last register has no following byte, and it does not need one.
     let high = registers.get(at + 1).copied().unwrap_or(0);
     let pair = u16::from_le_bytes([registers[at], high]);

@@ -99,7 +99,8 @@ pub(super) fn each_run(
     bytes: &[u8],
     mut visit: impl FnMut(Range<usize>, u8),
 ) -> Result<(), Corrupt> {
-    let (mut at, mut first) = (HEADER, 0);
+    let mut at = HEADER;
+    let mut first = 0;
     while at < bytes.len() {
         let run = Run::read(bytes, at).ok_or(Corrupt)?;
         let end = first + run.len;
@@ -107,7 +108,8 @@ pub(super) fn each_run(
             return Err(Corrupt);
         }
         visit(first..end, run.value);
-        (at, first) = (at + run.size, end);
+        at += run.size;
+        first = end;
     }
     if first == REGISTERS { Ok(()) } else { Err(Corrupt) }
 }
@@ -123,7 +125,9 @@ pub(super) fn raise(
     if value > VALUE_MAX {
         return Ok(Raised::DoesNotFit);
     }
-    let (mut at, mut first, mut before) = (HEADER, 0, None);
+    let mut at = HEADER;
+    let mut first = 0;
+    let mut before = None;
     let run = loop {
         let run = Run::read(bytes, at).ok_or(Corrupt)?;
         if index < first + run.len {

@@ -52,12 +52,13 @@ proptest! {
     }
 
     #[test]
-    fn merging(
+    fn a_merge_gives_the_sketch_of_the_union(
         a in proptest::collection::vec(any::<u32>(), 0..2000),
         b in proptest::collection::vec(any::<u32>(), 0..300),
         sparse_max in prop_oneof![Just(0usize), Just(SPARSE_MAX)],
     ) {
-        let (left, right) = (sketch(&a, sparse_max), sketch(&b, SPARSE_MAX));
+        let left = sketch(&a, sparse_max);
+        let right = sketch(&b, SPARSE_MAX);
         let mut merged = Registers::default();
         merged.merge(&left).unwrap();
         merged.merge(&right).unwrap();
@@ -76,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn what_a_client_stored_never_panics(tail in proptest::collection::vec(any::<u8>(), 0..80)) {
+    fn arbitrary_stored_bytes_cause_no_panic(tail in proptest::collection::vec(any::<u8>(), 0..80)) {
         let mut bytes = b"HYLL\x01".to_vec();
         bytes.resize(HEADER, 0);
         bytes.extend(&tail);
@@ -91,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn estimates_are_close() {
+fn estimates_are_close_to_the_true_count() {
     let mut bytes = empty();
     for n in 1..=200_000u32 {
         add(&mut bytes, format!("element {n}").as_bytes(), SPARSE_MAX).unwrap();
@@ -104,7 +105,7 @@ fn estimates_are_close() {
 }
 
 #[test]
-fn the_bytes_of_a_new_sketch() {
+fn a_new_sketch_has_the_expected_bytes() {
     let bytes = empty();
     assert_eq!(bytes, b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff");
     assert_eq!((cached(&bytes), count(&bytes)), (Some(0), Ok(0)));
@@ -112,7 +113,7 @@ fn the_bytes_of_a_new_sketch() {
 }
 
 #[test]
-fn the_cached_count() {
+fn the_cached_count_can_be_set_and_invalidated() {
     let mut bytes = empty();
     set_cached(&mut bytes, 77);
     assert_eq!(cached(&bytes), Some(77));
@@ -122,7 +123,7 @@ fn the_cached_count() {
 }
 
 #[test]
-fn headers_that_are_refused() {
+fn invalid_headers_are_refused() {
     let whole = empty();
     for len in 0..HEADER {
         assert_eq!(form(&whole[..len]), None);
@@ -134,7 +135,7 @@ fn headers_that_are_refused() {
 }
 
 #[test]
-fn runs_are_cut_and_joined() {
+fn sparse_runs_are_split_and_merged() {
     let mut bytes = empty();
     let mut set = |index, value| {
         raise(&mut bytes, index, value, SPARSE_MAX).unwrap();

@@ -166,12 +166,14 @@ impl Node {
         }
     }
 
-    /// Of the elements equal to `wanted`, leaves the first `spared` and removes the next `taken`.
-    /// One pass: runs of kept elements move down over the gaps.
+    /// Removes `taken` elements equal to `wanted`, after skipping the first `spared` matches. One
+    /// pass: runs of kept elements move down over the gaps.
     pub(super) fn remove_matches(&mut self, wanted: Entry<'_>, mut spared: usize, taken: usize) {
         let start = self.start as usize;
         let mut left = taken;
-        let (mut at, mut kept_from, mut write) = (0, 0, 0);
+        let mut at = 0;
+        let mut kept_from = 0;
+        let mut write = 0;
         while left > 0 {
             let Some((entry, after)) = packed::entry_at(self.bytes(), at) else {
                 break;
@@ -263,7 +265,9 @@ impl Node {
     /// half of the total.
     #[cold]
     fn make_room(&mut self, end: End, width: usize, limit: PageLimit) {
-        let (start, len, capacity) = (self.start as usize, self.bytes().len(), self.buf.capacity());
+        let start = self.start as usize;
+        let len = self.bytes().len();
+        let capacity = self.buf.capacity();
         let needed = len + width;
         let is_queue = match end {
             End::Back => start > 0,

@@ -33,7 +33,7 @@ pub(super) struct Pages {
     capture: Capture<Numbered>,
 }
 
-/// A range of pages unchanged since the capture began.
+/// A range of list pages unchanged since the snapshot began copying the list.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     at: usize,
@@ -81,7 +81,9 @@ impl Numbered {
             moved = i + 1;
             self.runs.insert(moved, after);
         }
-        self.runs[moved..].iter_mut().for_each(|run| run.at += 1);
+        for run in &mut self.runs[moved..] {
+            run.at += 1;
+        }
     }
 
     /// Adjusts the runs for removed pages. `gone` is ascending, and none of its pages is in a run.
@@ -249,7 +251,8 @@ impl Pages {
     /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(super) fn capture_step(&mut self) -> Step {
         let mut step = Step::default();
-        let (mut given, mut bytes) = (Vec::new(), 0);
+        let mut given = Vec::new();
+        let mut bytes = 0;
         if let Some(capture) = &mut self.capture.0 {
             while capture.next < capture.total && bytes < STEP_BYTES {
                 let page =

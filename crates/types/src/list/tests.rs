@@ -38,7 +38,7 @@ fn numbered(limit: PageLimit, n: usize) -> List {
 }
 
 #[test]
-fn sixteen_byte_elements_take_eighteen_and_a_tenth() {
+fn a_16_byte_element_takes_about_18_bytes() {
     let limit = Limits::default().list_page();
     for end in [End::Front, End::Back] {
         let mut list = List::new();
@@ -51,7 +51,7 @@ fn sixteen_byte_elements_take_eighteen_and_a_tenth() {
 }
 
 #[test]
-fn memory_returns_as_elements_leave() {
+fn removing_elements_frees_memory() {
     let limit = Limits::default().list_page();
     let mut list = numbered(limit, 100_000);
     for _ in 0..99_990 {
@@ -66,7 +66,7 @@ fn memory_returns_as_elements_leave() {
 }
 
 #[test]
-fn removals_inside_merge_pages() {
+fn removals_in_the_middle_merge_pages() {
     let limit = Limits::default().list_page();
     let mut list = List::new();
     for i in 0..10_000 {
@@ -79,7 +79,7 @@ fn removals_inside_merge_pages() {
 }
 
 #[test]
-fn the_encoding_turns_at_the_limit_and_back_at_half() {
+fn the_encoding_changes_at_the_limit_and_reverts_at_half_of_it() {
     let limit = Limits::default().list_page();
     let mut list = List::new();
     for _ in 0..454 {
@@ -129,7 +129,7 @@ fn large_elements_have_their_own_page() {
 }
 
 #[test]
-fn packed_bytes_go_in_and_out() {
+fn a_list_converts_to_and_from_packed_bytes() {
     let mut list = List::from_packed(Vec::new());
     assert!(list.is_empty());
     list.push_front(LIMIT, b"b");

@@ -106,7 +106,8 @@ impl<'a> ListRef<'a> {
         }
         let wanted = Entry::of(text);
         let unbounded = |n: usize| if n == 0 { usize::MAX } else { n };
-        let (mut most, looks) = (unbounded(most), unbounded(looks).min(len));
+        let mut most = unbounded(most);
+        let looks = unbounded(looks).min(len);
         let mut skipped = rank.unsigned_abs().saturating_sub(1);
         let backwards = rank < 0;
         let elements =

@@ -61,7 +61,8 @@ pub(super) fn iter(buf: &[u8]) -> impl Iterator<Item = i64> + '_ {
 /// The index of `n`, or its insertion point.
 #[inline]
 pub(super) fn search(buf: &[u8], n: i64) -> Result<usize, usize> {
-    let (mut low, mut high) = (0, len(buf));
+    let mut low = 0;
+    let mut high = len(buf);
     while low < high {
         let middle = low + (high - low) / 2;
         match nth(buf, middle) {
@@ -85,7 +86,8 @@ pub(super) fn insert(buf: &mut Vec<u8>, n: i64) -> bool {
         *buf = widened(buf, needed);
     }
     let width = width(buf);
-    let (place, end) = (HEADER + index * width, buf.len());
+    let place = HEADER + index * width;
+    let end = buf.len();
     packed::grow(buf, width);
     buf.resize(end + width, 0);
     buf.copy_within(place..end, place + width);
@@ -165,7 +167,8 @@ mod tests {
                 0..60,
             ),
         ) {
-            let (mut buf, mut model) = (Vec::new(), BTreeSet::new());
+            let mut buf = Vec::new();
+            let mut model = BTreeSet::new();
             for (add, n) in steps {
                 if add {
                     prop_assert_eq!(insert(&mut buf, n), model.insert(n));

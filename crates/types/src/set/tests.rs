@@ -80,7 +80,8 @@ proptest! {
     ) {
         let limits = limits(ints, packed);
         let mut rng = Rng::new(seed);
-        let (mut set, mut model) = (Set::new(), HashSet::new());
+        let mut set = Set::new();
+        let mut model = HashSet::new();
         for (kind, member) in steps {
             match kind {
                 0..5 => {
@@ -123,7 +124,7 @@ proptest! {
 }
 
 #[test]
-fn the_first_member_and_the_number_to_come_choose_the_form() {
+fn the_first_member_and_the_expected_size_choose_the_layout() {
     let limits = Limits::default();
     let encoding = |first: &[u8], n| Set::for_first(&limits, first, n).view().encoding();
     assert_eq!(encoding(b"1", 512), "intset");
@@ -162,7 +163,7 @@ fn integers_take_nine_bytes_and_strings_33() {
 }
 
 #[test]
-fn samples_are_distinct_and_even() {
+fn samples_are_distinct_and_uniform() {
     let mut rng = Rng::new(3);
     for forced in [false, true] {
         let limits = Limits::default();
@@ -215,7 +216,8 @@ fn scans_of_a_changing_table_miss_nothing() {
         set.add(&limits, i.to_string().as_bytes());
     }
     let mut seen = HashSet::new();
-    let (mut cursor, mut step) = (0, 0);
+    let mut cursor = 0;
+    let mut step = 0;
     loop {
         cursor = set.view().scan(cursor, |entry| {
             seen.insert(entry.to_vec());

@@ -25,13 +25,15 @@ const LAYERS_MAX: usize = 1024;
 const HASHES_MAX: u32 = 1100;
 /// The smallest positive double. It replaces a rate that tightening has made zero.
 const ERROR_MIN: f64 = f64::from_bits(1);
-/// ln(2) and its square, to the digits that give the sizes of Redis's filters.
+/// ln(2), to the digits that give the sizes of Redis's filters.
 #[expect(clippy::approx_constant, reason = "the exact value gives other sizes")]
-const LN_2: (f64, f64) = (0.693_147_180_559_945, 0.480_453_013_918_201);
+const LN_2: f64 = 0.693_147_180_559_945;
+/// The square of ln(2), to the same digits as [`LN_2`].
+const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
 
 /// The bits that each item needs at this rate of false positives.
 fn bits_each(error: f64) -> f64 {
-    -error.ln() / LN_2.1
+    -error.ln() / LN_2_SQUARED
 }
 
 /// An item's two hashes. Its n-th bit is at `first + n * step` (Kirsch and Mitzenmacher, 2006).
@@ -115,7 +117,7 @@ impl Layer {
     fn new(capacity: u64, error: f64, bytes_left: usize) -> Result<Self, TooLarge> {
         let error = error.max(ERROR_MIN);
         let words = Self::bytes(capacity, error, bytes_left)? / 8;
-        let hashes = (LN_2.0 * bits_each(error)).ceil().clamp(1.0, f64::from(HASHES_MAX)) as u32;
+        let hashes = (LN_2 * bits_each(error)).ceil().clamp(1.0, f64::from(HASHES_MAX)) as u32;
         Ok(Self { bits: Pages::new(words)?, capacity, items: 0, error, hashes })
     }
 
@@ -315,6 +317,7 @@ impl Bloom {
         for layer in &self.layers {
             let bytes = layer.bits.byte_len();
             if from < bytes as u64 {
+                // The bits are stored in 64-bit words, and a chunk holds only whole words.
                 let start = from as usize & !7;
                 layer.bits.copy_bytes(start, (start + (max & !7)).min(bytes), &mut out);
                 break;
@@ -363,7 +366,7 @@ mod tests {
     /// The false positive rate is at most 1.3 times the requested one, plus three standard
     /// deviations. The size is within 10 % of the theoretical size.
     #[test]
-    fn keeps_its_rate_and_its_size() {
+    fn a_filter_keeps_its_error_rate_and_size() {
         for (error, items) in [(0.1, 20_000), (0.01, 20_000), (0.001, 20_000)] {
             let mut bloom = filter(error, u64::from(items), 0);
             let bits = bloom.bit_bytes() as f64 * 8.0 / f64::from(items);
@@ -379,12 +382,13 @@ mod tests {
     }
 
     #[test]
-    fn keeps_its_rate_over_many_layers() {
+    fn the_error_rate_holds_over_many_layers() {
         for (error, expansion) in [(0.05, 1), (0.01, 2), (0.001, 4)] {
             let mut bloom = filter(error, 1000, expansion);
             fill(&mut bloom, 15_000);
             assert!(bloom.filters() >= 3);
-            let (tries, noise) = (100_000, 3.0 * (error / 100_000.0_f64).sqrt());
+            let tries = 100_000;
+            let noise = 3.0 * (error / 100_000.0_f64).sqrt();
             let rate = false_positives(&bloom, tries);
             assert!(rate <= error * 1.3 + noise, "{error}: {rate}");
             assert!((0..15_000).all(|n| bloom.contains(format!("item:{n}").as_bytes())));
@@ -416,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn dumps_in_chunks() {
+    fn a_filter_is_restored_from_its_chunks() {
         let mut bloom = filter(0.01, 100, 2);
         fill(&mut bloom, 2000);
         let mut copy = Bloom::from_header(&bloom.header()).unwrap();
@@ -440,7 +444,7 @@ mod tests {
 
         /// There are no false negatives under any options, and no item is counted twice.
         #[test]
-        fn never_forgets(
+        fn a_filter_has_no_false_negatives(
             error in 0.0001f64..0.9999,
             capacity in 1u64..200,
             expansion in 1u32..4,

@@ -50,7 +50,8 @@ impl Cms {
     /// Adds `by` to an item's count and returns the new count. On overflow, counters saturate and
     /// an error is returned.
     pub fn add(&mut self, item: &[u8], by: u64) -> Result<u32, Overflow> {
-        let (mut lowest, mut overflow) = (u32::MAX, false);
+        let mut lowest = u32::MAX;
+        let mut overflow = false;
         for at in cells(item, self.width, self.depth) {
             let counter = self.counters.cell_mut(at);
             let sum = u32::try_from(u64::from(*counter).saturating_add(by));
@@ -148,8 +149,9 @@ mod tests {
     /// Counts are never too low, and exceed the error bound with at most the configured
     /// probability.
     #[test]
-    fn keeps_its_error_bound() {
-        let (error, probability) = (0.002, 0.05);
+    fn a_sketch_keeps_its_error_bound() {
+        let error = 0.002;
+        let probability = 0.05;
         let (width, depth) = dimensions(error, probability);
         let mut cms = Cms::new(width, depth).unwrap();
         let mut exact = BTreeMap::new();
@@ -186,7 +188,7 @@ mod tests {
 
         /// A merge of two sketches is the sketch of both streams.
         #[test]
-        fn merging_adds(
+        fn a_merge_adds_the_counts_of_both_sketches(
             left in prop::collection::vec((0u8..30, 0u64..1000), 0..60),
             right in prop::collection::vec((0u8..30, 0u64..1000), 0..60),
             weight in 1i64..5,

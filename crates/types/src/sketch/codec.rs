@@ -6,7 +6,9 @@ use crate::module::{Corrupt, NextPart, Part};
 pub(super) type Put<'a> = &'a mut dyn FnMut(Part<'_>);
 
 pub(super) fn put_integers(put: Put<'_>, all: &[u64]) {
-    all.iter().for_each(|n| put(Part::Integer(*n)));
+    for n in all {
+        put(Part::Integer(*n));
+    }
 }
 
 /// Reads the next `N` parts as integers.

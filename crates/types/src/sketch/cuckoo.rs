@@ -145,7 +145,7 @@ impl Cuckoo {
         self.add_within(item, TABLES_MAX)
     }
 
-    /// Like [`Cuckoo::add`], for a filter that may grow to so many tables.
+    /// Like [`Cuckoo::add`], for a filter that may grow to `tables_max` tables.
     pub fn add_within(&mut self, item: &[u8], tables_max: usize) -> Result<(), AddError> {
         let print = Print::of(item);
         for at in (0..self.tables.len()).rev() {
@@ -263,7 +263,8 @@ impl Cuckoo {
         self.move_back(true);
     }
 
-    /// Unless it `is_thorough`, it stops after the first table that it cannot empty.
+    /// Moves fingerprints into earlier tables. Unless `is_thorough` is set, stops after the first
+    /// table that cannot be emptied.
     fn move_back(&mut self, is_thorough: bool) {
         let size = usize::from(self.bucket_size);
         self.removed = 0;
@@ -353,7 +354,10 @@ impl Cuckoo {
     /// Creates a filter from the header of CF.SCANDUMP, with all slots free.
     pub fn from_header(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut from = Reader::new(bytes);
-        let (_, buckets, removed, tables) = (from.u64()?, from.u64()?, from.u64()?, from.u64()?);
+        let _ = from.u64()?;
+        let buckets = from.u64()?;
+        let removed = from.u64()?;
+        let tables = from.u64()?;
         let options = [from.u16()?, from.u16()?, from.u16()?].map(u64::from);
         if from.is_empty() {
             Self::empty([tables, buckets, removed], options)
@@ -452,19 +456,25 @@ mod tests {
 
     /// No false negatives over growth and removals, and few false positives.
     #[test]
-    fn finds_what_is_there_and_little_else() {
+    fn a_filter_finds_all_its_items_with_few_false_positives() {
         let mut cuckoo = Cuckoo::new(Options { capacity: 16_384, ..Options::default() }).unwrap();
-        (0..14_000).for_each(|n| cuckoo.add(&item(n)).unwrap());
+        for n in 0..14_000 {
+            cuckoo.add(&item(n)).unwrap();
+        }
         assert!((0..14_000).all(|n| cuckoo.contains(&item(n))));
         let wrong = (20_000..60_000).filter(|n| cuckoo.contains(&item(*n))).count();
         // The false positive rate is at most 2 * bucket size * tables / 255.
         let bound = 4.0 / 255.0 * cuckoo.filters() as f64;
         assert!((wrong as f64) / 40_000.0 <= bound * 1.1, "{wrong} with {}", cuckoo.filters());
 
-        (0..14_000).step_by(2).for_each(|n| assert!(cuckoo.remove(&item(n))));
+        for n in (0..14_000).step_by(2) {
+            assert!(cuckoo.remove(&item(n)));
+        }
         assert!((1..14_000).step_by(2).all(|n| cuckoo.contains(&item(n))));
         assert_eq!(cuckoo.items(), 7000);
-        (1..14_000).step_by(2).for_each(|n| assert!(cuckoo.remove(&item(n))));
+        for n in (1..14_000).step_by(2) {
+            assert!(cuckoo.remove(&item(n)));
+        }
         assert_eq!((cuckoo.items(), cuckoo.filters()), (0, 1));
         assert!(!cuckoo.remove(b"item:1"));
     }
@@ -475,14 +485,20 @@ mod tests {
         for expansion in [1, 4] {
             let options = Options { capacity: 256, expansion, ..Options::default() };
             let mut cuckoo = Cuckoo::new(options).unwrap();
-            (0..4000).for_each(|n| cuckoo.add(&item(n)).unwrap());
+            for n in 0..4000 {
+                cuckoo.add(&item(n)).unwrap();
+            }
             let before = cuckoo.filters();
-            (0..4000).filter(|n| n % 10 != 0).for_each(|n| assert!(cuckoo.remove(&item(n))));
+            for n in (0..4000).filter(|n| n % 10 != 0) {
+                assert!(cuckoo.remove(&item(n)));
+            }
             cuckoo.compact();
             assert!(cuckoo.filters() < before, "{before} with {expansion}");
             assert_eq!(cuckoo.items(), 400);
             assert!((0..4000).step_by(10).all(|n| cuckoo.contains(&item(n))));
-            (0..4000).step_by(10).for_each(|n| assert!(cuckoo.remove(&item(n))));
+            for n in (0..4000).step_by(10) {
+                assert!(cuckoo.remove(&item(n)));
+            }
             assert_eq!((cuckoo.items(), cuckoo.filters()), (0, 1));
         }
     }
@@ -498,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_item_takes_slots_until_there_are_none() {
+    fn a_repeated_item_takes_slots_until_none_are_free() {
         let mut cuckoo = Cuckoo::new(Options { capacity: 8, ..Options::default() }).unwrap();
         let mut added = 0;
         while cuckoo.add(b"same") == Ok(()) {
@@ -512,9 +528,11 @@ mod tests {
     }
 
     #[test]
-    fn dumps_in_chunks() {
+    fn a_filter_is_restored_from_its_chunks() {
         let mut cuckoo = Cuckoo::new(Options { capacity: 50, ..Options::default() }).unwrap();
-        (0..500).for_each(|n| cuckoo.add(&item(n)).unwrap());
+        for n in 0..500 {
+            cuckoo.add(&item(n)).unwrap();
+        }
         let mut copy = Cuckoo::from_header(&cuckoo.header()).unwrap();
         let mut at = 0;
         loop {
@@ -535,7 +553,7 @@ mod tests {
 
         /// Compared with a multiset, no item's count is too low and the total is exact.
         #[test]
-        fn agrees_with_a_multiset(
+        fn a_filter_agrees_with_a_multiset(
             capacity in 2u64..100,
             bucket_size in 1u16..5,
             max_iterations in 1u16..30,

@@ -48,8 +48,8 @@ fn padded<const N: usize>(rest: &[u8]) -> [u8; N] {
     word
 }
 
-/// The index of an item's cell in each of `depth` rows of `width` cells. The row is the seed.
-/// The rows end early if a read has stopped.
+/// The index of an item's cell in each of `depth` rows of `width` cells. The row number seeds the
+/// hash. The iterator ends early if the read command was stopped.
 pub(super) fn cells(item: &[u8], width: u64, depth: u64) -> impl Iterator<Item = usize> {
     (0..depth)
         .take_while(|_| ochre_base::token::goes_on(1 + item.len() / 16))

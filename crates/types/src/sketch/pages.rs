@@ -86,6 +86,7 @@ impl<T: Cell> Pages<T> {
     /// Mutably borrows the cell at index `at`, unsharing its page if needed.
     #[inline]
     pub fn cell_mut(&mut self, at: usize) -> &mut T {
+        debug_assert_eq!(self.pages.len(), self.len.div_ceil(Self::PER_PAGE));
         &mut Arc::make_mut(&mut self.pages[at / Self::PER_PAGE])[at % Self::PER_PAGE]
     }
 
@@ -115,7 +116,8 @@ impl<T: Cell> Pages<T> {
             return Err(Corrupt);
         }
         for (at, cell) in bytes.chunks_exact(size).enumerate() {
-            let (at, cell) = (from / size + at, T::read(cell));
+            let at = from / size + at;
+            let cell = T::read(cell);
             if self.cell(at) != cell {
                 *self.cell_mut(at) = cell;
             }
@@ -147,17 +149,20 @@ mod tests {
 
         /// The array behaves like a vector, and later writes do not affect a copy.
         #[test]
-        fn agrees_with_a_vector(
+        fn a_paged_array_agrees_with_a_vector(
             len in 1usize..3000,
             writes in prop::collection::vec((any::<usize>(), any::<u32>()), 0..60),
         ) {
-            let (mut pages, mut model) = (Pages::<u32>::new(len).unwrap(), vec![0u32; len]);
-            let (mut copy, mut copied) = (pages.clone(), model.clone());
+            let mut pages = Pages::<u32>::new(len).unwrap();
+            let mut model = vec![0u32; len];
+            let mut copy = pages.clone();
+            let mut copied = model.clone();
             for (n, (at, value)) in writes.iter().enumerate() {
                 *pages.cell_mut(at % len) = *value;
                 model[at % len] = *value;
                 if n == writes.len() / 2 {
-                    (copy, copied) = (pages.clone(), model.clone());
+                    copy = pages.clone();
+                    copied = model.clone();
                 }
             }
             let all = |pages: &Pages<u32>| (0..len).map(|at| pages.cell(at)).collect::<Vec<_>>();
@@ -171,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_its_full_size_before_it_is_written() {
+    fn a_paged_array_costs_its_full_size_before_it_is_written() {
         let mut pages = Pages::<u64>::new(1 << 20).unwrap();
         assert!(pages.heap_bytes() > 8 << 20);
         assert!(Pages::<u64>::new(3).unwrap().heap_bytes() <= 128);

@@ -163,7 +163,8 @@ impl TDigest {
         self.weight = self.count();
         self.buffer.clear();
         self.compressions = self.compressions.saturating_add(1);
-        let (most, mut factor) = (self.capacity() - self.capacity() / 3, 1.0);
+        let most = self.capacity() - self.capacity() / 3;
+        let mut factor = 1.0;
         loop {
             nodes = joined_nodes(&nodes, self.weight, self.compression as f64, factor);
             // Terminates: once the factor reaches the sample count, three nodes remain.
@@ -257,9 +258,11 @@ impl TDigest {
 
     pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
         let mut digest = Self::new(next()?.double()? as u64).map_err(|TooLarge| Corrupt)?;
-        let (min, max) = (next()?.double()?, next()?.double()?);
+        let min = next()?.double()?;
+        let max = next()?.double()?;
         let [_, count, _, compressions] = integers(next)?;
-        let (_, unmerged) = (next()?.double()?, next()?.double()?);
+        let _ = next()?.double()?;
+        let unmerged = next()?.double()?;
         let has_bounds = min.is_finite() && max.is_finite() && min <= max;
         if count > digest.capacity() as u64 || count > 0 && !has_bounds {
             return Err(Corrupt);
@@ -279,7 +282,8 @@ impl TDigest {
             }
             // Rounding may have moved a peer's mean past a bound, or past its neighbour.
             digest.centroids.push(Centroid { mean: mean.max(min).min(max), weight });
-            (digest.min, digest.max) = (min, max);
+            digest.min = min;
+            digest.max = max;
         }
         digest.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
         if unmerged.is_sign_positive() && count + digest.compression < digest.capacity() as u64 {
@@ -290,7 +294,8 @@ impl TDigest {
 
     /// Splits the centroids that exceed the weight limit. That adds at most `compression` of them.
     fn split(&mut self) {
-        let (sorted, most) = (self.sorted(), self.weight.div_ceil(self.compression));
+        let sorted = self.sorted();
+        let most = self.weight.div_ceil(self.compression);
         self.centroids.clear();
         for (node, before) in sorted.nodes.iter().zip(&sorted.before) {
             for offset in (0..node.weight).step_by(most as usize) {
@@ -313,7 +318,8 @@ fn joined_nodes(nodes: &[Centroid], total: u64, compression: f64, factor: f64) -
         (below as f64 / total as f64) * (total.saturating_sub(below) as f64 / total as f64)
     };
     // Weight in front of the centroid that is being filled.
-    let (mut joined_nodes, mut before) = (Vec::<Centroid>::new(), 0);
+    let mut joined_nodes = Vec::<Centroid>::new();
+    let mut before = 0;
     for node in nodes {
         if let Some(last) = joined_nodes.last_mut() {
             let weight = last.weight + node.weight;
@@ -368,12 +374,14 @@ impl Sorted {
     /// The cumulative weight at which interpolation towards a node ends. A single sample is exact
     /// over its whole unit of weight; a larger centroid only at its middle.
     fn left_edge(&self, at: usize) -> f64 {
-        let (before, weight) = (self.before[at] as f64, self.nodes[at].weight as f64);
+        let before = self.before[at] as f64;
+        let weight = self.nodes[at].weight as f64;
         if weight <= 1.0 { before } else { before + weight / 2.0 }
     }
 
     fn right_edge(&self, at: usize) -> f64 {
-        let (before, weight) = (self.before[at] as f64, self.nodes[at].weight as f64);
+        let before = self.before[at] as f64;
+        let weight = self.nodes[at].weight as f64;
         if weight <= 1.0 { before + weight } else { before + weight / 2.0 }
     }
 
@@ -434,7 +442,8 @@ impl Sorted {
             let to = (self.count as f64 - 0.5).max(from);
             return between(from, to, part_of(self.nodes[start - 1].mean, self.max, number));
         }
-        let (low, high) = (self.nodes[start - 1].mean, self.nodes[start].mean);
+        let low = self.nodes[start - 1].mean;
+        let high = self.nodes[start].mean;
         between(from, self.left_edge(start).max(from), part_of(low, high, number))
     }
 
@@ -499,9 +508,11 @@ impl Sorted {
     pub fn trimmed_mean(&self, low: f64, high: f64) -> Option<f64> {
         let from = (low * self.count as f64).floor();
         let to = (high * self.count as f64).ceil();
-        let (mut mean, mut total) = (0.0, 0.0);
+        let mut mean = 0.0;
+        let mut total = 0.0;
         for (node, before) in self.nodes.iter().zip(&self.before) {
-            let (start, end) = (*before as f64, (*before + node.weight) as f64);
+            let start = *before as f64;
+            let end = (*before + node.weight) as f64;
             let weight = end.min(to) - start.max(from);
             if weight > 0.0 {
                 total += weight;

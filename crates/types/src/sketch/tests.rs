@@ -46,9 +46,10 @@ fn samples() -> Vec<Sketch> {
 }
 
 #[test]
-fn come_back_from_their_parts() {
+fn saved_sketches_load_unchanged() {
     for sketch in samples() {
-        let (saved, load) = (parts(|put| sketch.save(put)), sketch.module_type().load);
+        let saved = parts(|put| sketch.save(put));
+        let load = sketch.module_type().load;
         let again = loaded(&saved, load).unwrap();
         assert_eq!(again.module_type(), sketch.module_type());
         assert_eq!(parts(|put| again.save(put)), saved);
@@ -62,7 +63,7 @@ proptest! {
 
     /// Any sketch that loads is safe to use.
     #[test]
-    fn damaged_parts_do_no_harm(
+    fn a_damaged_sketch_is_refused_or_safe_to_use(
         sketch in prop::sample::select(samples()),
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<usize>(), any::<u8>()), 1..4),
     ) {
@@ -99,11 +100,11 @@ proptest! {
                 assert!(Cms::merged(&[(&cms, 3)]).is_some());
             }
             Ok(Sketch::TopK(mut topk)) => {
-                (0..50u8).for_each(|n| drop(topk.add(&[n, 1], 3)));
+                for n in 0..50u8 { topk.add(&[n, 1], 3); }
                 topk.list();
             }
             Ok(Sketch::TDigest(mut digest)) => {
-                (0..50u8).for_each(|n| digest.add(f64::from(n)));
+                for n in 0..50u8 { digest.add(f64::from(n)); }
                 let sorted = digest.sorted();
                 sorted.quantile(0.5);
                 sorted.cdf(3.0);

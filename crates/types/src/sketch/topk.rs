@@ -112,16 +112,21 @@ impl TopK {
     }
 
     fn chance(&self, count: u32) -> u64 {
-        match self.chances.get(count as usize) {
-            Some(chance) => *chance,
-            // By squaring, because `powi` may round differently on another machine.
-            None => {
-                let squares = std::iter::successors(Some(self.decay), |x| Some(x * x));
-                let factors = (0..u32::BITS - count.leading_zeros()).zip(squares);
-                let used = factors.filter(|(bit, _)| count >> bit & 1 != 0);
-                (used.map(|(_, x)| x).product::<f64>() * u64::MAX as f64) as u64
-            }
+        if let Some(chance) = self.chances.get(count as usize) {
+            return *chance;
         }
+        // By squaring, because `powi` may round differently on another machine.
+        let mut power = 1.0;
+        let mut square = self.decay;
+        let mut exponent = count;
+        while exponent != 0 {
+            if exponent & 1 != 0 {
+                power *= square;
+            }
+            square *= square;
+            exponent >>= 1;
+        }
+        (power * u64::MAX as f64) as u64
     }
 
     fn places<'i>(&self, item: &'i [u8]) -> impl Iterator<Item = usize> + use<'i> {
@@ -145,13 +150,16 @@ impl TopK {
     /// Increments or decays one bucket. Returns the item's count in it.
     fn raise(&mut self, at: usize, print: u32, by: u32) -> u32 {
         let cell = self.buckets.cell(at);
-        let (owner, mut count) = (cell as u32, (cell >> 32) as u32);
+        let owner = cell as u32;
+        let mut count = (cell >> 32) as u32;
         if count == 0 || owner == print {
             count = count.saturating_add(by);
             *self.buckets.cell_mut(at) = bucket(print, count);
             return count;
         }
         let before = count;
+        // Each unit of the increment is one attempt at decay. If the count reaches zero, the item
+        // takes the bucket with the remaining units.
         for left in (1..=by).rev() {
             let chance = self.chance(count);
             if chance == 0 {
@@ -173,6 +181,7 @@ impl TopK {
 
     /// Records an item's estimate in the heap.
     fn keep(&mut self, item: &[u8], print: u32, count: u32) -> Option<Box<[u8]>> {
+        debug_assert_eq!(self.heap.len(), self.k as usize);
         if count < self.heap[0].count {
             return None;
         }
@@ -269,7 +278,8 @@ impl TopK {
         put_integers(put, &[self.k, self.width, self.depth].map(u64::from));
         put(Part::Double(self.decay));
         put(self.buckets.to_part());
-        let (mut heap, mut spare) = (Vec::new(), self.random);
+        let mut heap = Vec::new();
+        let mut spare = self.random;
         for kept in &self.heap {
             heap.extend([kept.print, kept.item.len() as u32].map(u32::to_le_bytes).as_flattened());
             heap.extend(
@@ -279,7 +289,9 @@ impl TopK {
             );
         }
         put(Part::String(heap.into()));
-        self.heap.iter().for_each(|kept| put(Part::String([&kept.item[..], &[0]].concat().into())));
+        for kept in &self.heap {
+            put(Part::String([&kept.item[..], &[0]].concat().into()));
+        }
     }
 
     pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
@@ -287,14 +299,19 @@ impl TopK {
         else {
             return Err(Corrupt);
         };
-        let (decay, buckets, heap) = (next()?.double()?, next()?, next()?.string()?);
+        let decay = next()?.double()?;
+        let buckets = next()?;
+        let heap = next()?.string()?;
         if heap.len() != k as usize * ENTRY_BYTES || !(decay > 0.0 && decay <= 1.0) {
             return Err(Corrupt);
         }
         let mut topk = Self::new(k, width, depth, decay).map_err(|TooLarge| Corrupt)?;
         topk.buckets.load(buckets)?;
         for (at, mut entry) in heap.chunks(ENTRY_BYTES).map(Reader::new).enumerate() {
-            let (print, _, spare, count) = (entry.u32()?, entry.u32()?, entry.u64()?, entry.u32()?);
+            let print = entry.u32()?;
+            let _ = entry.u32()?;
+            let spare = entry.u64()?;
+            let count = entry.u32()?;
             let mut item = next()?.string()?;
             item.pop().ok_or(Corrupt)?;
             topk.item_bytes += item.len();
@@ -318,7 +335,7 @@ mod tests {
     /// On a Zipf stream the most frequent items are found, with counts near the true count and
     /// never above it.
     #[test]
-    fn finds_the_heavy_ones() {
+    fn the_most_frequent_items_are_found() {
         const ITEMS: usize = 10_000;
         let weights = (1..=ITEMS).map(|rank| 1.0 / rank as f64);
         let sums: Vec<f64> = weights
@@ -328,7 +345,8 @@ mod tests {
             })
             .collect();
         let mut topk = TopK::new(20, 500, 5, 0.9).unwrap();
-        let (mut rng, mut exact) = (Rng::new(5), vec![0u32; ITEMS]);
+        let mut rng = Rng::new(5);
+        let mut exact = vec![0u32; ITEMS];
         for _ in 0..200_000 {
             let at = rng.unit_f64() * sums[ITEMS - 1];
             let item = sums.partition_point(|sum| *sum < at);
@@ -341,7 +359,8 @@ mod tests {
             order[..20].iter().filter(|i| topk.contains(format!("i{i}").as_bytes())).count();
         assert!(found >= 18, "{found} of 20");
         for item in &order[..10] {
-            let (estimate, count) = (topk.count(format!("i{item}").as_bytes()), exact[*item]);
+            let estimate = topk.count(format!("i{item}").as_bytes());
+            let count = exact[*item];
             assert!(estimate <= count, "{estimate} above {count}");
             assert!(f64::from(estimate) >= f64::from(count) * 0.95, "{estimate} far below {count}");
         }
@@ -351,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_the_least_frequent() {
+    fn the_least_frequent_item_is_displaced() {
         let mut topk = TopK::new(2, 50, 4, 0.9).unwrap();
         assert_eq!(topk.add(b"a", 3), None);
         assert_eq!(topk.add(b"b", 5), None);
@@ -376,7 +395,7 @@ mod tests {
 
     /// Ties resolve in the order that client libraries' tests expect.
     #[test]
-    fn equal_ones_leave_in_the_published_order() {
+    fn tied_items_are_displaced_in_the_documented_order() {
         let mut topk = TopK::new(3, 50, 4, 0.9).unwrap();
         let left: Vec<_> = b"ABCDEAABCGDBDAEE1".iter().map(|item| topk.add(&[*item], 1)).collect();
         let shown: String =
@@ -390,7 +409,7 @@ mod tests {
 
         /// Encoding is deterministic, also across a round trip. Counts are exact if all items fit.
         #[test]
-        fn is_deterministic_and_exact_with_room(
+        fn a_large_enough_sketch_is_deterministic_and_exact(
             k in 1u32..6,
             decay in 0.01f64..=1.0,
             items in prop::collection::vec((0u8..12, 1u32..300), 1..80),

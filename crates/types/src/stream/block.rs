@@ -90,7 +90,7 @@ impl Clone for Hint {
 
 /// An entry's position and decoded header.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct EntryHeader {
     pub(super) id: StreamId,
     pub(super) at: usize,
     pub(super) next: usize,
@@ -237,6 +237,7 @@ impl Block {
         listpack::push_int(body, if same { SAME_FIELDS } else { 0 });
         listpack::push_int(body, id.ms.wrapping_sub(self.master.ms) as i64);
         listpack::push_int(body, id.seq.wrapping_sub(self.master.seq) as i64);
+        // The count includes the flags, both parts of the ID and, if stored, the field count.
         let pieces = if same {
             for pair in pairs.chunks_exact(2) {
                 listpack::push_text(body, pair[1]);
@@ -259,13 +260,14 @@ impl Block {
             return false;
         }
         let Some(mut at) = self.names_at() else { return false };
-        pairs.chunks_exact(2).all(|pair| match listpack::read(&self.body, at) {
-            Some((name, next)) => {
-                at = next;
-                name.is_text(pair[0])
+        for pair in pairs.chunks_exact(2) {
+            let Some((name, next)) = listpack::read(&self.body, at) else { return false };
+            if !name.is_text(pair[0]) {
+                return false;
             }
-            None => false,
-        })
+            at = next;
+        }
+        true
     }
 
     fn names_at(&self) -> Option<usize> {
@@ -278,7 +280,7 @@ impl Block {
     }
 
     /// The first entry with this id or a higher one, deleted or not.
-    pub(super) fn seek(&self, id: StreamId) -> Option<Place> {
+    pub(super) fn seek(&self, id: StreamId) -> Option<EntryHeader> {
         let lately = self.lately.0.load(Ordering::Relaxed) as usize;
         let near = if lately > 0 { self.place(lately) } else { None };
         let mut place = match near.filter(|place| place.id <= id) {
@@ -298,7 +300,7 @@ impl Block {
     }
 
     /// Decodes the header of the entry that starts at offset `at`.
-    pub(super) fn place(&self, at: usize) -> Option<Place> {
+    pub(super) fn place(&self, at: usize) -> Option<EntryHeader> {
         let body = &self.body;
         let (flags, after) = listpack::read_int(body, at)?;
         let (ms, after) = listpack::read_int(body, after)?;
@@ -317,11 +319,11 @@ impl Block {
             ms: self.master.ms.wrapping_add(ms as u64),
             seq: self.master.seq.wrapping_add(seq as u64),
         };
-        Some(Place { id, at, next, deleted: flags & DELETED != 0, data, fields, same })
+        Some(EntryHeader { id, at, next, deleted: flags & DELETED != 0, data, fields, same })
     }
 
     /// Decodes the header of the entry that ends at offset `at`.
-    pub(super) fn place_before(&self, at: usize) -> Option<Place> {
+    pub(super) fn place_before(&self, at: usize) -> Option<EntryHeader> {
         if at <= self.first_at() {
             return None;
         }
@@ -334,13 +336,13 @@ impl Block {
     }
 
     /// Borrows the entry at `place`.
-    pub(super) fn entry(&self, place: &Place) -> StreamEntry<'_> {
-        let Place { id, data, fields, same, .. } = *place;
+    pub(super) fn entry(&self, place: &EntryHeader) -> StreamEntry<'_> {
+        let EntryHeader { id, data, fields, same, .. } = *place;
         StreamEntry { id, block: self, data, fields, same }
     }
 
     /// The position of the entry with this ID, even if deleted.
-    pub(super) fn find(&self, id: StreamId) -> Option<Place> {
+    pub(super) fn find(&self, id: StreamId) -> Option<EntryHeader> {
         self.seek(id).filter(|place| place.id == id)
     }
 
@@ -350,7 +352,7 @@ impl Block {
     }
 
     /// Marks an entry as deleted. Returns false if it already was.
-    pub(super) fn kill(&mut self, place: &Place) -> bool {
+    pub(super) fn kill(&mut self, place: &EntryHeader) -> bool {
         if place.deleted {
             return false;
         }
@@ -366,7 +368,8 @@ impl Block {
         self.listpack_in(None)
     }
 
-    /// Like [`Block::listpack`], with one form of all backlens. Otherwise each keeps the form that it came in.
+    /// Like [`Block::listpack`], but encodes all backlens in the given form. With `None`, each
+    /// keeps its original form.
     pub fn listpack_in(&self, backlen: Option<Backlen>) -> Vec<u8> {
         let backlen = backlen.filter(|_| self.body.len() >= DISPUTED_FROM);
         let changed = backlen.map(|backlen| listpack::in_form(&self.body, backlen));
@@ -400,12 +403,14 @@ impl Block {
             elements: fields.checked_add(2)?,
             lately: Hint::default(),
         };
-        let (mut at, mut last) = (start, None);
+        let mut at = start;
+        let mut last = None;
         while at < block.end_at() {
             let place = block.place(at)?;
             let values = place.fields.checked_mul(if place.same { 1 } else { 2 })?;
             let pieces = values.checked_add(if place.same { 3 } else { 4 })?;
             let sound = last.is_none_or(|last| last < place.id) && place.id >= master;
+            // `kill` sets a flag in place, so the flags must be encoded as one literal byte.
             let flags_fit = block.body[place.at] <= (DELETED | SAME_FIELDS) as u8;
             if !sound || !flags_fit || block.place_before(place.next)?.at != at {
                 return None;

@@ -78,7 +78,8 @@ impl ById {
 
     /// The next blocks to emit, either saved pre-images or unchanged live blocks.
     fn blocks(&mut self, live: &BTreeMap<StreamId, Block>) -> Vec<Block> {
-        let (mut given, mut bytes) = (Vec::new(), 0);
+        let mut given = Vec::new();
+        let mut bytes = 0;
         while bytes < STEP_BYTES
             && let Some(next) = self.next
         {

@@ -48,7 +48,8 @@ impl StreamId {
     pub fn parse(text: &[u8], missing_seq: u64) -> Option<Self> {
         match text.iter().position(|&byte| byte == b'-') {
             Some(dash) => {
-                let (ms, seq) = (&text[..dash], &text[dash + 1..]);
+                let ms = &text[..dash];
+                let seq = &text[dash + 1..];
                 Some(Self { ms: number(ms)?, seq: number(seq)? })
             }
             None => Some(Self { ms: number(text)?, seq: missing_seq }),
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_and_neighbours() {
+    fn ids_round_trip_as_text_and_step_to_their_neighbours() {
         for id in [StreamId::MIN, StreamId::MAX, StreamId::new(5, 0), StreamId::new(0, u64::MAX)] {
             assert_eq!(id.to_vec(), id.to_string().into_bytes());
             assert_eq!(StreamId::parse(&id.to_vec(), 9), Some(id));

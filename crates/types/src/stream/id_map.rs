@@ -91,6 +91,7 @@ impl<V> IdMap<V> {
             self.capacity += chunk.capacity() - chunk.len();
         }
         chunk.insert(at, (id, value));
+        debug_assert!(chunk.len() <= CHUNK);
         self.len += 1;
         None
     }
@@ -98,6 +99,7 @@ impl<V> IdMap<V> {
     /// Removes `id`, and returns its value.
     pub(super) fn remove(&mut self, id: StreamId) -> Option<V> {
         let (&key, chunk) = self.chunks.range_mut(..=id).next_back()?;
+        debug_assert!(chunk.first().is_some_and(|(first, _)| key <= *first));
         let (_, value) = chunk.remove(search(chunk, id).ok()?);
         self.len -= 1;
         // A few entries may stay pending long after their neighbours are acknowledged.
@@ -134,9 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn agrees_with_a_btree_map() {
+    fn an_id_map_agrees_with_a_btree_map() {
         for seed in 0..12 {
-            let (mut map, mut model) = (IdMap::default(), BTreeMap::new());
+            let mut map = IdMap::default();
+            let mut model = BTreeMap::new();
             let mut rng = Rng::new(seed);
             for step in 0..6000 {
                 let n = [step % 600, 599 - step % 600, rng.below(600)][seed as usize % 3];

@@ -70,7 +70,8 @@ impl Idempotence {
 
     /// Records a message's entry ID, and drops IDs beyond the age or count limit.
     pub fn record(&mut self, producer: &[u8], message: &[u8], id: StreamId, now_ms: i64) {
-        let (kept_ms, max_count) = (u64::from(self.duration_s) * 1000, self.max_count as usize);
+        let kept_ms = u64::from(self.duration_s) * 1000;
+        let max_count = self.max_count as usize;
         let known = self.producers.entry(producer.into()).or_default();
         let message: Arc<[u8]> = message.into();
         if known.entries.insert(Arc::clone(&message), id).is_some() {
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remembers_within_both_limits() {
+    fn messages_are_remembered_within_the_age_and_count_limits() {
         let mut seen = Idempotence::default();
         seen.configure(Some(10), Some(2));
         for (n, message) in [b"a", b"b", b"c"].iter().enumerate() {
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn message_ids_tell_contents_apart() {
+    fn different_contents_get_different_message_ids() {
         let id = |words: &[&str]| {
             message_id(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())
         };

@@ -188,7 +188,9 @@ pub(super) fn frame(parts: &[&[u8]], count: usize) -> Vec<u8> {
     out.extend_from_slice(&(bytes as u32).to_le_bytes());
     // 65535 means that the count is unknown.
     out.extend_from_slice(&u16::try_from(count).unwrap_or(u16::MAX).to_le_bytes());
-    parts.iter().for_each(|part| out.extend_from_slice(part));
+    for part in parts {
+        out.extend_from_slice(part);
+    }
     out.push(END);
     out
 }
@@ -207,7 +209,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn integers_take_their_sizes() {
+    fn integers_have_the_expected_encoded_sizes() {
         for n in [
             0,
             127,
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn long_strings_walk_both_ways() {
+    fn long_strings_can_be_traversed_in_both_directions() {
         let mut buf = Vec::new();
         let lengths = [0, 1, 63, 64, 125, 126, 127, 4095, 4096, 16_377, 16_378, 16_379, 2_100_000];
         let mut places = Vec::new();
@@ -267,9 +269,9 @@ mod tests {
         }
 
         #[test]
-        fn texts_come_back(texts in prop::collection::vec("[0-9a-z-]{0,70}", 0..20)) {
+        fn strings_are_read_back_unchanged(texts in prop::collection::vec("[0-9a-z-]{0,70}", 0..20)) {
             let mut buf = Vec::new();
-            texts.iter().for_each(|text| push_text(&mut buf, text.as_bytes()));
+            for text in &texts { push_text(&mut buf, text.as_bytes()); }
             let framed = frame(&[&buf], texts.len());
             prop_assert_eq!(unframe(&framed), Some(&buf[..]));
             let mut at = 0;

@@ -19,7 +19,9 @@ pub(super) fn index_nodes(blocks: &BTreeMap<StreamId, Block>) -> u64 {
         1 + u64::from(depth > parent.map_or(0, |parent| parent + 1))
     };
     let mut shared = blocks.keys().zip(blocks.keys().skip(1)).map(common);
-    let (mut nodes, mut before, mut open) = (0, None, Vec::<usize>::new());
+    let mut nodes = 0;
+    let mut before = None;
+    let mut open = Vec::<usize>::new();
     for _ in blocks {
         let behind = shared.next();
         nodes += with_run(KEY_BYTES, before.max(behind));
@@ -76,7 +78,8 @@ impl<'a> Range<'a> {
 
     /// Iterates over all entries.
     pub(super) fn all(blocks: &'a BTreeMap<StreamId, Block>, order: Order) -> Self {
-        let (start, end) = (StreamId::MIN, StreamId::MAX);
+        let start = StreamId::MIN;
+        let end = StreamId::MAX;
         Self { blocks: blocks.range(..), block: None, at: 0, start, end, order }
     }
 
@@ -85,9 +88,10 @@ impl<'a> Range<'a> {
             let Some(block) = self.block else {
                 let (_, block) = self.blocks.next()?;
                 self.block = Some(block);
-                self.at = match block.master() < self.start {
-                    true => block.seek(self.start).map_or(block.end_at(), |place| place.at),
-                    false => block.first_at(),
+                self.at = if block.master() < self.start {
+                    block.seek(self.start).map_or(block.end_at(), |place| place.at)
+                } else {
+                    block.first_at()
                 };
                 continue;
             };

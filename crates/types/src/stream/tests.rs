@@ -133,12 +133,14 @@ proptest! {
         (from, to) in (0..60_usize, 0..60_usize),
     ) {
         let limit = BlockLimit { bytes, entries };
-        let (mut stream, mut model) = (Stream::new(), Model::new());
+        let mut stream = Stream::new();
+        let mut model = Model::new();
         for op in &ops {
             apply(&mut stream, &mut model, op, limit);
         }
         agrees(&stream, &model);
-        let (start, end) = (nth(&model, from), nth(&model, to));
+        let start = nth(&model, from);
+        let end = nth(&model, to);
         let inside: Vec<_> = model.keys().copied().filter(|id| (start..=end).contains(id)).collect();
         let forward: Vec<_> = stream.range(start, end, Order::Ascending).map(|e| e.id).collect();
         let mut back: Vec<_> = stream.range(start, end, Order::Descending).map(|e| e.id).collect();
@@ -221,7 +223,7 @@ proptest! {
         if let Some(read) = Block::from_listpack(block.master(), &bytes) {
             let mut copy = Stream::new();
             copy.push_block(read);
-            copy.iter().for_each(|e| drop(words(&e)));
+            for e in copy.iter() { drop(words(&e)); }
             let _ = copy.range(id(2), id(3), Order::Descending).count();
         }
         bytes.truncate(cut);
@@ -230,7 +232,7 @@ proptest! {
 }
 
 #[test]
-fn trims_leave_what_the_peers_leave() {
+fn trims_leave_the_same_entries_as_redis_and_valkey() {
     let about =
         |bound, limit| Trim { bound, approximate: true, limit, references: References::Keep };
     let left = |trim: Trim| {
@@ -251,7 +253,7 @@ fn trims_leave_what_the_peers_leave() {
 }
 
 #[test]
-fn references_are_kept_removed_or_respected() {
+fn group_references_obey_keepref_delref_and_acked() {
     for references in [References::Keep, References::Remove, References::Respect] {
         let mut stream = numbered(10, SMALL);
         let mut group = Group::new(id(8), None);
@@ -275,7 +277,7 @@ fn references_are_kept_removed_or_respected() {
 }
 
 #[test]
-fn a_trim_with_respect_equals_an_exact_one_by_id() {
+fn a_trim_that_respects_references_equals_an_exact_trim_by_id() {
     for (max, approximate) in (0..12).flat_map(|max| [(max, true), (max, false)]) {
         let make = || {
             let mut stream = numbered(10, SMALL);
@@ -284,12 +286,16 @@ fn a_trim_with_respect_equals_an_exact_one_by_id() {
             stream.add_group(b"g", group);
             stream
         };
-        let (mut about, mut exact) = (make(), make());
+        let mut about = make();
+        let mut exact = make();
         let references = References::Respect;
         let bound = Bound::Count(max);
         let did = about.trim(&Trim { bound, approximate, limit: 0, references });
-        did.deleted.iter().for_each(|id| assert!(exact.delete(*id)));
-        let (bound, references) = (Bound::Count(about.len()), References::Keep);
+        for id in &did.deleted {
+            assert!(exact.delete(*id));
+        }
+        let bound = Bound::Count(about.len());
+        let references = References::Keep;
         exact.trim(&Trim { bound, approximate: false, limit: 0, references });
         assert_eq!(about.max_deleted_id, exact.max_deleted_id);
         assert!(about.iter().map(|e| e.id).eq(exact.iter().map(|e| e.id)), "{max}");
@@ -298,7 +304,7 @@ fn a_trim_with_respect_equals_an_exact_one_by_id() {
 }
 
 #[test]
-fn counters() {
+fn lag_and_read_counters_follow_a_groups_reads() {
     let mut stream = numbered(5, SMALL);
     let mut group = Group::new(StreamId::MIN, Some(0));
     assert_eq!(stream.lag(&group), Some(5));
@@ -321,7 +327,7 @@ fn counters() {
 
 /// About 16 bytes for an entry of two small fields.
 #[test]
-fn memory_of_many_entries() {
+fn a_small_entry_takes_about_16_bytes() {
     let mut stream = Stream::new();
     let limit = BlockLimit { bytes: 4096, entries: 100 };
     for n in 0..20_000_u64 {

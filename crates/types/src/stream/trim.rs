@@ -48,9 +48,9 @@ pub struct Trim {
 pub struct Trimmed {
     /// Number of entries removed.
     pub count: u64,
-    /// The removed entries that came after one that stays. They count as deleted.
+    /// The removed entries that came after a retained entry. They count as deleted.
     pub deleted: Vec<StreamId>,
-    /// The references that were removed.
+    /// The pending entries that the trim has removed from consumer groups.
     pub released: Released,
 }
 
@@ -163,7 +163,9 @@ impl Stream {
                     let places = std::iter::successors(first, |place| block.place(place.next));
                     let ids: Vec<StreamId> =
                         places.filter(|place| !place.deleted).map(|place| place.id).collect();
-                    ids.into_iter().for_each(|id| self.forget(id, &mut trimmed.released));
+                    for id in ids {
+                        self.forget(id, &mut trimmed.released);
+                    }
                 }
                 self.drop_block(master);
                 self.len -= live;
@@ -183,7 +185,8 @@ impl Stream {
     fn trim_block(&mut self, master: StreamId, trim: &Trim, trimmed: &mut Trimmed) -> bool {
         self.keep_block(master);
         let Some(mut block) = self.blocks.remove(&master) else { return false };
-        let (mut at, mut has_stopped) = (block.first_at(), false);
+        let mut at = block.first_at();
+        let mut has_stopped = false;
         while let Some(place) = block.place(at) {
             let done = match trim.bound {
                 Bound::Count(max) => self.len <= max,

@@ -37,14 +37,14 @@ impl Bucket {
         self.meta[12..].copy_from_slice(&word.to_le_bytes());
     }
 
-    /// Bit i is set when lane i is taken.
+    /// Bit i is set when position i of the bucket holds a value.
     #[inline]
     pub(super) fn used(&self) -> u32 {
         self.word() & ALL_LANES
     }
 
-    /// Bit i is set if lane i holds a value displaced from an earlier bucket. Avoids reading its
-    /// key to find out.
+    /// Bit i is set if position i holds a value displaced from an earlier bucket. Avoids reading
+    /// its key to find out.
     #[inline]
     pub(super) fn guests(&self) -> u32 {
         self.word() >> LANES & ALL_LANES
@@ -69,7 +69,7 @@ impl Bucket {
         self.values[lane]
     }
 
-    /// The hash tag of a lane.
+    /// The hash tag of the value at position `lane` of the bucket.
     #[inline]
     pub(super) fn tag(&self, lane: usize) -> u8 {
         self.meta[lane]
@@ -80,7 +80,7 @@ impl Bucket {
         self.values[lane] = value;
     }
 
-    /// Stores a value in a free lane and returns the lane; `None` if the bucket is full.
+    /// Stores a value at a free position and returns that position; `None` if the bucket is full.
     #[inline]
     pub(super) fn put(&mut self, tag: u8, value: u32, is_guest: bool) -> Option<usize> {
         let free = !self.used() & ALL_LANES;
@@ -99,7 +99,7 @@ impl Bucket {
         self.set_word(self.word() & !(1 << lane | 1 << (LANES + lane)));
     }
 
-    /// Bit i is set when lane i is taken and has this tag.
+    /// Bit i is set when position i of the bucket holds a value with this tag.
     #[inline]
     pub(super) fn matches(&self, tag: u8) -> u32 {
         matches_wide(&self.meta, tag) & self.used()
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn twelve_lanes_and_no_more() {
+    fn a_bucket_holds_at_most_twelve_values() {
         let mut bucket = Bucket::EMPTY;
         for i in 0..12u32 {
             assert_eq!(bucket.put(7, i, i % 2 == 1), Some(i as usize));

@@ -34,7 +34,7 @@ mod prefetch;
 mod segment;
 
 pub use prefetch::{Lines, Stage, Stretch, prefetch, prefetch_for_write, prefetch_many};
-use segment::{BUCKETS, Place, Segment};
+use segment::{BUCKETS, Segment, SegmentSlot};
 
 use crate::arena::Ref;
 use crate::defrag::{Defrag, Progress};
@@ -70,7 +70,7 @@ fn prefix_of(hash: u64) -> u32 {
     (x + ((bump * 1_473_173_782) >> 32)) as u32
 }
 
-/// The phase map of a hash's upper 32 bits.
+/// Skews a hash's upper 32 bits, so that segments do not all split at once.
 #[inline]
 fn phased(x: u32) -> u32 {
     prefix_of(u64::from(x) << 32)
@@ -110,7 +110,7 @@ impl<F: Fn(u32) -> u64> Keyed for F {
 #[derive(Clone, Copy, Debug)]
 pub struct EntryRef {
     segment: u32,
-    place: Place,
+    place: SegmentSlot,
     hash: u64,
 }
 
@@ -254,8 +254,10 @@ impl Table {
     /// Doubles the bucket count of a segment below the maximum size.
     fn grow(&mut self, index: usize, keyed: &impl Keyed) {
         let segment = &mut self.segments[index];
-        let (depth, prefix) = (segment.depth, segment.prefix);
-        let (deadlines, earliest) = (segment.deadlines, segment.earliest);
+        let depth = segment.depth;
+        let prefix = segment.prefix;
+        let deadlines = segment.deadlines;
+        let earliest = segment.earliest;
         let values = segment.drain(keyed);
         *segment = Segment::new(segment.buckets.len() * 2, depth, prefix);
         segment.deadlines = deadlines;
@@ -285,7 +287,8 @@ impl Table {
                 to.deadlines += 1;
             }
         }
-        let (prefix, depth) = (high.prefix, high.depth);
+        let prefix = high.prefix;
+        let depth = high.depth;
         self.segments.push(high);
         self.point(prefix, depth, self.segments.len() - 1);
     }
@@ -326,7 +329,8 @@ impl Table {
             }
             return;
         }
-        let (depth, prefix) = (segment.depth, segment.prefix);
+        let depth = segment.depth;
+        let prefix = segment.prefix;
         let buddy = self.segment_index(prefix ^ (1 << (32 - depth)));
         let other = &self.segments[buddy];
         let together = segment.count() + other.count();
@@ -335,7 +339,8 @@ impl Table {
         }
         let (keep, gone) = if prefix < other.prefix { (index, buddy) } else { (buddy, index) };
         // Draining resets the deadline count, so save it: merging changes no deadline.
-        let (deadlines, earliest) = (self.segments[gone].deadlines, self.segments[gone].earliest);
+        let deadlines = self.segments[gone].deadlines;
+        let earliest = self.segments[gone].earliest;
         let values = self.segments[gone].drain(keyed);
         let kept = &mut self.segments[keep];
         kept.depth -= 1;
@@ -344,7 +349,8 @@ impl Table {
         for (hash, value) in values {
             place(kept, hash, value);
         }
-        let (prefix, depth) = (kept.prefix, kept.depth);
+        let prefix = kept.prefix;
+        let depth = kept.depth;
         self.point(prefix, depth, keep);
         self.drop_segment(gone);
         self.shrink_directory();
@@ -352,7 +358,8 @@ impl Table {
 
     fn halve(&mut self, buckets: usize, keyed: &impl Keyed) {
         let segment = &mut self.segments[0];
-        let (deadlines, earliest) = (segment.deadlines, segment.earliest);
+        let deadlines = segment.deadlines;
+        let earliest = segment.earliest;
         let values = segment.drain(keyed);
         *segment = Segment::new(buckets, 0, 0);
         segment.deadlines = deadlines;
@@ -365,7 +372,8 @@ impl Table {
     fn drop_segment(&mut self, index: usize) {
         self.segments.swap_remove(index);
         if let Some(moved) = self.segments.get(index) {
-            let (prefix, depth) = (moved.prefix, moved.depth);
+            let prefix = moved.prefix;
+            let depth = moved.depth;
             self.point(prefix, depth, index);
         }
         if self.segments.capacity() > 4 * self.segments.len() {
@@ -411,7 +419,8 @@ impl Table {
         if self.len == 0 {
             return 0;
         }
-        let (home, prefix) = ((cursor >> 32) as usize, cursor as u32);
+        let home = (cursor >> 32) as usize;
+        let prefix = cursor as u32;
         if home >= BUCKETS {
             return 0;
         }
@@ -419,7 +428,8 @@ impl Table {
         let mut next_home = segment.scan_home(home, &keyed, emit);
         let mut next_prefix = 0;
         if let Some(end) = segment.end() {
-            (next_home, next_prefix) = (home, end);
+            next_home = home;
+            next_prefix = end;
         }
         if next_home >= BUCKETS { 0 } else { (next_home as u64) << 32 | u64::from(next_prefix) }
     }
@@ -430,7 +440,8 @@ impl Table {
         if self.len == 0 {
             return;
         }
-        let (mut home, mut prefix) = ((cursor >> 32) as usize, cursor as u32);
+        let mut home = (cursor >> 32) as usize;
+        let mut prefix = cursor as u32;
         let mut ahead = [None; STEPS_AHEAD];
         for place in &mut ahead {
             if home >= BUCKETS {

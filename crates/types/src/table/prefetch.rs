@@ -60,7 +60,9 @@ impl Stretch {
 
     /// Prefetches the range.
     pub fn fetch(self) {
-        (0..self.len).step_by(LINE).for_each(|at| fetch_far(self.start.wrapping_add(at)));
+        for at in (0..self.len).step_by(LINE) {
+            fetch_far(self.start.wrapping_add(at));
+        }
     }
 }
 
@@ -150,10 +152,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_gone_may_still_be_asked_for() {
+    fn prefetching_a_removed_value_is_harmless() {
         let mut lines = Lines::default();
         let gone = vec![1u8; 4096];
-        gone.iter().step_by(64).for_each(|line| lines.add(line));
+        for line in gone.iter().step_by(64) {
+            lines.add(line);
+        }
         drop(gone);
         lines.fetch();
         assert_eq!(lines.len, 0);

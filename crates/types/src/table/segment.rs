@@ -33,7 +33,7 @@ pub(super) struct Segment {
 
 /// A value's position within its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum SegmentSlot {
     Bucket { bucket: u8, lane: u8 },
     Spill(u32),
 }
@@ -86,11 +86,12 @@ impl Segment {
     }
 
     #[inline]
-    pub(super) fn find(&self, hash: u64, mut eq: impl FnMut(u32) -> bool) -> Option<Place> {
-        let (first, tag) = (self.index(home_of(hash)), tag_of(hash));
+    pub(super) fn find(&self, hash: u64, mut eq: impl FnMut(u32) -> bool) -> Option<SegmentSlot> {
+        let first = self.index(home_of(hash));
+        let tag = tag_of(hash);
         let home = &self.buckets[first];
         if let Some(lane) = search(home, tag, &mut eq) {
-            return Some(Place::Bucket { bucket: first as u8, lane });
+            return Some(SegmentSlot::Bucket { bucket: first as u8, lane });
         }
         if home.away() == 0 {
             return None;
@@ -99,13 +100,18 @@ impl Segment {
     }
 
     #[cold]
-    fn find_away(&self, first: usize, tag: u8, mut eq: impl FnMut(u32) -> bool) -> Option<Place> {
+    fn find_away(
+        &self,
+        first: usize,
+        tag: u8,
+        mut eq: impl FnMut(u32) -> bool,
+    ) -> Option<SegmentSlot> {
         for bucket in self.window(first).skip(1) {
             if let Some(lane) = search(&self.buckets[bucket], tag, &mut eq) {
-                return Some(Place::Bucket { bucket: bucket as u8, lane });
+                return Some(SegmentSlot::Bucket { bucket: bucket as u8, lane });
             }
         }
-        self.spill.iter().position(|&v| eq(v)).map(|at| Place::Spill(at as u32))
+        self.spill.iter().position(|&v| eq(v)).map(|at| SegmentSlot::Spill(at as u32))
     }
 
     /// Visits the values in the home bucket whose tag matches `hash`, for prefetching.
@@ -141,9 +147,9 @@ impl Segment {
         false
     }
 
-    /// Adds a value whose window is full, by moving others towards their windows' ends (hopscotch
-    /// hashing, Herlihy et al. 2008): the nearest free lane beyond the window hops back, one value
-    /// at a time, until it lies inside. Returns false if no sequence of moves succeeds.
+    /// Adds a value whose probe window is full, by hopscotch hashing (Herlihy et al. 2008). Other
+    /// values move towards the ends of their windows, one at a time, until a free position lies
+    /// inside this window. Returns false if no sequence of moves succeeds.
     #[cold]
     pub(super) fn put_displacing(&mut self, hash: u64, value: u32, keyed: &impl Keyed) -> bool {
         let mask = self.buckets.len() - 1;
@@ -170,7 +176,8 @@ impl Segment {
     fn hop(&mut self, from: usize, by: usize, keyed: &impl Keyed) -> bool {
         let mask = self.buckets.len() - 1;
         let to = (from + by) & mask;
-        let (used, guests) = (self.buckets[from].used(), self.buckets[from].guests());
+        let used = self.buckets[from].used();
+        let guests = self.buckets[from].guests();
         // Try displaced values last: finding their home needs their key, a likely cache miss.
         for lane in lanes(used & !guests).chain(lanes(guests)) {
             let value = self.buckets[from].value(lane);
@@ -207,31 +214,31 @@ impl Segment {
     }
 
     #[inline]
-    pub(super) fn value(&self, place: Place) -> u32 {
+    pub(super) fn value(&self, place: SegmentSlot) -> u32 {
         match place {
-            Place::Bucket { bucket, lane } => {
+            SegmentSlot::Bucket { bucket, lane } => {
                 self.buckets[usize::from(bucket)].value(usize::from(lane))
             }
-            Place::Spill(at) => self.spill[at as usize],
+            SegmentSlot::Spill(at) => self.spill[at as usize],
         }
     }
 
     #[inline]
-    pub(super) fn replace(&mut self, place: Place, value: u32) {
+    pub(super) fn replace(&mut self, place: SegmentSlot, value: u32) {
         match place {
-            Place::Bucket { bucket, lane } => {
+            SegmentSlot::Bucket { bucket, lane } => {
                 self.buckets[usize::from(bucket)].set_value(usize::from(lane), value);
             }
-            Place::Spill(at) => self.spill[at as usize] = value,
+            SegmentSlot::Spill(at) => self.spill[at as usize] = value,
         }
     }
 
     #[inline]
-    pub(super) fn remove(&mut self, hash: u64, place: Place) -> u32 {
+    pub(super) fn remove(&mut self, hash: u64, place: SegmentSlot) -> u32 {
         let first = self.index(home_of(hash));
         self.count -= 1;
         match place {
-            Place::Bucket { bucket, lane } => {
+            SegmentSlot::Bucket { bucket, lane } => {
                 let held = &mut self.buckets[usize::from(bucket)];
                 let value = held.value(usize::from(lane));
                 held.clear(usize::from(lane));
@@ -240,7 +247,7 @@ impl Segment {
                 }
                 value
             }
-            Place::Spill(at) => {
+            SegmentSlot::Spill(at) => {
                 self.buckets[first].sub_away();
                 self.spill.swap_remove(at as usize)
             }
@@ -264,8 +271,8 @@ impl Segment {
         (bucket.used() >> (at % LANES) & 1 == 1).then(|| bucket.value(at % LANES))
     }
 
-    /// Emits the values whose home is `home`, and returns the first home that was not covered: more
-    /// than one is covered at a time in a small segment.
+    /// Emits the values whose home bucket is `home`, and returns the next home bucket to scan. In a
+    /// small segment, one call covers several home buckets.
     pub(super) fn scan_home(
         &self,
         home: usize,
@@ -316,7 +323,7 @@ pub(super) fn values_of(bucket: &Bucket) -> impl Iterator<Item = u32> + '_ {
     values_in(bucket, bucket.used())
 }
 
-/// The values in the lanes that the bit mask `some` selects.
+/// The values at the bucket positions that the bit mask `some` selects.
 fn values_in(bucket: &Bucket, some: u32) -> impl Iterator<Item = u32> + '_ {
     lanes(some).map(|lane| bucket.value(lane))
 }

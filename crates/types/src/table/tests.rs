@@ -73,7 +73,7 @@ fn model_run(seed: u64, hash: fn(u32) -> u64, space: u64, rounds: usize) {
 }
 
 #[test]
-fn follows_the_model() {
+fn a_table_agrees_with_the_model() {
     let (seeds, rounds) = if cfg!(miri) { (1, 600) } else { (4, 60_000) };
     for seed in 0..seeds {
         model_run(seed, mix, 20_000, rounds);
@@ -128,7 +128,9 @@ fn scan_misses_nothing_across_splits_and_merges() {
 #[test]
 fn memory_stays_near_its_mean_while_growing() {
     let mut table = Table::new();
-    let (mut worst, mut sum, mut looks) = (0f64, 0f64, 0);
+    let mut worst = 0f64;
+    let mut sum = 0f64;
+    let mut looks = 0;
     let top = if cfg!(miri) { 1_000 } else { 400_000 };
     for value in 0..top {
         table.insert(mix(value), value, mix);

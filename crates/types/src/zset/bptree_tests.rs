@@ -95,7 +95,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn agrees_with_a_sorted_vec(ops in prop::collection::vec(op(), 1..400)) {
+    fn a_tree_agrees_with_a_sorted_vec(ops in prop::collection::vec(op(), 1..400)) {
         let mut tree = BpTree::<4, 4>::new();
         let mut model: Vec<u32> = Vec::new();
         for op in ops {
@@ -133,7 +133,8 @@ proptest! {
 
 #[test]
 fn ordered_loading_leaves_full_leaves() {
-    let (mut up, mut down) = (BpTree::<127, 72>::new(), BpTree::<127, 72>::new());
+    let mut up = BpTree::<127, 72>::new();
+    let mut down = BpTree::<127, 72>::new();
     for i in 0..50_000 {
         insert(&mut up, i);
         insert(&mut down, 50_000 - i);

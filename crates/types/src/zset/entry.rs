@@ -45,7 +45,7 @@ impl Entry<'_> {
 const LENGTH_MASK: u8 = 63;
 const LONG: usize = 63;
 
-/// The widths of the score forms, by form number.
+/// The byte width of each score encoding, by its number.
 const WIDTHS: [usize; 4] = [2, 4, 6, 8];
 
 /// Byte offsets of an entry's parts.
@@ -240,7 +240,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_score_and_length_survives_the_bytes() {
+    fn every_score_and_length_is_read_back_unchanged() {
         for len in [0, 1, 62, 63, 64, 190, 191, 5000, 100_000] {
             let member: Vec<u8> = (0..len).map(|i| i as u8).collect();
             for score in SCORES.into_iter().chain([-0.0]) {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_never_falls() {
+    fn a_higher_score_never_has_a_lower_prefix() {
         for pair in SCORES.windows(2) {
             assert!(prefix(pair[0]) <= prefix(pair[1]), "{pair:?}");
         }
@@ -263,7 +263,8 @@ mod tests {
         assert_eq!((prefix(f64::NEG_INFINITY), prefix(f64::INFINITY)), (0, u32::MAX));
         let mut rng = ochre_base::rng::Rng::new(6);
         for _ in 0..20_000 {
-            let (a, b) = (f64::from_bits(rng.next_u64()), f64::from_bits(rng.next_u64()));
+            let a = f64::from_bits(rng.next_u64());
+            let b = f64::from_bits(rng.next_u64());
             if a < b {
                 assert!(prefix(a) <= prefix(b), "{a} {b}");
             }
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_score_is_rewritten_only_within_its_form() {
+    fn a_score_is_rewritten_in_place_only_if_its_encoding_stays() {
         let mut bytes = vec![0; 16];
         write(&mut bytes, 1.0, b"ab");
         assert!(rewrite_score(&mut bytes, -5.0));

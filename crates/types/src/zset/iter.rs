@@ -144,7 +144,9 @@ impl<'a, const L: usize, const F: usize> TreeIter<'a, L, F> {
         match self.order {
             Order::Ascending => self.leaf[..first].iter().for_each(|s| self.ask(*s)),
             Order::Descending => {
-                self.leaf[self.leaf.len() - first..].iter().for_each(|s| self.ask(*s));
+                for s in &self.leaf[self.leaf.len() - first..] {
+                    self.ask(*s);
+                }
             }
         }
     }

@@ -41,7 +41,9 @@ const _: () = assert!(size_of::<Slot>() == 8);
 /// costs less than a binary search's four or five misses one after the other.
 #[inline]
 pub(super) fn position(slots: &[Slot], before: &impl Fn(Slot) -> bool) -> usize {
-    slots.chunks(64 / size_of::<Slot>()).for_each(|line| prefetch(&line[0]));
+    for line in slots.chunks(64 / size_of::<Slot>()) {
+        prefetch(&line[0]);
+    }
     slots.partition_point(|slot| before(*slot))
 }
 
@@ -88,7 +90,9 @@ impl<const L: usize> Leaf<L> {
         gone: &mut impl FnMut(Slot),
     ) -> usize {
         let end = self.slots.len().min(rank.saturating_add(max));
-        self.slots[rank..end].iter().for_each(|slot| gone(*slot));
+        for slot in &self.slots[rank..end] {
+            gone(*slot);
+        }
         self.slots.remove(rank..end);
         end - rank
     }
@@ -327,7 +331,8 @@ pub(super) fn mend<C: Child, const F: usize>(
         i => i,
     };
     let (left, right) = neighbours(kids, from);
-    let (held, sum) = (left.width(), left.width() + right.width());
+    let held = left.width();
+    let sum = left.width() + right.width();
     if sum <= C::CAPACITY - C::CAPACITY / 8 {
         right.give_front(right.width(), left);
         kids.remove(from + 1);

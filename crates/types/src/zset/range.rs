@@ -43,13 +43,13 @@ impl ScoreRange {
         }
     }
 
-    /// Whether `score` is below the range.
+    /// Whether the whole range lies above `score`.
     #[inline]
     pub fn is_above(&self, score: f64) -> bool {
         if self.min.exclusive { score <= self.min.value } else { score < self.min.value }
     }
 
-    /// Whether `score` is above the range.
+    /// Whether the whole range lies below `score`.
     #[inline]
     pub fn is_below(&self, score: f64) -> bool {
         if self.max.exclusive { score >= self.max.value } else { score > self.max.value }
@@ -92,7 +92,7 @@ pub struct LexRange<'a> {
 }
 
 impl LexRange<'_> {
-    /// Whether `member` is below the range.
+    /// Whether the whole range lies above `member`.
     #[inline]
     pub fn is_above(&self, member: &[u8]) -> bool {
         match self.min {
@@ -103,7 +103,7 @@ impl LexRange<'_> {
         }
     }
 
-    /// Whether `member` is above the range.
+    /// Whether the whole range lies below `member`.
     #[inline]
     pub fn is_below(&self, member: &[u8]) -> bool {
         match self.max {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn score_ends_count_or_not() {
+    fn score_bounds_are_inclusive_or_exclusive() {
         let closed = scores(1.0, false, 2.0, false);
         assert!(closed.contains(1.0) && closed.contains(2.0) && !closed.contains(2.5));
         let open = scores(1.0, true, 2.0, true);
@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn crossing_score_ends_are_empty() {
+    fn an_inverted_score_range_is_empty() {
         assert!(scores(2.0, false, 1.0, false).is_empty());
         assert!(scores(1.0, true, 1.0, false).is_empty());
         assert!(!scores(1.0, false, 1.0, false).is_empty());
     }
 
     #[test]
-    fn lex_ends_count_or_not() {
+    fn lex_bounds_are_inclusive_or_exclusive() {
         use LexBound::{Excl, Incl, NegInf, PosInf};
         let range = |min, max| LexRange { min, max };
         assert!(range(NegInf, PosInf).contains(b""));

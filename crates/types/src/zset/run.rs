@@ -46,7 +46,8 @@ impl<T: Copy + Default, const N: usize> Run<T, N> {
 
     /// Moves the last `k` elements to the front of `to`.
     pub(super) fn give_back(&mut self, k: usize, to: &mut Self) {
-        let (from, held) = (self.len() - k, to.len());
+        let from = self.len() - k;
+        let held = to.len();
         to.items.copy_within(..held, k);
         to.items[..k].copy_from_slice(&self[from..]);
         to.len += k as u16;
@@ -76,7 +77,8 @@ mod tests {
 
     #[test]
     fn moves_between_neighbours_keep_order() {
-        let (mut left, mut right) = (Run::<u32, 8>::new(), Run::<u32, 8>::new());
+        let mut left = Run::<u32, 8>::new();
+        let mut right = Run::<u32, 8>::new();
         for i in 0..6 {
             left.insert(left.len(), i);
         }

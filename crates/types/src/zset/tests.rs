@@ -211,7 +211,8 @@ fn check_tree<const L: usize, const F: usize>(set: &ZsetTree<L, F>, model: &Mode
 
 /// Checks every read operation of the view against the model.
 fn check_view(set: ZsetRef<'_>, model: &Model, ranges: &[ScoreRange], rng: &mut Rng) {
-    let (len, all) = (model.0.len(), &model.0);
+    let len = model.0.len();
+    let all = &model.0;
     assert_eq!((set.len(), set.is_empty()), (len, len == 0));
     assert_eq!(owned(set.iter()), *all);
     assert_eq!(owned(set.first().into_iter().chain(set.last())).len(), len.min(1) * 2);
@@ -230,7 +231,8 @@ fn check_view(set: ZsetRef<'_>, model: &Model, ranges: &[ScoreRange], rng: &mut 
         assert_eq!(owned(set.iter_span(span, Order::Ascending)), expected);
     }
     for _ in 0..4 {
-        let (start, n) = (rng.below(len as u64 + 3) as usize, rng.below(len as u64 + 3) as usize);
+        let start = rng.below(len as u64 + 3) as usize;
+        let n = rng.below(len as u64 + 3) as usize;
         let up: Vec<_> = all.iter().skip(start).take(n).cloned().collect();
         let down: Vec<_> = all.iter().rev().skip(start).take(n).cloned().collect();
         let iter = set.iter_from(start, n, Order::Ascending);
@@ -257,7 +259,8 @@ proptest! {
 
     #[test]
     fn tiny_nodes_agree_with_the_model(ops in prop::collection::vec(op(), 1..250)) {
-        let (mut set, mut model) = (Tiny::new(), Model::default());
+        let mut set = Tiny::new();
+        let mut model = Model::default();
         for op in &ops {
             apply(&mut set, &mut model, op);
             check_tree(&set, &model);
@@ -289,7 +292,7 @@ proptest! {
     }
 
     #[test]
-    fn lex_ranges_of_equal_scores(
+    fn lex_ranges_select_among_equal_scores(
         members in prop::collection::btree_set(member(), 0..40),
         ends in prop::collection::vec((member(), 0u8..4, member(), 0u8..4), 8),
         entries in prop::sample::select(vec![0usize, 128]),
@@ -314,7 +317,7 @@ proptest! {
     }
 
     #[test]
-    fn results_take_the_encoding_the_thresholds_say(
+    fn the_thresholds_determine_the_encoding_of_results(
         entries in prop::collection::vec((score(), member()), 0..30),
         most in 0usize..30,
     ) {
@@ -346,7 +349,8 @@ proptest! {
         most in 0usize..30,
     ) {
         let limits = Limits { zset_max_listpack_entries: most, ..Limits::default() };
-        let (mut set, mut model) = (Zset::new(), Model::default());
+        let mut set = Zset::new();
+        let mut model = Model::default();
         for (score, member) in &entries {
             set.insert_or_update(*score, member, &limits);
             model.put(*score, member);
@@ -395,7 +399,7 @@ fn negative_zero_equals_zero_and_keeps_its_sign_in_a_tree_only() {
 }
 
 #[test]
-fn nan_never_gets_in() {
+fn a_nan_score_is_never_stored() {
     let packed = Limits::default();
     for limits in [packed, Limits { zset_max_listpack_entries: 0, ..packed }] {
         let mut set = Zset::new();
@@ -410,7 +414,7 @@ fn nan_never_gets_in() {
 }
 
 #[test]
-fn hints_choose_the_first_encoding() {
+fn size_hints_choose_the_initial_encoding() {
     let limits = Limits::default();
     let encoding = |entries, len| Zset::with_hint(entries, len, &limits).view().encoding();
     assert_eq!(encoding(128, 64), ZsetEncoding::Listpack);
@@ -419,7 +423,7 @@ fn hints_choose_the_first_encoding() {
 }
 
 #[test]
-fn a_tree_stays_a_tree_until_it_is_fitted() {
+fn a_tree_stays_a_tree_until_fit_is_called() {
     let limits = Limits { zset_max_listpack_entries: 2, ..Limits::default() };
     let mut set = Zset::new();
     for member in [b"a", b"b", b"c"] {
@@ -434,7 +438,7 @@ fn a_tree_stays_a_tree_until_it_is_fitted() {
 
 /// The thresholds allow more entries than a packed set's 16-bit count can hold.
 #[test]
-fn packed_sets_beyond_sixteen_bits_count_by_walking() {
+fn a_packed_set_too_large_for_its_counter_is_counted_by_a_scan() {
     let mut bytes = Vec::new();
     packed::insert(&mut bytes, 0.0, b"head");
     // Build in bulk, because each single insert would scan the whole set.
@@ -491,7 +495,7 @@ fn bytes_per_member(mut score: impl FnMut(&mut Rng) -> f64) -> f64 {
 
 /// Invariant I6: compaction releases the memory that deletions leave unused.
 #[test]
-fn compaction_gives_memory_back_and_changes_nothing() {
+fn compaction_frees_memory_and_keeps_the_content() {
     let mut rng = Rng::new(9);
     let mut set = ZsetTree::<{ tree::LEAF }, { tree::FANOUT }>::new();
     let mut model = Model::default();

@@ -166,7 +166,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
 
     /// The ranks whose scores are in `range`. O(log n).
     pub fn score_span(&self, range: &ScoreRange) -> Range<usize> {
-        let (low, high) = (entry::prefix(range.min.value), entry::prefix(range.max.value));
+        let low = entry::prefix(range.min.value);
+        let high = entry::prefix(range.max.value);
         let score = |slot: Slot| entry::score(self.arena.bytes(slot.at));
         let start = self.tree.rank_of(|slot| {
             if slot.prefix == low { range.is_above(score(slot)) } else { slot.prefix < low }
@@ -227,6 +228,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
     }
 
     fn add(&mut self, hash: u64, score: f64, member: &[u8]) {
+        debug_assert_eq!(self.tree.len(), self.members.len());
         self.keep(hash, member, None, Some(score));
         let at = self.store(score, member);
         let Self { tree, members, arena, .. } = self;
@@ -259,6 +261,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
     /// Moves the entry `old`, whose block is `at`, to the score `new`.
     fn rescore(&mut self, place: table::EntryRef, at: Ref, old: Entry<'_>, new: f64) {
         let moved = Entry { member: old.member, score: new };
+        // The search may read the old score from the block, so it precedes the rewrite.
         let rank = self.tree.rank_of(precedes(&self.arena, old));
         let stays = self.stays_at(rank, moved);
         if !stays {
@@ -296,8 +299,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         if entry::rewrite_score(self.arena.bytes_mut(at), new) {
             return at;
         }
-        let (held, size) =
-            (entry::size(old.score, old.member.len()), entry::size(new, old.member.len()));
+        let held = entry::size(old.score, old.member.len());
+        let size = entry::size(new, old.member.len());
         if Arena::usable(held) == Arena::usable(size) {
             entry::write(self.arena.bytes_mut(at), new, old.member);
             return at;
@@ -319,6 +322,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.tree.remove_run(rank, 1, |slot| debug_assert_eq!(slot.at, at));
         self.members.remove(place, hash_of(&self.arena));
         self.arena.free(at, entry::size(score, member.len()));
+        debug_assert_eq!(self.tree.len(), self.members.len());
         self.release_if_empty();
         Some(score)
     }
@@ -395,7 +399,9 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
                 source.tree.rank_of(precedes(&source.arena, Entry { member, score: *score }))
             }
         };
-        let (mut left, mut cursor, mut copied) = (end, None, Copied::new());
+        let mut left = end;
+        let mut cursor = None;
+        let mut copied = Copied::new();
         let span = end.saturating_sub(STEP_ELEMENTS)..end;
         for entry in source.iter_span(span, Order::Descending) {
             let kept = &capture.kept;

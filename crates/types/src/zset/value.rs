@@ -229,7 +229,9 @@ impl<'a> ZsetRef<'a> {
             Self::Packed(bytes, named) => Zset::Packed(bytes.to_vec(), named),
             Self::Tree(_) => {
                 let mut tree = Box::<ZsetTree>::default();
-                self.iter().for_each(|entry| tree.push(entry.score, entry.member));
+                for entry in self.iter() {
+                    tree.push(entry.score, entry.member);
+                }
                 Zset::Tree(tree)
             }
         }
@@ -297,8 +299,8 @@ impl Zset {
         }
     }
 
-    /// Prepares for a command that names so many members. Since Redis 7.2, too many of them make the set
-    /// a skiplist, even if none is new.
+    /// Prepares for a command that names `members` members. Since Redis 7.2, too many of them make
+    /// the set a skiplist, even if none is new.
     pub fn expect(&mut self, limits: &Limits, members: usize) {
         if let Self::Packed(_, named) = self
             && members > limits.zset_max_listpack_entries
@@ -307,8 +309,8 @@ impl Zset {
         }
     }
 
-    /// An empty set for about `entries` members that reports "skiplist", and so keeps the sign of a score
-    /// of -0, until [`Zset::fit`] gives it the encoding of its content.
+    /// Creates an empty set for about `entries` members. It reports "skiplist" until [`Zset::fit`]
+    /// chooses the encoding, and so keeps the sign of a score of -0.
     pub fn of_large_name(entries: usize) -> Self {
         if stays_packed(entries, 0) {
             Self::Packed(Vec::new(), Named::Large)
@@ -406,7 +408,8 @@ impl Zset {
         let Some(score) = decide(None).filter(|score| !score.is_nan()) else {
             return Change::Unchanged;
         };
-        let (entries, size) = (packed::len(bytes), packed::size_with(bytes, score, member.len()));
+        let entries = packed::len(bytes);
+        let size = packed::size_with(bytes, score, member.len());
         if entries >= limits.zset_max_listpack_entries
             || member.len() > limits.zset_max_listpack_value
             || size > packed::BYTES_MAX
@@ -473,11 +476,13 @@ impl Zset {
     /// Chooses the encoding and form from the current content. Use it for results about to be
     /// stored, never after removals. O(n) for a small set.
     pub fn fit(&mut self, limits: &Limits) {
-        let (view, len) = (self.view(), self.len());
+        let view = self.view();
+        let len = self.len();
         if len > limits.zset_max_listpack_entries.max(LONG_ELEMENTS_MAX) {
             return;
         }
-        let (mut longest, mut size) = (0, 0);
+        let mut longest = 0;
+        let mut size = 0;
         for entry in view.iter() {
             longest = longest.max(entry.member.len());
             size += entry::size(entry.score, entry.member.len());

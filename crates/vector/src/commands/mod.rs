@@ -43,7 +43,10 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vec<f32>> {
     if args.take("fp32") {
         let blob = args.take_next().unwrap_or_default();
         let fits = blob.len().is_multiple_of(4) && (1..=DIM_MAX).contains(&(blob.len() / 4));
-        return fits.then(|| blob.chunks_exact(4).map(f32::read).collect()).ok_or(BAD_VECTOR);
+        if !fits {
+            return Err(BAD_VECTOR);
+        }
+        return Ok(blob.chunks_exact(4).map(f32::read).collect());
     }
     if !args.take("values") {
         return Err(BAD_VECTOR);
@@ -55,7 +58,8 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vec<f32>> {
 
 /// Projects a vector, if it has the dimension that the projection takes.
 fn project(projection: &Projection, vector: &[f32]) -> Result<Vec<f32>> {
-    let (got, expected) = (vector.len(), projection.input_dim);
+    let got = vector.len();
+    let expected = projection.input_dim;
     if got == expected {
         return Ok(projection.apply(vector));
     }

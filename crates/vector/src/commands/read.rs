@@ -111,7 +111,9 @@ fn vdim(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn vemb(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name, options) = (ctx.key(1), ctx.arg(2), &ctx.args[3..]);
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
+    let options = &ctx.args[3..];
     if !options.iter().all(|option| is(option, "raw")) {
         return Err(BAD_OPTION);
     }
@@ -120,10 +122,13 @@ fn vemb(ctx: &mut Ctx<'_>) -> Result {
         None => reply.null(),
         Some((set, node)) if options.is_empty() => {
             reply.array(set.shape().dim);
-            set.vector(node).into_iter().for_each(|number| reply.double(number.into()));
+            for number in set.vector(node) {
+                reply.double(number.into());
+            }
         }
         Some((set, node)) => {
-            let (quantization, (blob, scale)) = (set.shape().quantization, set.stored(node));
+            let quantization = set.shape().quantization;
+            let (blob, scale) = set.stored(node);
             let has_range = quantization == Quantization::Q8;
             reply.array(3 + usize::from(has_range));
             reply.status(quantization.name());
@@ -138,7 +143,8 @@ fn vemb(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn vgetattr(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
     let found = element(&mut ctx.data, key, name)?;
     bulk_or_null(&mut ctx.reply, found.and_then(|(set, node)| set.attributes(node)));
     Ok(())
@@ -172,7 +178,8 @@ fn vinfo(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn vismember(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
     ctx.reply.boolean(element(&mut ctx.data, key, name)?.is_some());
     Ok(())
 }
@@ -183,7 +190,8 @@ fn vlinks(ctx: &mut Ctx<'_>) -> Result {
         [option] if is(option, "withscores") => true,
         _ => return Err(wrong_arity("VLINKS")),
     };
-    let (key, name) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
     let reply = &mut ctx.reply;
     let Some((set, node)) = element(&mut ctx.data, key, name)? else {
         reply.null();
@@ -247,7 +255,8 @@ fn vrange(ctx: &mut Ctx<'_>) -> Result {
         [count] => usize::try_from(int_or(count, BAD_COUNT)?).unwrap_or(usize::MAX),
         _ => return Err(wrong_arity("VRANGE")),
     };
-    let (start, end) = (bound(ctx.arg(2)).ok_or(BAD_START)?, bound(ctx.arg(3)).ok_or(BAD_END)?);
+    let start = bound(ctx.arg(2)).ok_or(BAD_START)?;
+    let end = bound(ctx.arg(3)).ok_or(BAD_END)?;
     if ctx.arg(2) == b"+" || ctx.arg(3) == b"-" {
         return Err(REVERSED);
     }

@@ -74,7 +74,8 @@ fn query(set: &VectorSet, args: &mut Cursor<'_>) -> Result<Vec<f32>> {
     if args.take("ele") {
         return Ok(set.vector(set.find(args.need()?).ok_or(NO_ELEMENT)?));
     }
-    let (vector, shape) = (vector(args)?, set.shape());
+    let vector = vector(args)?;
+    let shape = set.shape();
     match &shape.projection {
         _ if vector.len() == shape.dim => Ok(vector),
         Some(projection) => project(projection, &vector),

@@ -93,7 +93,7 @@ impl<'a> Addition<'a> {
         Ok(all)
     }
 
-    /// The shape of a set that this command creates.
+    /// The fixed properties of the vector set that this VADD would create.
     fn shape(&self) -> Result<Shape> {
         let input_dim = self.vector.len();
         if self.reduce.is_some_and(|dim| dim.saturating_mul(input_dim) > Projection::CELLS_MAX) {
@@ -128,7 +128,8 @@ impl<'a> Addition<'a> {
 
     /// Adds or updates the element. Returns whether it is new.
     fn apply(&self, set: &mut VectorSet) -> Result<bool> {
-        let (vector, len) = (self.fitted(set.shape())?, set.len());
+        let vector = self.fitted(set.shape())?;
+        let len = set.len();
         let node = set.put(self.name, &vector, self.ef);
         if let Some(attributes) = self.attributes {
             set.set_attributes(node, attributes);
@@ -138,7 +139,8 @@ impl<'a> Addition<'a> {
 }
 
 fn vadd(ctx: &mut Ctx<'_>) -> Result {
-    let (key, addition) = (ctx.key(1), Addition::parse(Cursor::new(ctx.args, 2))?);
+    let key = ctx.key(1);
+    let addition = Addition::parse(Cursor::new(ctx.args, 2))?;
     let is_new = match ctx.data.edit_module(key, |set| addition.apply(set))? {
         Some(is_new) => is_new,
         None => {
@@ -154,7 +156,8 @@ fn vadd(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn vrem(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name) = (ctx.key(1), ctx.arg(2));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
     let remove = |set: &mut VectorSet| {
         let Some(node) = set.find(name) else { return Ok(None) };
         set.remove(node);
@@ -172,7 +175,9 @@ fn vrem(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn vsetattr(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name, text) = (ctx.key(1), ctx.arg(2), ctx.arg(3));
+    let key = ctx.key(1);
+    let name = ctx.arg(2);
+    let text = ctx.arg(3);
     let change = |set: &mut VectorSet| Ok(set.find(name).map(|n| set.set_attributes(n, text)));
     let exists = ctx.data.edit_module(key, change)?.flatten().is_some();
     if exists {

@@ -14,16 +14,18 @@ const DEPTH_MAX: usize = 64;
 /// The value of a field; `None` if it is missing or invalid.
 pub(super) fn field<'a>(attributes: &'a [u8], name: &[u8]) -> Option<Value<'a>> {
     let mut input = Input(attributes);
-    input.take("{").then_some(())?;
+    input.need("{")?;
     loop {
-        (input.peek()? == b'"').then_some(())?;
+        if input.peek()? != b'"' {
+            return None;
+        }
         let key = input.quoted()?;
-        input.take(":").then_some(())?;
+        input.need(":")?;
         if key == name {
             return value(&mut input, DEPTH_MAX);
         }
         skip(&mut input)?;
-        input.take(",").then_some(())?;
+        input.need(",")?;
     }
 }
 
@@ -34,7 +36,9 @@ fn value<'a>(input: &mut Input<'a>, depth_left: usize) -> Option<Value<'a>> {
     if input.take("[") {
         let mut items = Vec::new();
         while !input.take("]") {
-            (items.is_empty() || input.take(",")).then_some(())?;
+            if !items.is_empty() {
+                input.need(",")?;
+            }
             items.push(value(input, depth_left.checked_sub(1)?)?);
         }
         return Some(Value::List(items));
@@ -50,7 +54,7 @@ fn value<'a>(input: &mut Input<'a>, depth_left: usize) -> Option<Value<'a>> {
     }
 }
 
-/// Moves behind a value. Inside brackets it only counts brackets and follows strings.
+/// Skips a JSON value. Inside brackets, it only tracks nesting and strings.
 fn skip(input: &mut Input<'_>) -> Option<()> {
     let mut depth = 0_usize;
     loop {

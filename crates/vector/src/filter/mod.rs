@@ -24,7 +24,7 @@ use self::lex::{Lexer, Token};
 
 /// The longest expression, in bytes.
 const TEXT_MAX: usize = 64 << 10;
-/// The most operands and operators in an expression. A list counts as one.
+/// Maximum number of operands and operators in an expression. A list counts as one.
 const STEPS_MAX: usize = 4096;
 /// The longest text that is read as a number, as in Redis.
 const NUMBER_MAX: usize = 255;
@@ -106,20 +106,23 @@ impl<'a> Filter<'a> {
                 Step::Field(name) => Cow::Owned(json::field(attributes, name)?),
                 Step::Not => Cow::Owned(Value::Number((!stack.pop()?.is_true()).into())),
                 Step::Binary(operator) => {
-                    let (right, left) = (stack.pop()?, stack.pop()?);
+                    let right = stack.pop()?;
+                    let left = stack.pop()?;
                     Cow::Owned(Value::Number(operator.apply(&left, &right)))
                 }
             };
             stack.push(value);
         }
+        debug_assert_eq!(stack.len(), 1, "a compiled expression is balanced");
         Some(stack.pop()?.is_true())
     }
 }
 
-/// Puts operators behind their operands. Fails if the parentheses do not match.
+/// Converts tokens to postfix order. Fails if the parentheses do not match.
 fn postfix(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
+    let mut steps = Vec::new();
     // `None` stands for an open parenthesis.
-    let (mut steps, mut waiting) = (Vec::new(), Vec::<Option<Step<'_>>>::new());
+    let mut waiting = Vec::<Option<Step<'_>>>::new();
     for token in tokens {
         match token {
             Token::Open => waiting.push(None),
@@ -135,7 +138,9 @@ fn postfix(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
                 let is_due = |top: &mut Option<Step<'_>>| {
                     top.as_ref().is_some_and(|top| top.binding() >= least)
                 };
-                steps.extend(std::iter::from_fn(|| waiting.pop_if(is_due)?));
+                while let Some(Some(due)) = waiting.pop_if(is_due) {
+                    steps.push(due);
+                }
                 waiting.push(Some(step));
             }
         }
@@ -258,13 +263,21 @@ impl<'a> Input<'a> {
     /// Skips white space, and then `word` if it follows. Returns whether it does.
     fn take(&mut self, word: &str) -> bool {
         self.peek();
-        self.0.strip_prefix(word.as_bytes()).map(|rest| self.0 = rest).is_some()
+        let Some(rest) = self.0.strip_prefix(word.as_bytes()) else { return false };
+        self.0 = rest;
+        true
+    }
+
+    /// Takes `word`; `None` if something else follows.
+    fn need(&mut self, word: &str) -> Option<()> {
+        if self.take(word) { Some(()) } else { None }
     }
 
     /// Takes the bytes that `belongs` accepts.
     fn run(&mut self, belongs: impl Fn(u8) -> bool) -> &'a [u8] {
-        let run;
-        (run, self.0) = self.0.split_at(self.0.iter().take_while(|byte| belongs(**byte)).count());
+        let len = self.0.iter().take_while(|byte| belongs(**byte)).count();
+        let (run, rest) = self.0.split_at(len);
+        self.0 = rest;
         run
     }
 

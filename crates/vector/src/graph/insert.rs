@@ -9,7 +9,8 @@ use super::{Best, Graph, Search};
 use crate::index::NodeId;
 use crate::store::Store;
 
-/// Largest beam of an insertion. The choice of neighbours costs up to `ef * m` distances.
+/// Maximum length of an insertion's candidate list. The choice of neighbours costs up to `ef * m`
+/// distances.
 const EF_MAX: usize = 4096;
 /// Highest level of a new node.
 const LEVEL_MAX: usize = 16;
@@ -33,7 +34,8 @@ pub(crate) struct Plan {
 /// The candidates on one level.
 #[derive(Debug, Clone, Default)]
 struct Choice {
-    /// The best candidates come first. The others replace those that have no room.
+    /// The candidate neighbours, best first. Later ones replace candidates that have no room for a
+    /// link.
     nodes: Vec<NodeId>,
     /// Number of links to make.
     wanted: usize,
@@ -48,7 +50,9 @@ impl Plan {
     /// Keeps only the candidates that still exist.
     pub(crate) fn retain(&mut self, exists: impl Fn(NodeId) -> bool) {
         self.twin = self.twin.filter(|twin| exists(*twin));
-        self.levels.iter_mut().for_each(|choice| choice.nodes.retain(|node| exists(*node)));
+        for choice in &mut self.levels {
+            choice.nodes.retain(|node| exists(*node));
+        }
     }
 }
 
@@ -58,7 +62,11 @@ impl Graph {
     pub(crate) fn plan(&self, store: &dyn Store, node: NodeId, serial: u64, ef: usize) -> Plan {
         let mut rng = Rng::new(serial);
         let fanout = self.m.clamp(4, 16) as u64;
-        let top = (0..LEVEL_MAX).take_while(|_| rng.below(fanout) == 0).count();
+        // One node in `fanout` also gets the next level.
+        let mut top = 0;
+        while top < LEVEL_MAX && rng.below(fanout) == 0 {
+            top += 1;
+        }
         let mut levels = vec![Choice::default(); top + 1];
 
         let search = Search {
@@ -102,7 +110,8 @@ impl Graph {
 
     /// Prefers candidates in different directions: algorithm 4 of the paper. `near` is sorted.
     fn choose(&self, store: &dyn Store, near: &[(NodeId, f64)]) -> Choice {
-        let (mut nodes, mut covered) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut covered = Vec::new();
         for &(node, distance) in near {
             if nodes.len() == 2 * self.m {
                 break;
@@ -117,7 +126,8 @@ impl Graph {
         Choice { nodes, wanted }
     }
 
-    /// Splices a node into the chain of its twin. `height` is the number of levels that it drew.
+    /// Splices a node into the chain of nodes that have the same vector as `twin`. `height` is the
+    /// new node's randomly drawn number of levels.
     fn chain(&mut self, store: &dyn Store, node: NodeId, twin: NodeId, height: usize) {
         // Clients expect the `max-level` of VINFO to grow, even if all vectors are equal.
         if self.entry == Some(twin) && height > self.height() {

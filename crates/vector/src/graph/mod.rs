@@ -40,11 +40,11 @@ const M_MAX: usize = 512;
 #[derive(Debug, Clone)]
 pub(crate) struct Graph {
     lists: Pages<Box<[u32]>>,
-    /// Heap bytes of all lists.
+    /// Heap bytes of all nodes' link lists.
     list_bytes: usize,
-    /// The node where walks start; `None` if no node is in the graph.
+    /// The node where searches start; `None` if no node is in the graph.
     entry: Option<NodeId>,
-    /// The most links that a new node gets on a level: `2..=M_MAX`.
+    /// Maximum number of links that a new node gets on a level: `2..=M_MAX`.
     m: usize,
 }
 
@@ -65,7 +65,9 @@ impl Graph {
         for level in 0..self.level_count(last) {
             for other in self.links(last, level).to_vec() {
                 self.edit(other, level, |links| {
-                    links.iter_mut().filter(|link| **link == last).for_each(|link| *link = node);
+                    for link in links.iter_mut().filter(|link| **link == last) {
+                        *link = node;
+                    }
                 });
             }
         }
@@ -84,7 +86,7 @@ impl Graph {
         }
     }
 
-    /// The node where walks start.
+    /// The node where searches start.
     pub(crate) fn entry(&self) -> Option<NodeId> {
         self.entry
     }
@@ -99,8 +101,8 @@ impl Graph {
         let mut rest = &*self.lists[node];
         std::iter::from_fn(move || {
             let (count, behind) = rest.split_first()?;
-            let links;
-            (links, rest) = behind.split_at(*count as usize);
+            let (links, higher) = behind.split_at(*count as usize);
+            rest = higher;
             Some(links)
         })
     }
@@ -129,12 +131,12 @@ impl Graph {
         self.links(node, level).len() < if level == 0 { 2 * self.m } else { self.m }
     }
 
-    /// Whether `next` continues a chain of twins of `node`.
+    /// Whether `next` continues the chain of nodes that have the same vector as `node`.
     fn is_chained(&self, store: &dyn Store, node: NodeId, next: NodeId) -> bool {
         self.links(next, 0).len() <= 2 && store.are_twins(node, next)
     }
 
-    /// The first link of `node` that continues a chain of its twins.
+    /// The first neighbour of `node` that continues the chain of nodes with the same vector.
     fn chained_twin(&self, store: &dyn Store, node: NodeId) -> Option<NodeId> {
         self.links(node, 0).iter().copied().find(|next| self.is_chained(store, node, *next))
     }

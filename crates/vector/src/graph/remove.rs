@@ -8,7 +8,8 @@ use super::Graph;
 use crate::index::NodeId;
 use crate::store::Store;
 
-/// Number of following neighbours that each one is compared with. It bounds the cost for large `m`.
+/// Number of subsequent neighbours with which each neighbour of a removed node is compared. It
+/// bounds the cost for large `m`.
 const PARTNERS_MAX: usize = 64;
 
 impl Graph {
@@ -54,14 +55,17 @@ impl Graph {
         let mut is_single = Vec::from_iter(orphans.iter().map(|n| self.has_room(*n, level)));
         for &(_, i, j) in &pairs {
             if is_single[i] && is_single[j] {
-                (is_single[i], is_single[j]) = (false, false);
+                is_single[i] = false;
+                is_single[j] = false;
                 components.join(i, j);
                 self.connect(orphans[i], orphans[j], level);
             }
         }
+        // Components are first joined within the limit of links, and then beyond it.
         for may_exceed in [false, true] {
             for &(_, i, j) in &pairs {
-                let (a, b) = (orphans[i], orphans[j]);
+                let a = orphans[i];
+                let b = orphans[j];
                 if components.root(i) != components.root(j)
                     && (may_exceed || (self.has_room(a, level) && self.has_room(b, level)))
                 {
@@ -100,7 +104,8 @@ impl Components {
     }
 
     fn join(&mut self, a: usize, b: usize) {
-        let (a, b) = (self.root(a), self.root(b));
+        let a = self.root(a);
+        let b = self.root(b);
         self.0[b] = a;
     }
 }

@@ -14,7 +14,8 @@ impl Graph {
         assert_eq!(self.list_bytes, bytes.sum());
         assert_eq!(self.height(), nodes().map(|node| self.level_count(node)).max().unwrap_or(0));
         for level in 0..self.height() {
-            let (mut open, mut reached) = (Vec::from_iter(self.entry), BTreeSet::new());
+            let mut open = Vec::from_iter(self.entry);
+            let mut reached = BTreeSet::new();
             while let Some(node) = open.pop() {
                 if reached.insert(node) {
                     let links = self.links(node, level);

@@ -22,9 +22,9 @@ pub(crate) struct Search<'a> {
     pub(crate) distance: &'a dyn Fn(NodeId) -> f64,
     /// Whether a node may be a result.
     pub(crate) accepts: &'a dyn Fn(NodeId) -> bool,
-    /// The size of the beam.
+    /// The length of the search's candidate list.
     pub(crate) ef: usize,
-    /// The most nodes that the walk opens.
+    /// Maximum number of nodes that the search expands.
     pub(crate) effort: usize,
 }
 
@@ -91,7 +91,8 @@ impl Best {
 }
 
 impl Graph {
-    /// Offers the nodes near a query to `results`. Returns false if the effort did not suffice.
+    /// Offers the nodes near a query to `results`. Returns false if the search exceeded its
+    /// `effort` limit.
     pub(crate) fn search(&self, store: &dyn Store, search: Search<'_>, results: &mut Best) -> bool {
         let start = self.descend(search, 0);
         self.walk(store, search, 0, start.as_slice(), results).is_some()
@@ -101,12 +102,14 @@ impl Graph {
     pub(super) fn descend(&self, search: Search<'_>, level: usize) -> Option<(NodeId, f64)> {
         let mut nearest = (self.entry?, search.measure(self.entry?));
         for above in (level + 1..self.height()).rev() {
-            let mut left = None;
-            while left.replace(nearest.0) != Some(nearest.0) {
+            let mut has_moved = true;
+            while has_moved {
+                has_moved = false;
                 for &next in self.links(nearest.0, above) {
                     let distance = search.measure(next);
                     if distance < nearest.1 {
                         nearest = (next, distance);
+                        has_moved = true;
                     }
                 }
             }
@@ -114,7 +117,8 @@ impl Graph {
         Some(nearest)
     }
 
-    /// Walks one level from `starts`. Returns the beam, or `None` if the effort did not suffice.
+    /// Searches one level from `starts`. Returns the candidate list, or `None` if the search
+    /// exceeded its `effort` limit.
     pub(super) fn walk(
         &self,
         store: &dyn Store,
@@ -195,7 +199,9 @@ struct IdHasher(u64);
 
 impl Hasher for IdHasher {
     fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u32(u32::from(*byte)));
+        for byte in bytes {
+            self.write_u32(u32::from(*byte));
+        }
     }
 
     #[inline]

@@ -63,7 +63,8 @@ fn distances_equal_those_of_redis_stack() {
 #[test]
 fn recall_holds_after_many_updates_and_removals() {
     for (metric, clusters) in [(Metric::L2, 20), (Metric::Ip, 1), (Metric::Cosine, 1)] {
-        let (mut index, mut rng) = (hnsw(metric, 8), Rng::new(1));
+        let mut index = hnsw(metric, 8);
+        let mut rng = Rng::new(1);
         let mut vector = || clustered(&mut rng, clusters);
         let mut nodes = Vec::from_iter((0..1200).map(|_| add_linked(&mut index, &vector())));
         let fresh = recall(&index, &mut vector);
@@ -73,7 +74,9 @@ fn recall_holds_after_many_updates_and_removals() {
         }
         let updated = recall(&index, &mut vector);
         assert!(index.graph.degree_max() <= 20, "{metric:?} {}", index.graph.degree_max());
-        nodes.drain(..900).for_each(|node| index.remove(node));
+        for node in nodes.drain(..900) {
+            index.remove(node);
+        }
         let thinned = recall(&index, &mut vector);
         index.graph.check();
         assert!(fresh.min(updated).min(thinned) > 0.93, "{metric:?} {fresh} {updated} {thinned}");
@@ -81,9 +84,10 @@ fn recall_holds_after_many_updates_and_removals() {
 }
 
 #[test]
-fn thousands_of_twins_and_void_vectors_hide_no_node() {
+fn thousands_of_duplicate_and_degenerate_vectors_hide_no_node() {
     for metric in METRICS {
-        let (mut index, mut rng) = (hnsw(metric, 8), Rng::new(2));
+        let mut index = hnsw(metric, 8);
+        let mut rng = Rng::new(2);
         let twin = clustered(&mut rng, 1);
         let mut twins = Vec::new();
         for turn in 0..2000 {
@@ -93,7 +97,9 @@ fn thousands_of_twins_and_void_vectors_hide_no_node() {
                 add_linked(&mut index, &clustered(&mut rng, 1));
             }
         }
-        twins.drain(..500).for_each(|node| index.remove(node));
+        for node in twins.drain(..500) {
+            index.remove(node);
+        }
         index.graph.check();
         assert!(index.graph.degree_max() <= 20, "{metric:?} {}", index.graph.degree_max());
         let query = index.query(&blob(&index, &twin));
@@ -109,12 +115,13 @@ fn thousands_of_twins_and_void_vectors_hide_no_node() {
 }
 
 #[test]
-fn plans_name_different_nodes_and_a_dropped_plan_frees_its_node() {
+fn a_link_plan_reserves_its_node_until_it_is_dropped() {
     let mut index = hnsw(Metric::L2, 4);
     for number in [1.0, 2.0] {
         index.add(&blob(&index, &[number; 16]));
     }
-    let (first, second) = (index.plan_link().unwrap(), index.plan_link().unwrap());
+    let first = index.plan_link().unwrap();
+    let second = index.plan_link().unwrap();
     assert!(first.plan.node() != second.plan.node() && index.plan_link().is_none());
     drop(first);
     assert_eq!(index.plan_link().map(|plan| plan.plan.node()), Some(0));
@@ -127,8 +134,10 @@ proptest! {
     fn any_interleaving_keeps_every_node(seed: u64, kind in 0..18usize, is_flat in 0..8) {
         let space = Space { element: ELEMENTS[kind % 6], metric: METRICS[kind / 6], dim: 3 };
         let options = (is_flat > 0).then_some(GraphOptions { m: 2, ef_construction: 4 });
-        let (mut index, mut rng) = (VectorIndex::new(space, options), Rng::new(seed));
-        let (mut model, mut plans) = (BTreeMap::new(), Vec::new());
+        let mut index = VectorIndex::new(space, options);
+        let mut rng = Rng::new(seed);
+        let mut model = BTreeMap::new();
+        let mut plans = Vec::new();
         let numbers = [0.0, 0.0, 1.0, 1.0, 2.0, -3.0, 7.0, 50.0, 1e30, f64::NAN];
         for _ in 0..400 {
             let blob = space.blob((0..3).map(|_| numbers[rng.below(10) as usize]));

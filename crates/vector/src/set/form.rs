@@ -33,7 +33,8 @@ pub(crate) enum Quantization {
 pub(crate) struct Scale {
     /// The length of the client's vector; 1 for a zero vector.
     pub(crate) norm: f32,
-    /// The largest magnitude in the vector of length 1. It is 0 unless the form is Q8.
+    /// The largest absolute component of the normalized vector. It is 0 unless the quantization is
+    /// Q8.
     pub(crate) range: f32,
 }
 
@@ -76,7 +77,9 @@ impl Quantization {
                 scale.range = unit.iter().fold(0.0, |range, x| x.abs().max(range));
                 let factor = Q8_MAX / scale.range;
                 // A zero or infinite vector gives NaN, which the cast turns into 0.
-                unit.iter().for_each(|x| ((x * factor).round() as i8).write(&mut blob));
+                for x in &unit {
+                    ((x * factor).round() as i8).write(&mut blob);
+                }
             }
             Self::Binary => {
                 blob.resize(self.bytes(vector.len()), 0);
@@ -129,7 +132,8 @@ pub(crate) struct Projection {
 }
 
 impl Projection {
-    /// The most numbers in a new matrix: 64 MB. Without a limit, 256 KB of input could claim 16 GB.
+    /// Maximum number of cells in a new projection matrix: 64 MB. Without a limit, 256 KB of input
+    /// could claim 16 GB.
     pub(crate) const CELLS_MAX: usize = 1 << 24;
 
     /// Creates the first `dim` rows of a scaled Walsh-Hadamard matrix.

@@ -59,13 +59,13 @@ pub(crate) struct Shape {
 /// The options of a search for similar elements.
 #[derive(Clone, Copy)]
 pub(crate) struct Similar<'a> {
-    /// The most results.
+    /// Maximum number of results.
     pub(crate) count: usize,
-    /// The largest distance of a result.
+    /// Maximum distance of a result from the query.
     pub(crate) radius: f64,
-    /// The size of the beam; `usize::MAX` for an exact search.
+    /// The length of the candidate list; `usize::MAX` for an exact search.
     pub(crate) ef: usize,
-    /// The most elements that `accepts` is asked about.
+    /// Maximum number of elements that are tested with `accepts`.
     pub(crate) effort: usize,
     /// Whether an element may be a result.
     pub(crate) accepts: &'a dyn Fn(NodeId) -> bool,
@@ -74,7 +74,7 @@ pub(crate) struct Similar<'a> {
 #[derive(Debug, Clone, Default)]
 struct Element {
     name: Box<[u8]>,
-    /// Attributes may be long, so a copy of the page shares them.
+    /// The element's attributes. They may be long, so a copy of the page shares them.
     attributes: Option<Arc<[u8]>>,
 }
 
@@ -85,7 +85,8 @@ pub(crate) struct VectorSet {
     store: Box<dyn Store>,
     graph: Graph,
     elements: Pages<Element>,
-    /// Scales lie apart from the elements, because each Q8 distance reads one.
+    /// The scale of each element's vector. Stored apart from the elements, because each Q8 distance
+    /// reads one.
     scales: Pages<Scale>,
     order: NameOrder,
     counts: Counts,
@@ -97,7 +98,7 @@ struct Counts {
     text_bytes: usize,
     /// Elements with attributes.
     attributes: usize,
-    /// Elements with a void vector.
+    /// Number of elements whose vector is unusable in the metric, and so stays outside the graph.
     voids: usize,
     /// Insertions so far, updates included.
     last_uid: u64,
@@ -178,7 +179,8 @@ impl VectorSet {
 
     /// The neighbours of an element with their distances, on each level from 0 up.
     pub(crate) fn neighbours(&self, node: NodeId) -> Vec<Vec<(NodeId, f32)>> {
-        let (query, scale) = (self.store.query(&self.store.blob(node)), self.scales[node]);
+        let query = self.store.query(&self.store.blob(node));
+        let scale = self.scales[node];
         let measured = |link: &NodeId| (*link, self.clamped(self.distance(&query, scale, *link)));
         let mut levels: Vec<Vec<_>> =
             self.graph.levels(node).map(|links| links.iter().map(measured).collect()).collect();
@@ -187,8 +189,8 @@ impl VectorSet {
         levels
     }
 
-    /// Adds an element or replaces its vector, which has the set's dimension. `ef` is the size of
-    /// the beam. Returns the element's id.
+    /// Adds an element or replaces its vector, which has the set's dimension. `ef` is the length of
+    /// the candidate list. Returns the element's id.
     pub(crate) fn put(&mut self, name: &[u8], vector: &[f32], ef: usize) -> NodeId {
         let (blob, scale) = self.shape.quantization.encode(vector);
         let node = match self.find(name) {
@@ -200,6 +202,7 @@ impl VectorSet {
         };
         self.set_vector(node, &blob, scale);
         self.counts.last_uid = UID_MAX.min(self.counts.last_uid + 1);
+        debug_assert!(self.counts.last_uid >= self.len().into());
         if !self.store.is_void(node) {
             let plan = self.graph.plan(&*self.store, node, self.counts.last_uid, ef);
             self.graph.link(&*self.store, plan);

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use crate::index::NodeId;
 use crate::pages::{arc_bytes, vec_bytes};
 
-/// The most ids in a leaf. With its counters a full leaf has 2 KB.
+/// Maximum number of ids in a leaf. With its reference counts, a full leaf takes 2 KB.
 const LEAF_MAX: usize = if cfg!(test) { 6 } else { 508 };
 
-/// A position in the order. It is valid until the next insertion or removal.
+/// A position in the name order. It is valid until the next insertion or removal.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Position {
     leaf: usize,
@@ -68,6 +68,7 @@ impl NameOrder {
         let mut ids = self.leaves[old.clone()].concat();
         change(&mut ids);
         let size = if ids.len() > LEAF_MAX { ids.len().div_ceil(2) } else { LEAF_MAX };
+        debug_assert!((1..=LEAF_MAX).contains(&size));
         let new: Vec<Arc<[NodeId]>> = ids.chunks(size).map(Arc::from).collect();
         self.leaf_bytes += new.iter().map(arc_bytes).sum::<usize>();
         self.leaf_bytes -= self.leaves.splice(old, new).map(|leaf| arc_bytes(&leaf)).sum::<usize>();

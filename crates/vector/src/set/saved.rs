@@ -58,7 +58,9 @@ impl VectorSet {
             }
             numbers.push(self.scale_bits(node));
             put(Part::Integer(numbers.len() as u64));
-            numbers.into_iter().for_each(|number| put(Part::Integer(number)));
+            for number in numbers {
+                put(Part::Integer(number));
+            }
         }
     }
 
@@ -99,7 +101,8 @@ impl VectorSet {
     pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
         let dim = dimension(next)?;
         let count = u32::try_from(next()?.integer()?).map_err(|_| Corrupt)?;
-        let (form, flags) = (next()?.integer()?, next()?.integer()?);
+        let form = next()?.integer()?;
+        let flags = next()?.integer()?;
         let forms = [Quantization::None, Quantization::Q8, Quantization::Binary];
         let quantization = *forms.get(form as usize & 0xFF).ok_or(Corrupt)?;
         let m = usize::try_from(form >> 8).map_err(|_| Corrupt)?;
@@ -108,7 +111,8 @@ impl VectorSet {
             (flags & HAS_PROJECTION != 0).then(|| projection(next, dim)).transpose()?;
 
         let mut set = Self::new(Shape { dim, quantization, m, projection });
-        let (mut ids, mut links) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut links = Vec::new();
         for _ in 0..count {
             let name = next()?.string()?;
             require(set.find(&name).is_none())?;
@@ -118,7 +122,7 @@ impl VectorSet {
             }
             let blob = next()?.string()?;
             require(blob.len() == quantization.bytes(dim))?;
-            let (id, levels, scale) = numbers(next)?;
+            let SavedNumbers { id, levels, scale } = numbers(next)?;
             set.set_vector(node, &blob, scale);
             set.counts.last_uid = set.counts.last_uid.max(id);
             ids.push((id, node));
@@ -157,18 +161,27 @@ fn projection(next: NextPart<'_>, dim: usize) -> Result<Projection, Corrupt> {
     Ok(Projection { input_dim, matrix: matrix.chunks_exact(4).map(f32::read).collect() })
 }
 
-/// Reads the numbers of an element: its id, its links and its scale.
-fn numbers(next: NextPart<'_>) -> Result<(u64, Levels<u64>, Scale), Corrupt> {
+/// The integers that follow an element's vector in the saved form.
+struct SavedNumbers {
+    id: u64,
+    /// The saved ids of the neighbours.
+    levels: Levels<u64>,
+    scale: Scale,
+}
+
+fn numbers(next: NextPart<'_>) -> Result<SavedNumbers, Corrupt> {
     let mut left = next()?.integer()?;
     let mut number = || {
         left = left.checked_sub(1).ok_or(Corrupt)?;
         next()?.integer()
     };
-    let (id, head) = (number()?, number()?);
+    let id = number()?;
+    let head = number()?;
     require((1..=UID_MAX).contains(&id) && [0, VERSION].contains(&(head & !0xFF)))?;
     let mut levels = Vec::new();
     for _ in 0..=head & 0xFF {
-        let (count, capacity) = (number()?, number()?);
+        let count = number()?;
+        let capacity = number()?;
         require(count <= capacity)?;
         levels.push((0..count).map(|_| number()).collect::<Result<_, _>>()?);
         // Version 0 lacks the farthest link, which this graph does not keep anyway.
@@ -179,7 +192,7 @@ fn numbers(next: NextPart<'_>) -> Result<(u64, Levels<u64>, Scale), Corrupt> {
     let bits = number()?;
     require(left == 0)?;
     let [norm, range] = [bits as u32, (bits >> 32) as u32].map(f32::from_bits);
-    Ok((id, levels, Scale { norm, range }))
+    Ok(SavedNumbers { id, levels, scale: Scale { norm, range } })
 }
 
 /// Replaces saved ids by node ids.
@@ -197,7 +210,9 @@ fn resolve(
 
 /// Checks that links are distinct and mutual, and that none leads to its own node.
 fn check_links(mut all: Vec<Levels<NodeId>>) -> Result<(), Corrupt> {
-    all.iter_mut().flatten().for_each(|links| links.sort_unstable());
+    for links in all.iter_mut().flatten() {
+        links.sort_unstable();
+    }
     for (node, levels) in (0..).zip(&all) {
         for (level, links) in levels.iter().enumerate() {
             let links_back = |other: &NodeId| {

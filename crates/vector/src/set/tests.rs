@@ -65,10 +65,13 @@ proptest! {
 
     #[test]
     fn a_set_equals_a_map_and_its_loaded_copy(seed in 0..u64::MAX / 2, form in 0..3usize) {
-        let (mut set, mut model) = (empty(FORMS[form], 3, 4), BTreeMap::new());
-        (0..200).for_each(|turn| write(&mut set, &mut model, seed + turn));
-        let (shared, saved) = (set.share(), collect(|put| set.save(put)));
-        let (mut replica, mut replica_model) = (load(&saved).unwrap(), model.clone());
+        let mut set = empty(FORMS[form], 3, 4);
+        let mut model = BTreeMap::new();
+        for turn in 0..200 { write(&mut set, &mut model, seed + turn); }
+        let shared = set.share();
+        let saved = collect(|put| set.save(put));
+        let mut replica = load(&saved).unwrap();
+        let mut replica_model = model.clone();
         prop_assert_eq!(&collect(|put| replica.save(put)), &saved);
         let query = coarse(&mut Rng::new(seed));
         let answer = |set: &VectorSet| named(set, &set.similar(&query, TEN));
@@ -88,7 +91,7 @@ proptest! {
             prop_assert_eq!(set.attributes(node).unwrap_or_default(), attributes);
         }
 
-        (0..model.len()).for_each(|_| set.remove(0));
+        for _ in 0..model.len() { set.remove(0); }
         let Counts { text_bytes, attributes, voids, .. } = set.counts;
         prop_assert_eq!([text_bytes, attributes, voids, set.graph.heap_bytes()], [0; 4]);
     }
@@ -97,9 +100,12 @@ proptest! {
 #[test]
 fn damaged_parts_are_refused_or_give_a_usable_set() {
     for form in FORMS {
-        let (mut set, mut model) = (empty(form, 3, 4), BTreeMap::new());
+        let mut set = empty(form, 3, 4);
+        let mut model = BTreeMap::new();
         set.shape.projection = Some(Projection::new(4, 3));
-        (0..7).for_each(|seed| write(&mut set, &mut model, seed));
+        for seed in 0..7 {
+            write(&mut set, &mut model, seed);
+        }
         set.set_attributes(0, b"{}");
         let saved = collect(|put| set.save(put));
         assert!((0..saved.len()).all(|count| load(&saved[..count]).is_err()));
@@ -132,13 +138,16 @@ fn damaged_parts_are_refused_or_give_a_usable_set() {
 
 #[test]
 fn recall_holds_after_many_updates_and_removals() {
-    let (mut set, mut rng) = (empty(Quantization::Q8, 16, 8), Rng::new(3));
+    let mut set = empty(Quantization::Q8, 16, 8);
+    let mut rng = Rng::new(3);
     let mut vector = || Vec::from_iter(clustered(&mut rng, 1).iter().map(|x| *x as f32));
     for turn in 0..3000 {
         set.put((turn * 7 % 1000).to_string().as_bytes(), &vector(), 48);
     }
     for len in [1000, 200] {
-        (len..set.len()).for_each(|_| set.remove(0));
+        for _ in len..set.len() {
+            set.remove(0);
+        }
         set.graph.check();
         let mut hits = 0;
         for query in std::iter::repeat_with(&mut vector).take(50) {

@@ -11,7 +11,8 @@ fn error(text: &str) -> Answer {
 #[test]
 fn refusals_have_the_texts_of_redis() {
     let mut net = Net::new(1);
-    let (me, other) = (net.id(0), "f".repeat(40));
+    let me = net.id(0);
+    let other = "f".repeat(40);
     let cases = [
         ("ADDSLOTS 16384", "Invalid or out of range slot"),
         ("ADDSLOTS 1 1", "Slot 1 specified multiple times"),
@@ -63,7 +64,8 @@ fn refusals_have_the_texts_of_redis() {
 #[test]
 fn a_slot_moves_key_by_key() {
     let mut net = Net::cluster(0);
-    let (source, target) = (net.id(0), net.id(1));
+    let source = net.id(0);
+    let target = net.id(1);
     assert_eq!(net.run(1, &format!("SETSLOT 7 IMPORTING {source}")), Answer::Ok);
     assert_eq!(net.run(0, &format!("SETSLOT 7 MIGRATING {target}")), Answer::Ok);
     assert!(net.view(0).ask(7, view::Client::default()).unwrap().starts_with("ASK 7 10.0.0.2:"));
@@ -78,9 +80,10 @@ fn a_slot_moves_key_by_key() {
 }
 
 #[test]
-fn a_replica_that_takes_over_knows_the_open_slots() {
+fn a_promoted_replica_knows_the_migrating_and_importing_slots() {
     let mut net = Net::cluster(1);
-    let (primary, other) = (net.id(0), net.id(1));
+    let primary = net.id(0);
+    let other = net.id(1);
     for (slot, action) in [
         (7, Action::Migrating(other)),
         (8, Action::Migrating(other)),
@@ -101,7 +104,7 @@ fn a_replica_that_takes_over_knows_the_open_slots() {
 }
 
 #[test]
-fn a_lagging_replica_forgets_the_steps_of_an_old_move() {
+fn a_lagging_replica_discards_the_setslot_commands_of_an_old_migration() {
     let mut net = Net::cluster(1);
     for action in [Action::Importing(net.id(1)), Action::Node(net.id(0))] {
         net.handle(3, Input::Replicated(Replicated::Step(SetSlot { slot: 6000, action })));
@@ -115,7 +118,8 @@ fn a_lagging_replica_forgets_the_steps_of_an_old_move() {
 #[test]
 fn a_replica_ends_an_import_whose_source_has_joined_its_shard() {
     let mut net = Net::cluster(1);
-    let (target, source) = (net.id(0), net.id(1));
+    let target = net.id(0);
+    let source = net.id(1);
     for action in [Action::Importing(source), Action::Node(target)] {
         net.handle(3, Input::Replicated(Replicated::Step(SetSlot { slot: 6000, action })));
     }
@@ -131,7 +135,7 @@ fn a_replica_ends_an_import_whose_source_has_joined_its_shard() {
 }
 
 #[test]
-fn a_forgotten_node_stays_away_from_all_for_a_minute() {
+fn all_nodes_ban_a_forgotten_node_for_a_minute() {
     let mut net = Net::cluster(1);
     let id = net.id(3);
     assert_eq!(net.run(1, &format!("FORGET {id}")), Answer::Ok);
@@ -154,7 +158,7 @@ fn a_reset_node_is_alone_and_can_join_again() {
 }
 
 #[test]
-fn packets_of_strangers_change_nothing() {
+fn packets_from_unknown_senders_change_nothing() {
     let mut net = Net::cluster(1);
     let stranger = Machine::new(config(), None, 77, time(0)).unwrap();
     let before = net.opinion(0);

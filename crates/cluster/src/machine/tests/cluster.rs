@@ -5,7 +5,7 @@ use crate::output::PubSub;
 use crate::wire::Body;
 
 #[test]
-fn nodes_that_meet_agree() {
+fn nodes_that_meet_agree_on_the_cluster_state() {
     let net = Net::cluster(3);
     net.agree();
     let view = net.view(4);
@@ -88,7 +88,7 @@ fn a_manual_failover_swaps_roles_without_a_failure() {
 }
 
 #[test]
-fn a_manual_failover_asks_again_a_voter_that_had_just_started() {
+fn a_manual_failover_repeats_its_request_to_a_voter_that_had_just_started() {
     let mut net = Net::cluster(1);
     net.kill(1);
     net.start(1);
@@ -163,7 +163,9 @@ fn an_orphaned_primary_gets_a_replica_of_another_one() {
 #[test]
 fn all_addresses_may_change_at_once() {
     let mut net = Net::cluster(3);
-    (0..6).for_each(|at| net.kill(at));
+    for at in 0..6 {
+        net.kill(at);
+    }
     // Each node gets the address of the next one.
     let ips: Vec<String> = net.hosts.iter().map(|host| host.ip.clone()).collect();
     for at in 0..6 {
@@ -181,9 +183,13 @@ fn all_addresses_may_change_at_once() {
 /// Restarts a cluster in which each node has an address that no other one knows.
 fn moved_cluster(mut prepare: impl FnMut(&mut Net, usize)) -> Net {
     let mut net = Net::cluster(1);
-    (0..4).for_each(|at| prepare(&mut net, at));
+    for at in 0..4 {
+        prepare(&mut net, at);
+    }
     net.pass(3000);
-    (0..4).for_each(|at| net.kill(at));
+    for at in 0..4 {
+        net.kill(at);
+    }
     for at in 0..4 {
         net.hosts[at].ip = format!("10.0.1.{}", at + 1);
         net.start(at);

@@ -11,7 +11,7 @@ use crate::support::{await_blocked, strings_of};
 use crate::{at_once, check, redis_pair};
 
 #[test]
-fn served_and_not_served() {
+fn a_blocking_command_returns_at_once_or_times_out() {
     check(
         r#"
         RPUSH l a b
@@ -60,7 +60,7 @@ fn served_and_not_served() {
 }
 
 #[test]
-fn woken_by_others() {
+fn a_write_wakes_a_blocked_client() {
     check(
         r#"
         b> BLPOP l 0
@@ -210,7 +210,7 @@ fn woken_by_others() {
 }
 
 #[test]
-fn arrival_order_of_a_few() {
+fn blocked_clients_are_served_in_order_of_arrival() {
     check(
         r#"
         b> BLPOP l 0
@@ -255,7 +255,7 @@ fn arrival_order_of_a_few() {
 }
 
 #[test]
-fn unblocking_by_id() {
+fn client_unblock_ends_a_wait() {
     let mut pair = redis_pair(&[]);
     for (mode, name) in [("", "b"), ("TIMEOUT", "c"), ("ERROR", "d")] {
         let (ours, theirs) = pair.client(name);
@@ -275,7 +275,7 @@ fn unblocking_by_id() {
 /// I3: waiters of one key are served in the order of their arrival, each element exactly once,
 /// over two loops.
 #[test]
-fn fairness_of_many() {
+fn many_clients_on_two_loops_are_served_in_order_of_arrival() {
     const WAITERS: usize = 40;
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut control = server.client();
@@ -286,7 +286,7 @@ fn fairness_of_many() {
             waiter.send(&["BLPOP", "fair", "0"]);
             let expected = (i + 1).to_string();
             wait_until("the next waiter is blocked", || {
-                (control.info("clients", "blocked_clients") == expected).then_some(())
+                control.info("clients", "blocked_clients") == expected
             });
         }
         for i in 0..WAITERS {
@@ -309,7 +309,7 @@ fn fairness_of_many() {
 
 /// Each pushed element reaches exactly one of many consumers, whatever the loops do.
 #[test]
-fn each_element_once() {
+fn each_element_reaches_exactly_one_consumer() {
     const CONSUMERS: usize = 6;
     const ELEMENTS: usize = 3000;
     let server = Server::ochre(&["--io-threads", "4"]);
@@ -357,13 +357,14 @@ fn time_outs_come_neither_early_nor_very_late() {
 
 /// A blocked client's further commands wait for the first, and a pipeline keeps its order.
 #[test]
-fn a_pipeline_behind_a_blocked_command() {
+fn a_pipeline_waits_behind_a_blocked_command() {
     let server = Server::ochre(&[]);
-    let (mut blocked, mut other) = (server.client(), server.client());
+    let mut blocked = server.client();
+    let mut other = server.client();
     blocked.send(&["BLPOP", "q", "0"]);
     blocked.send(&["SET", "after", "1"]);
     blocked.send(&["GET", "after"]);
-    wait_until("it blocks", || (other.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("it blocks", || other.info("clients", "blocked_clients") == "1");
     assert_eq!(other.integer("EXISTS after"), 0);
     other.line("RPUSH q v");
     assert_eq!(blocked.reply().items().map(<[Value]>::len), Some(2));
@@ -377,10 +378,11 @@ fn a_pipeline_behind_a_blocked_command() {
 #[test]
 fn a_transaction_that_fills_several_keys_is_seen_whole() {
     let server = Server::ochre(&["--io-threads", "2"]);
-    let (mut reader, mut writer) = (server.client(), server.client());
+    let mut reader = server.client();
+    let mut writer = server.client();
     let mut case = |wait: &str, lines: [&str; 2], expected: &str| {
         reader.send(&wait.split(' ').collect::<Vec<_>>());
-        wait_until("it waits", || (writer.info("clients", "blocked_clients") == "1").then_some(()));
+        wait_until("it waits", || writer.info("clients", "blocked_clients") == "1");
         for line in ["MULTI", lines[0], lines[1], "EXEC"] {
             writer.line(line);
         }
@@ -394,9 +396,11 @@ fn a_transaction_that_fills_several_keys_is_seen_whole() {
 }
 
 #[test]
-fn blmovem_waits_for_enough() {
+fn blmovem_waits_for_enough_elements() {
     let server = Server::ochre(&[]);
-    let (mut a, mut b, mut c) = (server.client(), server.client(), server.client());
+    let mut a = server.client();
+    let mut b = server.client();
+    let mut c = server.client();
     // The first waiter needs three elements, so the second is served before it.
     a.line("HELLO 3");
     a.send(&["BLMOVEM", "src", "dst", "LEFT", "RIGHT", "0", "EXACTLY", "3", "BULK"]);
@@ -430,9 +434,10 @@ fn blmovem_waits_for_enough() {
 /// A consumer group's blocked readers are notified when their key expires or is evicted without an
 /// access.
 #[test]
-fn readers_of_a_stream_that_goes_by_itself() {
+fn blocked_readers_notice_that_the_server_has_removed_their_stream() {
     let server = Server::ochre(&[]);
-    let (mut reader, mut writer) = (server.client(), server.client());
+    let mut reader = server.client();
+    let mut writer = server.client();
     writer.line("XGROUP CREATE s g $ MKSTREAM");
     reader.send(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "s", ">"]);
     await_blocked(&mut writer, 1);

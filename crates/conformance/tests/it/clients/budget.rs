@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use ochre_base::rng::Rng;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::sample::{self, Choices};
 use ochre_testkit::{Client, Server, Value, line};
 
@@ -141,7 +141,7 @@ fn the_state_of_a_client_causes_no_oom() {
             let list = admin.line("CLIENT LIST");
             let list = String::from_utf8_lossy(list.bytes().unwrap());
             let is_read = list.contains(&format!("qbuf={} ", request.len()));
-            (is_read && admin.info("clients", "blocked_clients") == "1").then_some(())
+            is_read && admin.info("clients", "blocked_clients") == "1"
         });
         assert_eq!(admin.shown("SET after 1"), "OK");
     });
@@ -155,13 +155,13 @@ fn the_tracking_table_is_bounded_in_bytes() {
     for letter in ["a", "b", "c", "d"] {
         client.cmd(&["GET", &letter.repeat(400_000)]);
     }
-    wait_until("the table is trimmed", || {
+    wait_for("the table is trimmed", || {
         client.info("stats", "tracking_total_keys").parse().ok().filter(|keys: &u64| *keys <= 2)
     });
 }
 
 #[test]
-fn eviction_knows_what_an_index_will_free() {
+fn eviction_counts_the_memory_that_an_index_will_free() {
     let server = Server::ochre(&["--maxmemory-policy", "allkeys-lru", "--save", ""]);
     let mut client = server.client();
     let empty = counted(&mut client);
@@ -176,7 +176,7 @@ fn eviction_knows_what_an_index_will_free() {
     client.line(&format!("CONFIG SET maxmemory {half}"));
     wait_until("half of the memory is free", || {
         client.line("SET written 1");
-        (counted(&mut client) < half + MB).then_some(())
+        counted(&mut client) < half + MB
     });
     let kept = client.integer("DBSIZE");
     assert!((1400..2400).contains(&kept), "{kept} keys are left");
@@ -222,7 +222,9 @@ fn a_small_request_cannot_take_much_memory() {
         is_over_budget(client, &line::words(command));
     }
     client.line("MULTI");
-    (0..2000).for_each(|_| drop(client.line("COMMAND DOCS")));
+    for _ in 0..2000 {
+        client.line("COMMAND DOCS");
+    }
     assert!(matches!(client.line("EXEC").items().unwrap()[1999], Value::Error(_)));
     assert!(resident_peak(&server) < 250 * MB, "{} MB", resident_peak(&server) / MB);
 }
@@ -294,7 +296,7 @@ fn a_sketch_costs_its_full_size() {
 }
 
 #[test]
-fn the_budget_follows_an_address_limit_that_is_lowered_later() {
+fn the_memory_budget_adapts_to_a_lowered_address_space_limit() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.pid())).unwrap();

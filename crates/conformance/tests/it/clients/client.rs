@@ -10,7 +10,7 @@ use ochre_testkit::{NO_PASSWORD, Program, Server, Value};
 use crate::{check, check_with, redis7_pair};
 
 #[test]
-fn names_and_ids() {
+fn client_names_and_ids_match_redis() {
     check(
         r#"
         CLIENT GETNAME
@@ -49,7 +49,7 @@ fn names_and_ids() {
 }
 
 #[test]
-fn kill() {
+fn client_kill_closes_the_matching_connections() {
     check(
         r#"
         CLIENT KILL 1.2.3.4:5
@@ -94,14 +94,16 @@ fn fields(line: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn list_has_the_peers_fields() {
+fn client_list_has_the_fields_of_redis() {
     let mut pair = redis7_pair(&NO_PASSWORD);
     let (ours, theirs) = pair.client("a");
     let text = |value: Value| String::from_utf8(value.bytes().unwrap().to_vec()).unwrap();
     ours.line("CLIENT SETNAME me");
     ours.line("SELECT 3");
-    let (our_line, their_line) = (text(ours.line("CLIENT INFO")), text(theirs.line("CLIENT INFO")));
-    let (our_fields, their_fields) = (fields(&our_line), fields(&their_line));
+    let our_line = text(ours.line("CLIENT INFO"));
+    let their_line = text(theirs.line("CLIENT INFO"));
+    let our_fields = fields(&our_line);
+    let their_fields = fields(&their_line);
     for (name, _) in &their_fields {
         assert!(our_fields.iter().any(|(n, _)| n == name), "CLIENT INFO lacks {name}: {our_line}");
     }
@@ -128,22 +130,23 @@ fn no_client_has_the_id_zero() {
 
 /// The caller's `qbuf` counts its whole command, even if that arrived in pieces.
 #[test]
-fn a_command_in_two_pieces_counts_whole() {
+fn a_command_that_arrives_in_two_reads_is_counted_in_full() {
     let server = Server::ochre(&[]);
-    let (mut client, mut other) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut other = server.client();
     let command = b"*2\r\n$6\r\nCLIENT\r\n$4\r\nINFO\r\n";
     let (first, second) = command.split_at(10);
     client.send_raw(first);
     let has = |value: Value, qbuf: usize| {
         String::from_utf8_lossy(value.bytes().unwrap()).contains(&format!(" qbuf={qbuf} "))
     };
-    wait_until("the first piece came", || has(other.line("CLIENT LIST"), 10).then_some(()));
+    wait_until("the first piece came", || has(other.line("CLIENT LIST"), 10));
     client.send_raw(second);
     assert!(has(client.reply(), command.len()));
 }
 
 #[test]
-fn reply_modes() {
+fn client_reply_modes_match_redis() {
     let mut pair = redis7_pair(&[]);
     for theirs in [false, true] {
         let server = if theirs { pair.theirs() } else { pair.ours() };
@@ -158,7 +161,7 @@ fn reply_modes() {
 }
 
 #[test]
-fn pause_holds_writes_or_all() {
+fn client_pause_delays_writes_or_all_commands() {
     check(
         r#"
         CLIENT PAUSE x
@@ -171,7 +174,8 @@ fn pause_holds_writes_or_all() {
         "#,
     );
     let server = Server::ochre(&["--io-threads", "2"]);
-    let (mut control, mut other) = (server.client(), server.client());
+    let mut control = server.client();
+    let mut other = server.client();
     control.line("CLIENT PAUSE 100000 WRITE");
     assert_eq!(other.shown("GET k"), "(nil)");
     other.send(&["SET", "k", "v"]);
@@ -202,7 +206,7 @@ fn a_client_that_never_reads_is_cut_off() {
     }
     greedy.send_raw(&request);
     ochre_testkit::raw::wait_until("the reader that does not read is gone", || {
-        (control.info("clients", "connected_clients") == "1").then_some(())
+        control.info("clients", "connected_clients") == "1"
     });
     assert_eq!(control.shown("PING"), "PONG");
 }
@@ -231,7 +235,8 @@ fn maxmemory_clients_evicts_the_biggest() {
 #[test]
 fn maxmemory_clients_counts_prefixes() {
     let server = Server::ochre(&["--maxmemory-clients", "3mb"]);
-    let (mut control, mut greedy) = (server.client(), server.client());
+    let mut control = server.client();
+    let mut greedy = server.client();
     control.line("CLIENT NO-EVICT on");
     for n in 0..200 {
         let names: Vec<String> =
@@ -244,7 +249,7 @@ fn maxmemory_clients_counts_prefixes() {
         }
     }
     ochre_testkit::raw::wait_until("the client with the prefixes is gone", || {
-        (control.info("clients", "connected_clients") == "1").then_some(())
+        control.info("clients", "connected_clients") == "1"
     });
     assert_eq!(control.info("stats", "tracking_total_prefixes"), "0");
 }
@@ -265,7 +270,7 @@ fn list_filters_agree_with_each_other() {
 }
 
 #[test]
-fn a_pause_of_all_holds_the_next_pause() {
+fn client_pause_all_delays_another_client_pause() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     let start = Instant::now();
@@ -277,17 +282,19 @@ fn a_pause_of_all_holds_the_next_pause() {
 #[test]
 fn keys_that_clients_wait_for_are_counted_once() {
     let server = Server::ochre(&[]);
-    let (mut control, mut first, mut second) = (server.client(), server.client(), server.client());
+    let mut control = server.client();
+    let mut first = server.client();
+    let mut second = server.client();
     first.send(&["BLPOP", "k", "0"]);
     second.send(&["BLPOP", "k", "0"]);
     ochre_testkit::raw::wait_until("both wait", || {
-        (control.info("clients", "blocked_clients") == "2").then_some(())
+        control.info("clients", "blocked_clients") == "2"
     });
     assert_eq!(control.info("clients", "total_blocking_keys"), "1");
 }
 
 #[test]
-fn client_of_newer_releases() {
+fn newer_client_subcommands_are_supported() {
     check_with(
         &Program::Valkey9,
         r#"

@@ -38,7 +38,7 @@ fn walked(client: &mut ochre_testkit::Client) -> Vec<String> {
 /// Each data command with 0 to 7 arguments that are a key of some type, a number, or a word. The
 /// replies must be equal, wrong arity, wrong type and nonsense included.
 #[test]
-fn walk_over_every_data_command() {
+fn every_data_command_answers_any_arguments_as_redis() {
     let mut pair = redis7_pair(&[]);
     let names = walked(pair.client("a").1);
     for resp in [Resp::Two, Resp::Three] {
@@ -121,7 +121,8 @@ fn info_agrees_with_redis_7() {
         for (at, what) in
             ["name", "arity", "flags", "first key", "last key", "step", "acl"].iter().enumerate()
         {
-            let (a, b) = (fact(&ours, at), fact(&theirs, at));
+            let a = fact(&ours, at);
+            let b = fact(&theirs, at);
             // ZRANK and ZREVRANK take WITHSCORE since 7.2.
             let longer =
                 *what == "arity" && name.ends_with("rank") && a.as_deref() == Some("(int) -3");
@@ -134,7 +135,7 @@ fn info_agrees_with_redis_7() {
 }
 
 #[test]
-fn keys_of_commands() {
+fn command_getkeys_finds_the_keys() {
     check(
         r#"
         COMMAND GETKEYS GET a
@@ -286,7 +287,7 @@ fn old_forms_are_unchanged() {
 
 /// The command metadata that routing and ACLs depend on.
 #[test]
-fn facts_of_commands_of_newer_releases() {
+fn command_info_describes_newer_commands() {
     check_pinned(
         Resp::Two,
         r#"
@@ -302,7 +303,7 @@ fn facts_of_commands_of_newer_releases() {
 }
 
 #[test]
-fn modules_as_the_peers_without_any() {
+fn module_commands_match_redis_without_modules() {
     check(
         r#"
         MODULE LOAD x

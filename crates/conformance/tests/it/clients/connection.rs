@@ -7,7 +7,7 @@ use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
 use crate::{check, redis7_pair};
 
 #[test]
-fn small_talk() {
+fn ping_echo_and_unknown_commands_match_redis() {
     check(
         r#"
         PING
@@ -35,7 +35,7 @@ fn small_talk() {
 }
 
 #[test]
-fn hello() {
+fn hello_matches_redis() {
     let mut pair = redis7_pair(&[]);
     pair.restart(Resp::Two, "hello");
     // The map names the server and its version, which differ; its shape may not.
@@ -70,7 +70,7 @@ fn hello() {
 }
 
 #[test]
-fn nulls_in_both_protocols() {
+fn nulls_in_both_protocols_match_redis() {
     check(
         r#"
         GET none
@@ -91,7 +91,7 @@ fn nulls_in_both_protocols() {
 }
 
 #[test]
-fn passwords() {
+fn requirepass_and_auth_match_redis() {
     let mut pair = redis7_pair(&["--requirepass", "secret"]);
     pair.script(
         r#"
@@ -163,7 +163,7 @@ fn quit_answers_and_closes() {
 }
 
 #[test]
-fn unix_socket() {
+fn a_unix_socket_serves_clients() {
     let server = Server::ochre(
         &[&NO_PASSWORD[..], &["--unixsocket", "ochre.sock", "--unixsocketperm", "700"]].concat(),
     );
@@ -174,7 +174,7 @@ fn unix_socket() {
 }
 
 #[test]
-fn ipv6() {
+fn an_ipv6_address_serves_clients() {
     let server = Server::ochre(&[&NO_PASSWORD[..], &["--bind", "127.0.0.1", "::1"]].concat());
     match std::net::TcpStream::connect(("::1", server.port())) {
         Ok(mut stream) => {
@@ -194,7 +194,7 @@ fn ipv6() {
 }
 
 #[test]
-fn too_many_clients() {
+fn a_client_beyond_maxclients_is_refused() {
     let mut pair = redis7_pair(&["--maxclients", "3"]);
     for theirs in [false, true] {
         let server = if theirs { pair.theirs() } else { pair.ours() };
@@ -210,7 +210,7 @@ fn too_many_clients() {
         let mut fourth = server.client();
         assert_eq!(fourth.until_closed(), b"-ERR max number of clients reached\r\n");
         clients.pop();
-        ochre_testkit::raw::wait_until("there is room again", || {
+        ochre_testkit::raw::wait_for("there is room again", || {
             server.client().try_cmd(&["PING"]).ok().filter(|v| v.error().is_none())
         });
     }
@@ -223,7 +223,7 @@ fn protected_mode_admits_loopback() {
 }
 
 #[test]
-fn many_connections_at_once() {
+fn many_connections_are_served_at_once() {
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut clients: Vec<_> = (0..600).map(|_| server.client()).collect();
     for (i, client) in clients.iter_mut().enumerate() {
@@ -252,9 +252,10 @@ fn idle_clients_are_closed_after_the_timeout() {
 }
 
 #[test]
-fn two_servers_stand_beside_each_other() {
+fn two_servers_run_on_one_host() {
     // R2.2: by port, with separate data.
-    let (a, b) = (Server::ochre(&[]), Server::ochre(&[]));
+    let a = Server::ochre(&[]);
+    let b = Server::ochre(&[]);
     a.client().line("SET k a");
     b.client().line("SET k b");
     assert_eq!(a.client().shown("GET k"), "\"a\"");
@@ -276,7 +277,7 @@ fn shutdown_ends_the_process() {
 }
 
 #[test]
-fn before_authentication() {
+fn replies_before_authentication_match_redis() {
     let mut pair = redis7_pair(&["--requirepass", "secret"]);
     for theirs in [false, true] {
         let server = if theirs { pair.theirs() } else { pair.ours() };

@@ -12,17 +12,17 @@ fn python(script: &str) {
 }
 
 #[test]
-fn redis_py() {
+fn redis_py_works_unchanged() {
     python("redis_py.py");
 }
 
 #[test]
-fn celery() {
+fn celery_works_unchanged() {
     python("celery_app.py");
 }
 
 #[test]
-fn rq() {
+fn rq_works_unchanged() {
     python("rq_jobs.py");
 }
 
@@ -42,32 +42,32 @@ fn with_sentinels(body: impl FnOnce(&[u16])) {
 }
 
 #[test]
-fn redis_py_sentinel() {
+fn redis_py_works_through_sentinels() {
     with_sentinels(|ports| python_with("redis_py_sentinel.py", ports));
 }
 
 #[test]
-fn ioredis_sentinel() {
+fn ioredis_works_through_sentinels() {
     with_sentinels(|ports| node_with("ioredis_sentinel.mjs", ports));
 }
 
 #[test]
-fn ioredis() {
+fn ioredis_works_unchanged() {
     node("ioredis.mjs");
 }
 
 #[test]
-fn node_redis() {
+fn node_redis_works_unchanged() {
     node("node_redis.mjs");
 }
 
 #[test]
-fn bullmq() {
+fn bullmq_works_unchanged() {
     node("bullmq.mjs");
 }
 
 #[test]
-fn redis_rs() {
+fn redis_rs_works_unchanged() {
     let server = Server::ochre(&[&NO_PASSWORD[..], &["--io-threads", "2"]].concat());
     for protocol in ["resp2", "resp3"] {
         let url = format!("redis://127.0.0.1:{}/?protocol={protocol}", server.port());
@@ -116,9 +116,9 @@ fn pipelines_and_transactions(
     con: &mut redis::Connection,
 ) -> redis::RedisResult<()> {
     let mut pipe = redis::pipe();
-    (0..1000).for_each(|i| {
+    for i in 0..1000 {
         pipe.set(format!("p{i}"), i).ignore();
-    });
+    }
     pipe.get("p7");
     assert_eq!(pipe.query::<(i64,)>(con)?, (7,));
     let (old, new): (i64, i64) = redis::pipe().atomic().get("p1").incr("p1", 1).query(con)?;

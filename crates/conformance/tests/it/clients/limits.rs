@@ -66,14 +66,14 @@ fn a_client_that_never_reads_is_closed_at_the_hard_limit() {
             let mut peak = 0;
             wait_until("the deaf client is closed", || {
                 peak = peak.max(used(&mut admin));
-                (!is_connected(&mut admin, id)).then_some(())
+                !is_connected(&mut admin, id)
             });
             // A growing buffer has up to twice the room that it needs.
             assert!(peak < before + 40 * MB, "{key}: {} MB", (peak - before) / MB);
         }
         let closed = admin.info("stats", "client_output_buffer_limit_disconnections");
         assert_eq!(closed, "2");
-        wait_until("its memory is back", || (used(&mut admin) < before + MB).then_some(()));
+        wait_until("its memory is back", || used(&mut admin) < before + MB);
         assert!(server.log().contains("overcoming of output buffer limits"));
     }
 }
@@ -89,8 +89,8 @@ fn a_silent_client_is_closed_after_the_seconds_of_the_soft_limit() {
     let id = id_of(&mut deaf);
     let began = Instant::now();
     deaf.send_raw("GET large\r\n".repeat(40).as_bytes());
-    wait_until("its output is seen", || (field(&mut admin, id, "omem") > 4 * MB).then_some(()));
-    wait_until("it is closed", || (!is_connected(&mut admin, id)).then_some(()));
+    wait_until("its output is seen", || field(&mut admin, id, "omem") > 4 * MB);
+    wait_until("it is closed", || !is_connected(&mut admin, id));
     assert!(began.elapsed() >= Duration::from_secs(1));
     assert_eq!(admin.info("stats", "client_output_buffer_limit_disconnections"), "1");
     // A client that reads in time may receive the same amount.
@@ -109,11 +109,12 @@ fn a_monitor_that_does_not_read_is_closed() {
     let mut monitor = server.client();
     let id = id_of(&mut monitor);
     assert_eq!(monitor.shown("MONITOR"), "OK");
-    let (mut busy, mut admin) = (server.client(), server.client());
+    let mut busy = server.client();
+    let mut admin = server.client();
     let long = "x".repeat(60_000);
     wait_until("the monitor is closed", || {
         busy.cmd(&["ECHO", &long]);
-        (!is_connected(&mut admin, id)).then_some(())
+        !is_connected(&mut admin, id)
     });
 }
 
@@ -185,7 +186,7 @@ fn unread_bytes_are_limited() {
     stream.resize(stream.len() + 2_900_000, b'x');
     // The server closes before all is sent.
     let _ = large.try_send_raw(&stream);
-    wait_until("it is closed", || (!is_connected(&mut admin, id)).then_some(()));
+    wait_until("it is closed", || !is_connected(&mut admin, id));
     // Commands queued for EXEC count toward the query buffer limit.
     let mut queueing = server.client();
     queueing.line("MULTI");
@@ -200,7 +201,7 @@ fn unread_bytes_are_limited() {
 
 /// A partial command uses memory for the bytes received, not for its declared length.
 #[test]
-fn half_a_command_costs_little() {
+fn a_partial_command_takes_memory_only_for_received_bytes() {
     simulate!();
     let server = Server::ochre(&["--timeout", "1"]);
     let mut admin = server.client();
@@ -217,7 +218,7 @@ fn half_a_command_costs_little() {
         let list = admin.cmd(&["CLIENT", "LIST"]);
         let text = String::from_utf8_lossy(list.bytes().unwrap()).into_owned();
         let waiting = text.lines().filter(|line| !line.contains(" qbuf=0 ")).count();
-        (waiting >= 21).then_some(())
+        waiting >= 21
     });
     let grown = used(&mut admin).saturating_sub(before);
     assert!(grown < 21 * 9 * MB, "{} MB", grown / MB);
@@ -227,7 +228,7 @@ fn half_a_command_costs_little() {
         assert_eq!(client.until_closed(), b"");
     }
     let mut admin = server.client();
-    wait_until("the memory is back", || (used(&mut admin) < before + MB).then_some(()));
+    wait_until("the memory is back", || used(&mut admin) < before + MB);
 }
 
 /// A client that sends a byte now and then is not idle, as for Redis and Valkey.
@@ -252,12 +253,11 @@ fn a_slow_sender_is_not_idle() {
 #[test]
 fn an_idle_client_gives_its_input_buffer_back() {
     let server = debug_server(&[]);
-    let (mut admin, mut client) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut client = server.client();
     let list = format!("CLIENT LIST ID {}", client.integer("CLIENT ID"));
     client.cmd(&["SET", "key", &"x".repeat(400_000)]);
-    wait_until("the buffer is gone", || {
-        text_of(&admin.line(&list)).contains(" qbuf-free=0 ").then_some(())
-    });
+    wait_until("the buffer is gone", || text_of(&admin.line(&list)).contains(" qbuf-free=0 "));
 }
 
 // ---- memory of all clients ----
@@ -272,7 +272,7 @@ fn holding(server: &Server, bytes: usize) -> (Client, i64) {
 }
 
 #[test]
-fn the_largest_clients_go_when_all_take_too_much() {
+fn maxmemory_clients_disconnects_the_largest_clients() {
     simulate!();
     for loops in ["1", "3"] {
         let server = Server::ochre(&["--io-threads", loops]);
@@ -291,9 +291,7 @@ fn the_largest_clients_go_when_all_take_too_much() {
         // The clients hold 15.5 MB; evicting the largest meets the limit.
         assert_eq!(admin.shown("CONFIG SET maxmemory-clients 12mb"), "OK");
         assert_eq!(large.until_closed(), b"");
-        wait_until("it is counted", || {
-            (admin.info("stats", "evicted_clients") == "1").then_some(())
-        });
+        wait_until("it is counted", || admin.info("stats", "evicted_clients") == "1");
         assert!(is_connected(&mut admin, middle) && is_connected(&mut admin, small));
         // Growth triggers eviction immediately: first of the medium client, then of the growing
         // one.
@@ -302,19 +300,15 @@ fn the_largest_clients_go_when_all_take_too_much() {
         let value = "x".repeat(400_000);
         let closed = (0..40).any(|_| growing.try_cmd(&["SET", "k", &value]).is_err());
         assert!(closed);
-        wait_until("it is counted", || {
-            (admin.info("stats", "evicted_clients") == "3").then_some(())
-        });
-        wait_until("the middle one is closed", || {
-            (!is_connected(&mut admin, middle)).then_some(())
-        });
+        wait_until("it is counted", || admin.info("stats", "evicted_clients") == "3");
+        wait_until("the middle one is closed", || !is_connected(&mut admin, middle));
         assert!(is_connected(&mut admin, small));
         // Set the limit as a percentage of maxmemory. NO-EVICT clients count toward it but are
         // kept.
         admin.line("CLIENT NO-EVICT ON");
         admin.line("CONFIG SET maxmemory-clients 0 maxmemory 100mb");
         assert_eq!(admin.shown("CONFIG SET maxmemory-clients 7%"), "OK");
-        wait_until("the last other is closed", || (!is_connected(&mut admin, small)).then_some(()));
+        wait_until("the last other is closed", || !is_connected(&mut admin, small));
         assert!(is_connected(&mut admin, spared_id));
         admin.line("CONFIG SET maxmemory-clients 0 maxmemory 0");
         assert_eq!(spared.shown("DISCARD"), "OK");
@@ -322,7 +316,7 @@ fn the_largest_clients_go_when_all_take_too_much() {
 }
 
 #[test]
-fn every_kind_of_memory_of_a_client_is_seen() {
+fn every_kind_of_client_memory_is_counted() {
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut admin = server.client();
     admin.cmd(&["SET", "large", &"v".repeat(MB)]);
@@ -333,7 +327,7 @@ fn every_kind_of_memory_of_a_client_is_seen() {
     let mut grows = |what: &str, by: usize| {
         wait_until(what, || {
             let memory = field(&mut admin, id, "tot-mem");
-            (memory >= empty + by).then_some(())
+            memory >= empty + by
         });
     };
     client.send_raw(format!("*2\r\n$4\r\nECHO\r\n$1000000\r\n{}", "x".repeat(500_000)).as_bytes());
@@ -353,15 +347,13 @@ fn every_kind_of_memory_of_a_client_is_seen() {
     grows("awaited keys", 200_000);
     let name = format!("CLIENT UNBLOCK {id}");
     let mut other = server.client();
-    wait_until("it is woken", || (other.integer(&name) == 1).then_some(()));
+    wait_until("it is woken", || other.integer(&name) == 1);
     client.reply();
     client.send_raw("GET large\r\n".repeat(40).as_bytes());
     grows("pending output", 10 * MB);
     let _ = client.until_replies(40);
     let mut admin = server.client();
-    wait_until("all is given back", || {
-        (field(&mut admin, id, "tot-mem") <= empty + 64 * 1024).then_some(())
-    });
+    wait_until("all is given back", || field(&mut admin, id, "tot-mem") <= empty + 64 * 1024);
 }
 
 trait UntilReplies {
@@ -401,7 +393,8 @@ fn check_sleep(options: &[&str]) {
     let server = Server::ochre(options);
     let mut client = server.client();
     let mut count = |name| client.info("stats", name).parse::<f64>().unwrap();
-    let (began, before) = (Instant::now(), count("eventloop_cycles"));
+    let began = Instant::now();
+    let before = count("eventloop_cycles");
     sleep(Duration::from_secs(3));
     let cycles = count("eventloop_cycles") - before;
     assert!(cycles < 200.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");
@@ -437,9 +430,7 @@ fn ten_thousand_idle_connections_cost_little() {
         assert_eq!(client.reply(), Value::Status(b"PONG".to_vec()));
     }
     drop(clients);
-    wait_until("all are gone", || {
-        (admin.info("clients", "connected_clients") == "1").then_some(())
-    });
+    wait_until("all are gone", || admin.info("clients", "connected_clients") == "1");
     assert!(used(&mut admin) < before + 2 * MB);
     assert!(!is_closed(&mut admin));
 }
@@ -448,7 +439,8 @@ fn ten_thousand_idle_connections_cost_little() {
 #[test]
 fn a_command_as_long_as_the_limit_is_refused() {
     let server = Server::ochre(&["--client-query-buffer-limit", "1mb"]);
-    let (mut sender, mut other) = (server.client(), server.client());
+    let mut sender = server.client();
+    let mut other = server.client();
     let value = "x".repeat(1 << 20);
     assert!(sender.try_cmd(&["SET", "k", &value]).is_err());
     assert_eq!(other.integer("EXISTS k"), 0);

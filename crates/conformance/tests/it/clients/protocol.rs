@@ -38,7 +38,7 @@ fn same_answers(pair: &mut Pair, stream: &[u8], hello: bool) {
 }
 
 #[test]
-fn requests_and_protocol_errors() {
+fn requests_and_protocol_errors_match_redis() {
     let streams: &[&[u8]] = &[
         b"PING\r\n",
         b"PING\n",
@@ -123,7 +123,7 @@ fn broken_line_ends_are_refused_or_taken_as_redis_7_does() {
 }
 
 #[test]
-fn limits() {
+fn request_size_limits_match_redis() {
     let mut pair = redis7_pair(&[]);
     // An inline line beyond 64 KB, and one just below.
     let mut line = b"ECHO ".to_vec();
@@ -143,7 +143,7 @@ fn limits() {
 }
 
 #[test]
-fn limits_before_authentication() {
+fn limits_before_authentication_match_redis() {
     let mut pair = redis7_pair(&["--requirepass", "secret"]);
     for stream in [
         &b"*11\r\n"[..],
@@ -159,10 +159,11 @@ fn limits_before_authentication() {
 }
 
 #[test]
-fn deep_pipelines_and_every_split() {
+fn a_pipeline_may_be_deep_and_split_anywhere() {
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut client = server.client();
-    let (mut request, mut expected) = (Vec::new(), Vec::new());
+    let mut request = Vec::new();
+    let mut expected = Vec::new();
     for i in 0..20_000 {
         push_command(&mut request, &["SET", &format!("k{}", i % 100), &i.to_string()]);
         push_command(&mut request, &["GET", &format!("k{}", i % 100)]);
@@ -187,7 +188,8 @@ fn deep_pipelines_and_every_split() {
     let mut bytes = Vec::new();
     push_command(&mut bytes, &["SET", "split", "a\r\nb"]);
     for cut in 1..bytes.len() {
-        let (mut slow, mut other) = (server.client(), server.client());
+        let mut slow = server.client();
+        let mut other = server.client();
         slow.send_raw(&bytes[..cut]);
         other.cmd(&["PING"]);
         slow.send_raw(&bytes[cut..]);
@@ -198,7 +200,7 @@ fn deep_pipelines_and_every_split() {
 
 /// Pipelined subcommands of the same command are dispatched separately.
 #[test]
-fn subcommands_in_one_pipeline() {
+fn subcommands_in_one_pipeline_are_dispatched_separately() {
     let mut pair = redis7_pair(&[]);
     let words = [
         "SET key 12",
@@ -224,7 +226,7 @@ fn subcommands_in_one_pipeline() {
 }
 
 #[test]
-fn large_values_whole_and_in_pieces() {
+fn large_values_may_arrive_whole_or_in_pieces() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for size in [16_383usize, 16_384, 65_536, 1 << 20, 20 << 20] {
@@ -260,9 +262,7 @@ fn a_query_buffer_beyond_its_limit_ends_the_connection() {
     while client.try_send_raw(&block).is_ok() && sent < 4_000_000 {
         sent += block.len();
     }
-    wait_until("the connection is closed", || {
-        (control.info("clients", "connected_clients") == "1").then_some(())
-    });
+    wait_until("the connection is closed", || control.info("clients", "connected_clients") == "1");
 }
 
 #[test]

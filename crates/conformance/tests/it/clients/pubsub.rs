@@ -5,7 +5,7 @@ use ochre_testkit::{Client, Server, Value};
 use std::time::Duration;
 
 #[test]
-fn channels_and_patterns() {
+fn channels_and_patterns_match_redis() {
     check(
         r#"
         PUBLISH nobody x
@@ -48,7 +48,7 @@ fn channels_and_patterns() {
 }
 
 #[test]
-fn shard_channels() {
+fn shard_channels_match_redis() {
     check(
         r#"
         b: SSUBSCRIBE s1
@@ -74,7 +74,7 @@ fn shard_channels() {
 }
 
 #[test]
-fn what_a_listener_may_send() {
+fn a_subscriber_may_send_only_some_commands() {
     check(
         r#"
         b: SUBSCRIBE ch
@@ -96,7 +96,7 @@ fn what_a_listener_may_send() {
 }
 
 #[test]
-fn keyspace_events() {
+fn keyspace_events_match_redis() {
     check(
         r#"
         CONFIG SET notify-keyspace-events KEA
@@ -173,7 +173,7 @@ fn keyspace_events() {
 }
 
 #[test]
-fn evictions_are_told() {
+fn an_eviction_fires_a_keyspace_event() {
     let server =
         Server::ochre(&["--notify-keyspace-events", "Ee", "--maxmemory-policy", "allkeys-random"]);
     let mut client = server.client();
@@ -189,7 +189,7 @@ fn evictions_are_told() {
 
 /// All subscribers of a channel see the same message order, across event loops.
 #[test]
-fn listeners_on_two_loops_hear_one_order() {
+fn subscribers_on_two_loops_get_messages_in_the_same_order() {
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut listeners: Vec<Client> = (0..4).map(|_| server.client()).collect();
     for listener in &mut listeners {
@@ -217,7 +217,7 @@ fn listeners_on_two_loops_hear_one_order() {
 
 /// A RESP3 subscriber can run commands. Its own message arrives after the PUBLISH reply.
 #[test]
-fn listening_to_oneself_in_resp3() {
+fn a_resp3_subscriber_gets_its_own_message_after_the_reply() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     client.cmd(&["HELLO", "3"]);
@@ -234,7 +234,7 @@ fn listening_to_oneself_in_resp3() {
 
 /// A subscriber that does not read is disconnected at the Pub/Sub output limit.
 #[test]
-fn a_listener_that_does_not_read_is_closed() {
+fn a_subscriber_that_does_not_read_is_closed() {
     let server = Server::ochre(&["--client-output-buffer-limit", "pubsub 1mb 0 0"]);
     let mut listener = server.client();
     listener.cmd(&["SUBSCRIBE", "ch"]);

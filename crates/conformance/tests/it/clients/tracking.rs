@@ -18,7 +18,7 @@ fn check_resp3(script: &str) {
 }
 
 #[test]
-fn options_and_their_errors() {
+fn tracking_options_and_their_errors_match_redis() {
     check(
         r#"
         CLIENT TRACKINGINFO
@@ -70,7 +70,7 @@ fn options_and_their_errors() {
 }
 
 #[test]
-fn invalidations_by_key() {
+fn a_write_invalidates_a_key_that_was_read() {
     check_resp3(
         r#"
         SET k 1
@@ -143,7 +143,7 @@ fn invalidations_by_key() {
 }
 
 #[test]
-fn invalidations_by_prefix() {
+fn a_write_invalidates_a_key_under_a_tracked_prefix() {
     check_resp3(
         r#"
         CLIENT TRACKING on BCAST PREFIX user: PREFIX item:
@@ -172,10 +172,11 @@ fn invalidations_by_prefix() {
 }
 
 #[test]
-fn redirection_to_a_listener() {
+fn invalidations_can_be_redirected_to_a_subscriber() {
     let server = Server::ochre(&[]);
-    let (mut tracker, mut listener, mut writer) =
-        (server.client(), server.client(), server.client());
+    let mut tracker = server.client();
+    let mut listener = server.client();
+    let mut writer = server.client();
     let Value::Integer(id) = listener.cmd(&["CLIENT", "ID"]) else { panic!("an id") };
     listener.cmd(&["SUBSCRIBE", "__redis__:invalidate"]);
     tracker.cmd(&["CLIENT", "TRACKING", "on", "REDIRECT", &id.to_string()]);
@@ -292,7 +293,8 @@ fn cached_reads(mut client: Client, mut fresh: Client, keys: usize, reads: usize
 fn a_script_that_reads_registers_its_keys() {
     for (compat, told) in [("redis-7.0", true), ("redis-7.2", false)] {
         let server = debug_server(&["--compat", compat]);
-        let (mut client, mut other) = (server.client(), server.client());
+        let mut client = server.client();
+        let mut other = server.client();
         client.cmd(&["HELLO", "3"]);
         client.cmd(&["CLIENT", "TRACKING", "on"]);
         client.cmd(&["EVAL", "return redis.call('get', KEYS[1])", "2", "read", "named"]);

@@ -10,7 +10,7 @@ use crate::support::{debug_server, text_of};
 use crate::{at_once, check, redis_pair};
 
 #[test]
-fn queue_and_run() {
+fn multi_queues_commands_and_exec_runs_them() {
     check(
         r#"
         EXEC
@@ -100,7 +100,7 @@ fn queue_and_run() {
 }
 
 #[test]
-fn watch() {
+fn a_change_of_a_watched_key_aborts_exec() {
     check(
         r#"
         SET k 1
@@ -290,7 +290,7 @@ fn a_full_queue_of_errors_and_results_keeps_its_order() {
 
 /// R1.10: no other client's command comes between those of a transaction.
 #[test]
-fn nothing_comes_between() {
+fn no_other_command_runs_inside_a_transaction() {
     let server = Server::ochre(&["--io-threads", "4"]);
     at_once(
         4,
@@ -341,7 +341,7 @@ fn a_transaction_may_turn_replies_off() {
 }
 
 #[test]
-fn a_silent_transaction_still_confirms_a_subscription() {
+fn a_transaction_with_replies_off_still_confirms_a_subscription() {
     let server = ochre_testkit::Server::ochre(&[]);
     let mut client = server.client();
     client.line("PING");

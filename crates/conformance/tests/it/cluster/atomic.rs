@@ -91,7 +91,7 @@ fn goes_round(programs: &[&Program; 3]) {
 }
 
 #[test]
-fn slots_move_whole() {
+fn a_slot_moves_with_all_its_keys() {
     goes_round(&[&Program::Ochre; 3]);
 }
 
@@ -105,10 +105,12 @@ fn slots_move_from_and_to_valkey() {
 
 /// The exact refusal texts, and cancellation by an administrator.
 #[test]
-fn refusals_and_cancellation() {
+fn an_invalid_migration_is_refused_and_a_running_one_can_be_cancelled() {
     simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
-    let (mut client, me, other) = (cluster.0[0].client(), cluster.0[0].id(), cluster.0[1].id());
+    let mut client = cluster.0[0].client();
+    let me = cluster.0[0].id();
+    let other = cluster.0[1].id();
     for (words, error) in [
         ("SLOTSRANGE 1", "ERR No end slot for final slot range"),
         ("SLOTSRANGE 1 2", "ERR syntax error"),
@@ -164,7 +166,8 @@ fn a_cancelled_export_can_start_again_at_once() {
     assert!(source.client().shown("CLIENT LIST").contains("flags=E"));
     assert!(cluster.0[1].client().shown("CLIENT LIST").contains("flags=i"));
 
-    let (mut client, target) = (source.client(), cluster.0[2].id());
+    let mut client = source.client();
+    let target = cluster.0[2].id();
     assert_eq!(client.shown("MULTI"), "OK");
     client.line("CLUSTER CANCELSLOTMIGRATIONS");
     // valkey-cli 9.1 sends the NUL byte.
@@ -179,8 +182,9 @@ fn a_cancelled_export_can_start_again_at_once() {
 
 /// Neither family reads the other's payloads with field TTLs, nor does a target's replica.
 #[test]
-fn field_ttls_move_beside_valkey() {
-    let (ochre, valkey) = (&Program::Ochre, &Program::Valkey9);
+fn field_ttls_move_between_ochre_and_valkey() {
+    let ochre = &Program::Ochre;
+    let valkey = &Program::Valkey9;
     if !valkey.is_available() {
         return;
     }

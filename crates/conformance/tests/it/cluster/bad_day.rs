@@ -55,8 +55,8 @@ struct Day {
 /// Reads a session, and writes it if it is missing. Returns whether it was there.
 fn visit(router: &mut Router, rng: &mut Rng) -> bool {
     let session = ((rng.below(1 << 30) as f64 / f64::from(1 << 30)).powi(3) * SESSIONS) as u64;
-    let (key, ttl) =
-        (format!("session:{session}"), if session.is_multiple_of(8) { "10" } else { "1800" });
+    let key = format!("session:{session}");
+    let ttl = if session.is_multiple_of(8) { "10" } else { "1800" };
     let is_hit = router.run(&key, &["GETEX", &key, "EX", ttl], &[]).0.bytes().is_some();
     if !is_hit {
         let mut noise = Rng::new(session);
@@ -99,13 +99,15 @@ fn join_slowly(program: &Program, primary: &Node) {
 }
 
 fn cause_trouble(program: &Program, cluster: &mut Cluster, count: usize) {
-    let (number, is_odd_round) = (count % 2, count / 5 % 2 == 1);
+    let number = count % 2;
+    let is_odd_round = count / 5 % 2 == 1;
     let (primary, replica) = shard(cluster, number);
     match count % 5 {
         0 => join_slowly(program, &cluster.0[primary]),
         1 => cluster.0[replica].restart(),
         2 => {
-            let (from, to) = (usize::from(is_odd_round), usize::from(!is_odd_round));
+            let to = usize::from(!is_odd_round);
+            let from = usize::from(is_odd_round);
             migrate(cluster, "0 199", shard(cluster, from).0, shard(cluster, to).0);
         }
         3 => {
@@ -120,16 +122,21 @@ fn cause_trouble(program: &Program, cluster: &mut Cluster, count: usize) {
 
 fn live_through(program: &Program, is_bad: bool, seconds: u64) -> Day {
     let mut cluster = Cluster::start_with(&[program; 4], 2, SETTINGS);
-    let (mut router, mut rng) = (Router::new(cluster.ports()), Rng::new(1));
+    let mut router = Router::new(cluster.ports());
+    let mut rng = Rng::new(1);
     for _ in 0..WARM_UP_REQUESTS {
         visit(&mut router, &mut rng);
     }
     let evicted_keys = cluster.0[0].client().info("stats", "evicted_keys").parse().unwrap();
 
-    let (began, is_over) = (Instant::now(), AtomicBool::new(false));
+    let began = Instant::now();
+    let is_over = AtomicBool::new(false);
     let pids = |cluster: &Cluster| Vec::from_iter(cluster.0.iter().filter_map(Node::pid));
-    let (running, requests) = (Mutex::new(pids(&cluster)), seconds * REQUESTS_PER_SECOND);
-    let (mut troubles, mut peak_kb, mut hits) = (0, 0, 0);
+    let running = Mutex::new(pids(&cluster));
+    let requests = seconds * REQUESTS_PER_SECOND;
+    let mut troubles = 0;
+    let mut peak_kb = 0;
+    let mut hits = 0;
     scope(|threads| {
         let load = threads.spawn(|| {
             for request in 0..requests {

@@ -14,22 +14,22 @@ fn with_cluster(body: impl FnOnce(&[u16])) {
 }
 
 #[test]
-fn redis_py() {
+fn redis_py_works_in_a_cluster() {
     with_cluster(|ports| python_with("redis_py_cluster.py", ports));
 }
 
 #[test]
-fn ioredis() {
+fn ioredis_works_in_a_cluster() {
     with_cluster(|ports| node_with("ioredis_cluster.mjs", ports));
 }
 
 #[test]
-fn node_redis() {
+fn node_redis_works_in_a_cluster() {
     with_cluster(|ports| node_with("node_redis_cluster.mjs", ports));
 }
 
 #[test]
-fn redis_rs() {
+fn redis_rs_works_in_a_cluster() {
     with_cluster(|ports| {
         let urls: Vec<String> =
             ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();

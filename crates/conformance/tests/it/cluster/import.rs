@@ -121,7 +121,8 @@ fn a_flush_of_either_end_fails_the_migration() {
 fn imported_keys_neither_expire_nor_are_evicted() {
     simulate!();
     let (cluster, _) = start(&Program::Ochre);
-    let (mut source, mut client) = (cluster.0[1].client(), cluster.0[1].client());
+    let mut source = cluster.0[1].client();
+    let mut client = cluster.0[1].client();
     let id = cluster.0[0].id();
     source.line(&format!("CLUSTER SYNCSLOTS ESTABLISH SOURCE {id} NAME {id} SLOTSRANGE {SLOT}"));
     source.send(&["SET", "{hello}kept", "1", "PX", "1"]);
@@ -155,7 +156,7 @@ fn reads_wait_once_the_slots_are_granted() {
 }
 
 #[test]
-fn no_key_is_created_in_a_slot_that_leaves_key_by_key() {
+fn no_key_is_created_in_a_slot_that_is_migrating_key_by_key() {
     simulate!();
     let (cluster, mut client) = start(&Program::Ochre);
     client.line("SET {hello}a 1");

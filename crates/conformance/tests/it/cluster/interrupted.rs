@@ -18,8 +18,12 @@ fn cluster(replicas: usize, extra: &str) -> Cluster {
 
 fn fill(cluster: &Cluster, keys: usize) {
     let mut client = cluster.0[0].client();
-    (0..keys).for_each(|n| client.send(&["SET", &format!("{{b}}{n}"), "v"]));
-    (0..keys).for_each(|_| assert_eq!(client.reply().error(), None));
+    for n in 0..keys {
+        client.send(&["SET", &format!("{{b}}{n}"), "v"]);
+    }
+    for _ in 0..keys {
+        assert_eq!(client.reply().error(), None);
+    }
 }
 
 fn hidden(cluster: &Cluster, node: usize) -> String {
@@ -56,7 +60,9 @@ fn a_stopped_node_blocks_no_later_move() {
     simulate!();
     for stopped in [0, 1] {
         let cluster = cluster(2, "repl-timeout 600");
-        let (ids, other, heir) = (cluster.ids(), 1 - stopped, 3 + stopped);
+        let ids = cluster.ids();
+        let other = 1 - stopped;
+        let heir = 3 + stopped;
         fill(&cluster, 10);
         eventually("the replica has them", || cluster.0[3].client().integer("DBSIZE") == 10);
         begin_and_stall(&cluster);
@@ -91,14 +97,15 @@ fn a_cancelled_move_to_a_stopped_target_frees_its_slots() {
 }
 
 #[test]
-fn limits_and_rights_of_clients_do_not_stop_a_move_and_it_fires_no_del() {
+fn a_slot_move_ignores_client_limits_and_acls_and_fires_no_del_event() {
     simulate!();
     let cluster = cluster(
         0,
         "maxmemory-clients 4mb\nclient-query-buffer-limit 2mb\nnotify-keyspace-events Eg\n\
          masteruser mover\nmasterauth pw\nuser mover on >pw +cluster|syncslots +select",
     );
-    let (mut client, mut listener) = (cluster.0[0].client(), cluster.0[0].client());
+    let mut client = cluster.0[0].client();
+    let mut listener = cluster.0[0].client();
     let mut rng = ochre_base::rng::Rng::new(1);
     for _ in 0..100 {
         let element = Vec::from_iter((0..12_500).flat_map(|_| rng.next_u64().to_le_bytes()));
@@ -142,10 +149,14 @@ fn a_primary_that_comes_back_joins_its_successor_whatever_slots_have_moved() {
     begin(&cluster, RANGE, 3, 1);
     finish(&cluster, 3, 1);
     // The node hears of its successor first, and of the moved slot last.
-    [1, 2].iter().for_each(|node| cluster.0[*node].signal("-STOP"));
+    for node in &[1, 2] {
+        cluster.0[*node].signal("-STOP");
+    }
     cluster.0[0].restart();
     eventually("it has heard", || !cluster.0[0].nodes()[&ids[3]].slots.is_empty());
-    [1, 2].iter().for_each(|node| cluster.0[*node].signal("-CONT"));
+    for node in &[1, 2] {
+        cluster.0[*node].signal("-CONT");
+    }
     cluster.settle();
     assert_eq!(cluster.0[0].nodes()[&ids[0]].primary, ids[3]);
 }
@@ -164,11 +175,13 @@ fn a_new_role_is_announced_at_once() {
 }
 
 #[test]
-fn a_forgotten_node_stays_away() {
+fn a_forgotten_node_does_not_rejoin() {
     simulate!();
     let cluster = cluster(1, "");
     let id = cluster.0[3].id();
-    cluster.0[..3].iter().for_each(|node| node.ok(&format!("CLUSTER FORGET {id}")));
+    for node in &cluster.0[..3] {
+        node.ok(&format!("CLUSTER FORGET {id}"));
+    }
     eventually("it has tried to come back", || {
         assert!(cluster.0[..3].iter().all(|node| !node.nodes().contains_key(&id)));
         let meets = cluster.0[3].info("cluster_stats_messages_meet_sent");
@@ -177,7 +190,7 @@ fn a_forgotten_node_stays_away() {
 }
 
 #[test]
-fn sigterm_can_hand_over() {
+fn sigterm_can_trigger_a_failover() {
     simulate!();
     let cluster = cluster(
         1,

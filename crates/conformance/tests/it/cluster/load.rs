@@ -30,10 +30,13 @@ pub(super) enum Sure {
 
 /// Lets clients write until `body` has ended, and checks each reply.
 pub(super) fn under_load(ports: Vec<u16>, sure: Sure, body: impl FnOnce(&dyn Fn())) {
-    let (is_over, rounds) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_over = AtomicBool::new(false);
+    let rounds = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
-            let (is_over, rounds, ports) = (&is_over, &rounds, ports.clone());
+            let is_over = &is_over;
+            let rounds = &rounds;
+            let ports = ports.clone();
             let write = move || write(writer, sure, Router::new(ports), is_over, rounds);
             std::thread::Builder::new()
                 .name(format!("writer {writer}"))

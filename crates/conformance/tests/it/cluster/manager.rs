@@ -42,7 +42,7 @@ pub(super) fn agreed(address: &str) {
 }
 
 #[test]
-fn the_manager_works() {
+fn redis_cli_manages_a_cluster_of_ochre_nodes() {
     let mut cluster = create();
     let first = cluster.0[0].address();
     import(&first);
@@ -92,7 +92,9 @@ fn import(first: &str) {
 
 /// `reshard` and `rebalance`.
 fn slots(cluster: &Cluster) {
-    let (first, from, to) = (cluster.0[0].address(), cluster.0[0].id(), cluster.0[1].id());
+    let first = cluster.0[0].address();
+    let from = cluster.0[0].id();
+    let to = cluster.0[1].id();
     reshard(&first, &from, &to, 20);
     assert_eq!(cluster.0[0].nodes()[&from].slots, "20-5460");
     manage(&["rebalance", &first, "--cluster-threshold", "0.1"]);
@@ -128,7 +130,8 @@ fn nodes_come_and_go(cluster: &mut Cluster) {
     let primary = Node::start(&Program::Ochre);
     manage(&["add-node", &primary.address(), &first]);
     assert_eq!(primary.client().integer("FCALL f 0"), 7);
-    let (old, new) = (cluster.0[0].id(), primary.id());
+    let old = cluster.0[0].id();
+    let new = primary.id();
     cluster.0.push(primary);
     cluster.settle();
     let replica = Node::start(&Program::Ochre);
@@ -151,7 +154,9 @@ fn nodes_come_and_go(cluster: &mut Cluster) {
 
 /// Tests `fix` on an interrupted migration and an unassigned slot.
 fn fix(cluster: &Cluster) {
-    let (first, from, to) = (cluster.0[0].address(), cluster.0[0].id(), cluster.0[1].id());
+    let first = cluster.0[0].address();
+    let from = cluster.0[0].id();
+    let to = cluster.0[1].id();
     let mut clients = [cluster.0[0].client(), cluster.0[1].client()];
     assert_eq!(clients[0].shown("SET {hello}a 1"), "OK");
     assert_eq!(clients[1].shown(&format!("CLUSTER SETSLOT 866 IMPORTING {from}")), "OK");

@@ -12,12 +12,12 @@ use crate::sentinel::watch::eventually;
 
 /// Primaries: Ochre, Redis, Ochre. Replicas of the first two: Redis and Ochre.
 #[test]
-fn both_kinds_form_one_cluster() {
+fn ochre_and_redis_form_one_cluster() {
     mix_with(&Redis7);
 }
 
 #[test]
-fn newer_peers_form_one_cluster_with_ochre() {
+fn newer_redis_and_valkey_versions_form_one_cluster_with_ochre() {
     for peer in [Program::Valkey9, Program::Redis8] {
         if peer.is_available() {
             mix_with(&peer);
@@ -35,7 +35,8 @@ fn mix_with(peer: &Program) {
     }
     // Fail back manually to the original owners.
     for (from, to) in [(3, 0), (4, 1)] {
-        let (old, new) = (cluster.0[from].id(), cluster.0[to].id());
+        let old = cluster.0[from].id();
+        let new = cluster.0[to].id();
         assert_eq!(cluster.0[to].client().shown("CLUSTER FAILOVER"), "OK");
         cluster.taken_over(&old, &new);
         cluster.settle();
@@ -107,7 +108,8 @@ fn read_all(router: &mut Router) {
 
 /// Kills a primary; its replica takes over, and has it as a replica when it comes back.
 fn fail_over(cluster: &mut Cluster, from: usize, to: usize) {
-    let (old, new) = (cluster.0[from].id(), cluster.0[to].id());
+    let old = cluster.0[from].id();
+    let new = cluster.0[to].id();
     cluster.0[from].kill();
     cluster.taken_over(&old, &new);
     cluster.settle();

@@ -38,7 +38,8 @@ impl Node {
     pub(super) fn start_with(program: &Program, extra: &str) -> Node {
         assert!(program.find().is_some(), "{} is not there", program.name());
         let folder = Folder::new("cluster");
-        let (program, extra) = (program.clone(), extra.to_owned());
+        let program = program.clone();
+        let extra = extra.to_owned();
         let mut node = Node { program, child: None, port: 0, tls_port: None, extra, folder };
         node.configure();
         while !node.resume() {
@@ -306,9 +307,11 @@ impl Cluster {
 
     /// Moves a slot with its keys from one node to another, as managers do.
     pub(crate) fn move_slot(&self, slot: u16, from: usize, to: usize) {
-        let (mut source, mut target) = (self.0[from].client(), self.0[to].client());
+        let mut source = self.0[from].client();
+        let mut target = self.0[to].client();
         let port = self.0[to].meeting_port().to_string();
-        let (from, to) = (self.0[from].id(), self.0[to].id());
+        let from = self.0[from].id();
+        let to = self.0[to].id();
         let ok = |client: &mut Client, command: &str| {
             assert_eq!(client.shown(command), "OK", "{command}");
         };

@@ -42,7 +42,9 @@ fn seen(program: &Program, is_atomic: bool) -> Vec<String> {
     blocked.send(&["BLPOP", "{b}list", "0"]);
     let connect = |(_, node, before, _): &(&str, usize, &[&str], &[&str])| {
         let mut client = cluster.0[*node].client();
-        before.iter().for_each(|command| assert_eq!(client.line(command).error(), None));
+        for command in *before {
+            assert_eq!(client.line(command).error(), None);
+        }
         client
     };
     let mut clients = Vec::from_iter(CLIENTS.iter().map(connect));
@@ -62,7 +64,7 @@ fn seen(program: &Program, is_atomic: bool) -> Vec<String> {
 }
 
 #[test]
-fn clients_see_of_a_move_what_they_see_on_valkey() {
+fn clients_see_a_slot_move_as_on_valkey() {
     if !Program::Valkey9.is_available() {
         return;
     }

@@ -39,10 +39,11 @@ fn commands_may_have_keys_of_several_slots_of_a_node() {
 
 /// Imported keys stay hidden until this node owns their slot.
 #[test]
-fn keys_that_arrive_are_not_shown() {
+fn the_keys_of_a_running_import_are_hidden() {
     simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
-    let (mut source, mut client) = (cluster.0[0].client(), cluster.0[1].client());
+    let mut source = cluster.0[0].client();
+    let mut client = cluster.0[1].client();
     client.line("SET {foo}mine 1");
     source.line("SET {hello}a value");
     let payload = source.line("DUMP {hello}a");
@@ -80,7 +81,7 @@ fn stats(client: &mut ochre_testkit::Client, line: &str) -> Vec<(String, i64)> {
 }
 
 #[test]
-fn slots_tell_what_they_take() {
+fn slot_stats_reports_the_usage_of_each_slot() {
     simulate!();
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
     let mut client = cluster.0[0].client();
@@ -105,12 +106,13 @@ fn slots_tell_what_they_take() {
 
 /// A new primary gets its share, first in a dry run.
 #[test]
-fn slots_are_shared_out_anew() {
+fn rebalancing_redistributes_the_slots() {
     simulate!();
     let cluster = Cluster::start(&[&Program::Ochre; 3], 2);
     let mut client = cluster.0[2].client();
     for number in 0..300 {
-        let (key, owner) = (format!("key:{number}"), &cluster.0[0]);
+        let key = format!("key:{number}");
+        let owner = &cluster.0[0];
         let reply = owner.client().cmd(&["SET", &key, "value"]);
         if reply.error().is_some() {
             cluster.0[1].client().cmd(&["SET", &key, "value"]);

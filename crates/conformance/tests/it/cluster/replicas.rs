@@ -68,11 +68,12 @@ fn a_move_survives_failovers_at_both_ends() {
 }
 
 #[test]
-fn no_slot_moves_past_a_silent_replica() {
+fn no_slot_moves_while_a_replica_is_unresponsive() {
     simulate!();
     let cluster = Cluster::start(&[&Ochre; 3], 2);
     cluster.up().for_each(|node| node.ok("CONFIG SET cluster-node-timeout 60000"));
-    let (primary, replica) = (&cluster.0[0], &cluster.0[2]);
+    let primary = &cluster.0[0];
+    let replica = &cluster.0[2];
     write_confirmed(primary, "{hello}a");
     cluster.0[1].ok("SET foo 1");
     replica.signal("-STOP");
@@ -146,7 +147,8 @@ fn a_replica_without_the_data_does_not_take_over() {
 fn a_demoted_primary_redirects_blocked_writers_and_keeps_readers() {
     simulate!();
     let cluster = Cluster::start(&[&Ochre; 2], 1);
-    let (mut writer, mut reader) = (cluster.0[0].client(), cluster.0[0].client());
+    let mut writer = cluster.0[0].client();
+    let mut reader = cluster.0[0].client();
     assert_eq!([writer.shown("READONLY"), reader.shown("READONLY")], ["OK"; 2]);
     writer.send(&["BLPOP", "{hello}list", "0"]);
     reader.send(&["XREAD", "BLOCK", "0", "STREAMS", "stream", "$"]);
@@ -163,7 +165,8 @@ fn a_demoted_primary_redirects_blocked_writers_and_keeps_readers() {
 fn a_manual_failover_waits_for_the_first_synchronization() {
     simulate!();
     let cluster = Cluster::start(&[&Ochre], 1);
-    let (primary, replica) = (&cluster.0[0], Node::start(&Ochre));
+    let primary = &cluster.0[0];
+    let replica = Node::start(&Ochre);
     primary.ok("SET key 1");
     primary.ok("CONFIG SET repl-diskless-sync-delay 2");
     replica.ok(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
@@ -210,7 +213,8 @@ fn a_promoted_replica_deletes_the_keys_of_an_interrupted_import() {
 fn setslot_waits_for_a_slow_reader_on_the_replica() {
     simulate!();
     let cluster = Cluster::start(&[&Ochre; 2], 1);
-    let (primary, replica) = (&cluster.0[0], &cluster.0[1]);
+    let primary = &cluster.0[0];
+    let replica = &cluster.0[1];
     write_confirmed(primary, "key");
     let mut reader = replica.client();
     assert_eq!(reader.shown("READONLY"), "OK");

@@ -31,14 +31,16 @@ pub(crate) struct Router {
 impl Router {
     /// A client that knows these nodes.
     pub(crate) fn new(ports: Vec<u16>) -> Self {
-        let (owners, clients) = (HashMap::new(), HashMap::new());
+        let owners = HashMap::new();
+        let clients = HashMap::new();
         Self { ports, owners, clients, failures: 0, refusals: 0, failure: String::new() }
     }
 
     /// Sends a command that changes or reads `key`, and then, on the same connection, `after`;
     /// returns both replies.
     pub(crate) fn run(&mut self, key: &str, command: &[&str], after: &[&str]) -> (Value, Value) {
-        let (deadline, slot) = (Instant::now() + PATIENCE, slot_of(key.as_bytes()));
+        let deadline = Instant::now() + PATIENCE;
+        let slot = slot_of(key.as_bytes());
         let mut port = self.owners.get(&slot).copied().unwrap_or(self.ports[0]);
         let mut is_asking = false;
         loop {
@@ -54,9 +56,13 @@ impl Router {
             match (words[0], target) {
                 ("MOVED", Some(target)) => {
                     self.owners.insert(slot, target);
-                    (port, is_asking) = (target, false);
+                    port = target;
+                    is_asking = false;
                 }
-                ("ASK", Some(target)) => (port, is_asking) = (target, true),
+                ("ASK", Some(target)) => {
+                    port = target;
+                    is_asking = true;
+                }
                 _ => {
                     self.failures += 1;
                     self.refusals += usize::from(matches!(words[0], "OOM" | "MISCONF"));
@@ -64,7 +70,8 @@ impl Router {
                     self.clients.remove(&port);
                     // Another node knows whether the slot has a new owner.
                     let next = self.ports.iter().position(|known| *known == port).unwrap_or(0) + 1;
-                    (port, is_asking) = (self.ports[next % self.ports.len()], false);
+                    port = self.ports[next % self.ports.len()];
+                    is_asking = false;
                     sleep(Duration::from_millis(10));
                 }
             }

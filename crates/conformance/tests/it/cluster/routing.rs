@@ -86,7 +86,7 @@ fn check(script: &str) {
 }
 
 #[test]
-fn commands_find_their_node() {
+fn commands_are_redirected_as_by_redis() {
     check(&[REDIRECTS, REPLICAS, TRANSACTIONS, SCRIPTS, OPEN_SLOTS, REFUSALS, DOWN].concat());
 }
 
@@ -328,7 +328,7 @@ fn routing_and_permissions_look_at_the_right_database() {
 }
 
 #[test]
-fn waiters_and_scripts_know_that_a_slot_moves_key_by_key() {
+fn blocked_clients_and_scripts_notice_a_key_by_key_migration() {
     simulate!();
     let cluster = Cluster::start(&[&Program::Ochre; 2], 2);
     let [source, target] = &cluster.0[..] else { unreachable!() };

@@ -14,7 +14,8 @@ const SETTINGS: &str = "cluster-node-timeout 60000\ncluster-allow-replica-migrat
 
 /// Replaces the three primaries by nodes of `program`, in the documented steps.
 fn replace_all(cluster: &mut Cluster, program: &Program, wait: &dyn Fn()) {
-    let (first, ids) = (cluster.0[0].address(), cluster.ids());
+    let first = cluster.0[0].address();
+    let ids = cluster.ids();
     for id in &ids {
         let new = Node::start_with(program, SETTINGS);
         agreed(&first);
@@ -49,7 +50,9 @@ fn there_and_back(peer: Program) {
     let mut cluster = Cluster::start_with(&[&peer; 3], 3, SETTINGS);
     let mut trial = Trial::new(peer.clone());
     for program in [Program::Ochre, peer] {
-        cluster.0.iter().for_each(|node| trial.write(&mut node.client()));
+        for node in &cluster.0 {
+            trial.write(&mut node.client());
+        }
         let wanted = trial.contents_of(&cluster.0);
         under_load(cluster.ports(), Sure::Replies, |wait| {
             replace_all(&mut cluster, &program, wait);
@@ -59,11 +62,11 @@ fn there_and_back(peer: Program) {
 }
 
 #[test]
-fn of_redis_8_8() {
+fn a_cluster_of_redis_8_8_is_upgraded_and_rolled_back_under_load() {
     there_and_back(Program::Redis("redis88"));
 }
 
 #[test]
-fn of_valkey() {
+fn a_cluster_of_valkey_is_upgraded_and_rolled_back_under_load() {
     there_and_back(Program::Valkey9);
 }

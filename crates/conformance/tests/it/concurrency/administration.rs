@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Server, Value};
 
 /// Rounds per test; enough to expose a race.
@@ -37,7 +37,7 @@ fn stops_at_once(order: impl Fn(&mut Client, i64)) {
                     victim.discard_arrived();
                 }
             });
-            wait_until("it counts", || (admin.shown("GET n") != "nil").then_some(()));
+            wait_until("it counts", || admin.shown("GET n") != "nil");
             order(&mut admin, id);
             let counted = admin.cmd(&["GET", "n"]);
             for _ in 0..20 {
@@ -67,7 +67,7 @@ fn a_user_that_is_deleted_or_restricted_runs_nothing_more() {
 }
 
 #[test]
-fn a_pause_holds_from_its_answer_on() {
+fn client_pause_is_in_effect_when_it_replies() {
     stops_at_once(|admin, _| assert_eq!(admin.shown("CLIENT PAUSE 100000 WRITE"), "OK"));
 }
 
@@ -79,16 +79,14 @@ fn a_killed_client_takes_no_element() {
         let mut waiting = server.client();
         let id = waiting.integer("CLIENT ID");
         waiting.send(&["BLPOP", "list", "0"]);
-        wait_until("it waits", || (admin.info("clients", "blocked_clients") == "1").then_some(()));
+        wait_until("it waits", || admin.info("clients", "blocked_clients") == "1");
         admin.send_raw(
             format!("CLIENT KILL ID {id}\r\nLPUSH list hello\r\nLLEN list\r\n").as_bytes(),
         );
         let replies = [(); 3].map(|()| admin.reply());
         assert_eq!(replies, [1, 1, 1].map(Value::Integer));
         admin.line("DEL list");
-        wait_until("it has gone", || {
-            (admin.info("clients", "blocked_clients") == "0").then_some(())
-        });
+        wait_until("it has gone", || admin.info("clients", "blocked_clients") == "0");
     }
 }
 
@@ -146,7 +144,7 @@ fn http_requests_do_not_fill_the_log() {
         browser.send_raw(b"POST / HTTP/1.1\r\n");
         assert_eq!(browser.until_closed(), b"");
     }
-    let lines = wait_until("the warning", || {
+    let lines = wait_for("the warning", || {
         Some(server.log().matches("SECURITY ATTACK").count()).filter(|count| *count > 0)
     });
     assert!(lines <= 2, "{lines} lines");

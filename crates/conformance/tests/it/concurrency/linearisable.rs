@@ -43,7 +43,8 @@ fn operation(rng: &mut Rng, mix: Mix, value: i64) -> Op {
         (Mix::Single, _) => Op::CompareAndSet(register(rng), None, value),
         (Mix::Multi, 0 | 1) => Op::MGet((0..REGISTERS).collect()),
         (Mix::Multi, 2 | 3) => {
-            let (a, b) = (register(rng), register(rng));
+            let a = register(rng);
+            let b = register(rng);
             Op::MSet(vec![(a, value), (b, value + 1)])
         }
         (Mix::Multi, 4) => {
@@ -148,9 +149,13 @@ fn run(client: &mut Client, op: Op) -> (Op, Outcome) {
         Op::Transaction(ops) => {
             // Pipeline the transaction, to increase overlap between clients.
             client.send(&["MULTI"]);
-            ops.iter().for_each(|op| client.send(&words(op)));
+            for op in &ops {
+                client.send(&words(op));
+            }
             client.send(&["EXEC"]);
-            (0..=ops.len()).for_each(|_| drop(client.reply()));
+            for _ in 0..=ops.len() {
+                client.reply();
+            }
             let Value::Array(replies) = client.reply() else { panic!("EXEC gave no array") };
             let outcomes = ops.iter().zip(&replies).map(|(op, value)| outcome(op, value)).collect();
             (Op::Transaction(ops), Outcome::Each(outcomes))
@@ -230,41 +235,41 @@ fn histories(loops: &str, mix: Mix) {
 }
 
 #[test]
-fn single_keys_on_two_loops() {
+fn single_keys_on_two_loops_are_linearizable() {
     histories("2", Mix::Single);
 }
 
 #[test]
-fn single_keys_on_four_loops() {
+fn single_keys_on_four_loops_are_linearizable() {
     histories("4", Mix::Single);
 }
 
 #[test]
-fn several_keys_on_two_loops() {
+fn several_keys_on_two_loops_are_linearizable() {
     histories("2", Mix::Multi);
 }
 
 #[test]
-fn several_keys_on_four_loops() {
+fn several_keys_on_four_loops_are_linearizable() {
     histories("4", Mix::Multi);
 }
 
 #[test]
-fn transactions_on_two_loops() {
+fn transactions_on_two_loops_are_linearizable() {
     histories("2", Mix::Transactions);
 }
 
 #[test]
-fn transactions_on_four_loops() {
+fn transactions_on_four_loops_are_linearizable() {
     histories("4", Mix::Transactions);
 }
 
 #[test]
-fn blocking_pops_on_two_loops() {
+fn blocking_pops_on_two_loops_are_linearizable() {
     histories("2", Mix::Blocking);
 }
 
 #[test]
-fn blocking_pops_on_four_loops() {
+fn blocking_pops_on_four_loops_are_linearizable() {
     histories("4", Mix::Blocking);
 }

@@ -12,11 +12,11 @@ fn run_all(program: &Program) {
 }
 
 #[test]
-fn on_ochre() {
+fn the_scenarios_pass_on_ochre() {
     run_all(&Program::Ochre);
 }
 
 #[test]
-fn on_redis() {
+fn the_scenarios_pass_on_redis() {
     run_all(&Program::Redis7);
 }

@@ -66,14 +66,18 @@ fn a_slow_script_serves_a_move_that_began_meanwhile() {
 fn a_script_can_be_killed_while_many_waits_time_out() {
     let server = ochre(&["--busy-reply-threshold", "1000"]);
     let mut waiters: Vec<Client> = (0..40).map(|_| server.client()).collect();
-    waiters.iter_mut().for_each(|waiter| waiter.send(&["BLPOP", "a", "0.3"]));
+    for waiter in &mut waiters {
+        waiter.send(&["BLPOP", "a", "0.3"]);
+    }
     sleep(Duration::from_millis(100));
     let mut slow = begin(&server, &["EVAL", "redis.call('EXISTS', 'a') while true do end", "0"]);
     sleep(Duration::from_millis(1200));
     let mut client = server.client();
-    wait_until("the script ends", || (client.shown("SCRIPT KILL") == "OK").then_some(()));
+    wait_until("the script ends", || client.shown("SCRIPT KILL") == "OK");
     assert!(slow.reply().error().is_some());
-    waiters.iter_mut().for_each(|waiter| drop(waiter.reply()));
+    for waiter in &mut waiters {
+        waiter.reply();
+    }
     client.line("RPUSH a job");
     assert_eq!(client.integer("LLEN a"), 1);
 }
@@ -110,12 +114,14 @@ fn a_ttl_does_not_count_the_slow_command_before_it() {
     let mut client = server.client();
     let pipeline = format!("SET a 1 PX 99999\r\nEVAL '{SPIN}' 0\r\nSET b 1 PX 99999\r\n");
     client.send_raw(pipeline.as_bytes());
-    (0..3).for_each(|_| assert_eq!(client.reply().error(), None));
+    for _ in 0..3 {
+        assert_eq!(client.reply().error(), None);
+    }
     assert!(client.integer("PEXPIRETIME b") > client.integer("PEXPIRETIME a") + 2);
 }
 
 #[test]
-fn a_blocked_reader_does_not_take_detached_streams_for_deleted() {
+fn a_blocked_reader_does_not_mistake_streams_held_by_a_script_for_deleted() {
     let server = ochre(&[]);
     let mut client = server.client();
     let [a, b, _] = neighbours(&mut client);
@@ -137,7 +143,7 @@ fn a_script_can_be_killed_above_maxmemory() {
     client.line("CONFIG SET busy-reply-threshold 100");
     let script = "redis.call('GET', 'k') local s = ('x'):rep(4e7) while true do end";
     let mut slow = begin(&server, &["EVAL", script, "0"]);
-    wait_until("the script is busy", || server.log().contains("Slow script").then_some(()));
+    wait_until("the script is busy", || server.log().contains("Slow script"));
     assert_eq!(client.shown("SCRIPT KILL"), "OK");
     assert!(slow.reply().error().is_some());
 }

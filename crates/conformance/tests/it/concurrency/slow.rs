@@ -28,7 +28,8 @@ fn begin(client: &mut Client, key: &str) {
 fn begin_and_wait(server: &Server, slow: &mut Client, key: &str) {
     let mut client = server.client();
     let starts = || server.log().matches("it has begun").count();
-    let (before, starts_before) = (handovers(&mut client), starts());
+    let before = handovers(&mut client);
+    let starts_before = starts();
     begin(slow, key);
     // On a busy machine, a hand-over may come before the script has begun.
     eventually("the script has begun", || starts() > starts_before);
@@ -49,7 +50,8 @@ fn clients_of_other_keys_are_served() {
     }
     begin_and_wait(&server, &mut slow, "list");
     same.send(&["LLEN", "list"]);
-    let (mut replies, mut longest) = (0, Duration::ZERO);
+    let mut replies = 0;
+    let mut longest = Duration::ZERO;
     let pushed = loop {
         if let Some(pushed) = slow.reply_within(MOMENT).unwrap() {
             break pushed;
@@ -93,7 +95,7 @@ fn a_pipeline_keeps_its_order() {
 
 /// Blocked, watching and tracking clients are notified of a slow command's changes.
 #[test]
-fn observers_are_told() {
+fn a_slow_write_notifies_blocked_watching_and_tracking_clients() {
     let server = server("2");
     let [mut slow, mut waits, mut watches, mut caches] = [(); 4].map(|()| server.client());
     waits.send(&["BLPOP", "list", "0"]);
@@ -114,7 +116,7 @@ fn observers_are_told() {
 
 /// Whole-keyspace commands either see a detached key as it was before the command, or wait for it.
 #[test]
-fn the_keyspace_is_whole() {
+fn no_key_is_missing_during_a_slow_command() {
     let server = server("2");
     let [mut slow, mut other] = [(); 2].map(|()| server.client());
     other.cmd(&["SET", "more", "1"]);
@@ -149,7 +151,7 @@ fn a_slow_client_can_be_killed() {
 /// Large values of every kind, with writers, transactions, a snapshot and a replica beside them: in the end the replica, the
 /// snapshot and the append-only file have what the primary has.
 #[test]
-fn files_and_replicas_agree() {
+fn files_and_replicas_agree_after_slow_commands() {
     let folder = ochre_testkit::Folder::new("slow");
     let options = ["--io-threads", "2", "--appendonly", "yes", "--enable-debug-command", "yes"];
     let server = folder.run(&Program::Ochre, &options);

@@ -149,7 +149,9 @@ fn whatever_waits_behind_an_endless_script_gets_an_answer() {
     // One script is confined to its key, and one could touch any.
     for script in [ENDLESS.to_owned(), format!("redis.call('GET', 'other' .. #KEYS) {ENDLESS}")] {
         let mut clients = commands.map(|_| server.client());
-        clients.iter_mut().for_each(|client| drop(client.line("WATCH k")));
+        for client in &mut clients {
+            client.line("WATCH k");
+        }
         let [mut runner, mut killer] = [(); 2].map(|()| server.client());
         let starts = || server.log().matches("it has begun").count();
         let before = starts();
@@ -214,7 +216,7 @@ fn time_moves_again_for_a_busy_script() {
 }
 
 #[test]
-fn readers_without_key_names_see_the_keys_of_a_slow_script() {
+fn keyless_reads_see_the_keys_held_by_a_slow_script() {
     let server = Server::ochre(&["--busy-reply-threshold", "60000"]);
     let mut client = server.client();
     client.line("SET k v");

@@ -22,7 +22,7 @@ const PER_CONNECTION: usize = 25;
 const SLACK_BYTES: i64 = 512 * 1024;
 
 #[test]
-fn mutated_streams() {
+fn mutated_requests_cause_no_crash_hang_or_leak() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut server = Server::ochre(&["--io-threads", "2"]);
@@ -31,9 +31,7 @@ fn mutated_streams() {
     let baseline = settle(&server);
     torture(&server, seed, STREAMS);
     assert!(server.is_alive(), "the server is gone");
-    wait_until("used_memory is back at its baseline", || {
-        (settle(&server) - baseline < SLACK_BYTES).then_some(())
-    });
+    wait_until("used_memory is back at its baseline", || settle(&server) - baseline < SLACK_BYTES);
     assert!(!server.log().contains("panicked"), "a thread of the server panicked");
 }
 
@@ -66,7 +64,7 @@ fn torture(server: &Server, seed: u64, streams: usize) {
 fn settle(server: &Server) -> i64 {
     let mut client = server.client();
     wait_until("the other connections are gone", || {
-        (client.info("clients", "connected_clients") == "1").then_some(())
+        client.info("clients", "connected_clients") == "1"
     });
     client.line("FLUSHALL SYNC");
     client.line("CONFIG RESETSTAT");

@@ -67,7 +67,7 @@ fn memory_comes_back_with_the_default_thresholds() {
     ok(client, "CONFIG SET activedefrag yes");
     wait_until("the waste is gone", || {
         let is_gone = memory(client, "allocator_frag_bytes") < waste / 3;
-        (is_gone && memory(client, "active_defrag_running") == 0).then_some(())
+        is_gone && memory(client, "active_defrag_running") == 0
     });
     assert!(client.integer("MEMORY USAGE ahash") < hash / 2);
     for field in ["active_defrag_hits", "active_defrag_key_hits", "total_active_defrag_time"] {
@@ -79,23 +79,23 @@ fn memory_comes_back_with_the_default_thresholds() {
 fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
     let server = ochre(&["--activedefrag", "no", "--io-threads", "2"]);
     let replica = ochre(&["--activedefrag", "no"]);
-    let (client, follower) = (&mut server.client(), &mut replica.client());
+    let client = &mut server.client();
+    let follower = &mut replica.client();
     fragment(client, "");
-    let (digest, scanned) = (client.shown("DEBUG DIGEST"), scans(client));
+    let digest = client.shown("DEBUG DIGEST");
+    let scanned = scans(client);
     // Every command on data detaches its keys.
     ok(client, "DEBUG SLOW-COMMANDS 1");
     ok(
         client,
         "CONFIG SET activedefrag yes active-defrag-ignore-bytes 1 active-defrag-cycle-max 1",
     );
-    wait_until("a pass has begun", || (stat(client, "active_defrag_hits") > 0).then_some(()));
+    wait_until("a pass has begun", || stat(client, "active_defrag_hits") > 0);
     follow(follower, &server);
     for _ in 0..3 {
-        wait_until("a save begins", || client.line("BGSAVE").error().is_none().then_some(()));
+        wait_until("a save begins", || client.line("BGSAVE").error().is_none());
         assert!(scans(client) == scanned);
-        wait_until("the save ends", || {
-            (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
-        });
+        wait_until("the save ends", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
         let folder = Folder::new("defrag");
         std::fs::copy(server.dir().join("dump.rdb"), folder.join("dump.rdb")).unwrap();
         let loaded = folder.server(&["--enable-debug-command", "yes"]);
@@ -111,7 +111,7 @@ fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
         crate::replication::replica::write(client, seed, 20);
         ok(client, &format!("ZINCRBY zset {seed} 4"));
         ok(client, &format!("HDEL hash {}", 4 * seed));
-        (memory(client, "active_defrag_running") == 0).then_some(())
+        memory(client, "active_defrag_running") == 0
     });
     same(client, &mut [follower]);
 }

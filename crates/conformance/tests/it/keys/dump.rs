@@ -32,13 +32,14 @@ fn payloads_are_compressed_when_snapshots_are() {
 }
 
 #[test]
-fn options_and_errors() {
+fn restore_options_and_errors_match_redis() {
     let mut pair = redis7_pair(&DEBUG);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
         let mut broken = HELLO.to_vec();
         broken[3] ^= 1;
-        let (hello, broken) = (HELLO, &broken[..]);
+        let hello = HELLO;
+        let broken = &broken[..];
         let unsummed = [&hello[..9], &[0; 8]].concat();
         let steps: &[&[&[u8]]] = &[
             &[b"RESTORE", b"a", b"0", hello],
@@ -191,7 +192,9 @@ fn fill(client: &mut Client, has_field_expiry: bool) {
             lists[4].extend([score.into_bytes(), mixed(at)]);
             lists[5].extend([mixed(at), mixed(at + 1)]);
         }
-        lists.iter().for_each(|args| run(args));
+        for args in &lists {
+            run(args);
+        }
         let key = format!("stream:{size}").into_bytes();
         for at in 1..=count.min(500) {
             let id = format!("17000000{at:05}-{}", at % 3);
@@ -224,7 +227,9 @@ fn fill(client: &mut Client, has_field_expiry: bool) {
         if has_field_expiry {
             let key = format!("soon:{size}").into_bytes();
             let mut args = vec![word("HSET"), key.clone()];
-            (0..count).for_each(|at| args.extend([mixed(at), mixed(at + 1)]));
+            for at in 0..count {
+                args.extend([mixed(at), mixed(at + 1)]);
+            }
             run(&args);
             for at in (0..count).step_by(7) {
                 let when = 4_102_444_800_000 + at as u64 * 1000;
@@ -325,7 +330,8 @@ fn carry(from: &mut Client, to: &mut Client, what: &str) {
         let payload = payload.bytes().unwrap();
         let reply = to.cmd(&[b"RESTORE", &key[..], b"0", payload]);
         assert!(reply.error().is_none(), "{what}: {name}: {reply:?}");
-        let (theirs, ours) = (seen(from, &key, digest), seen(to, &key, digest));
+        let theirs = seen(from, &key, digest);
+        let ours = seen(to, &key, digest);
         let differ = theirs.iter().zip(&ours).find(|(a, b)| a != b);
         assert!(theirs == ours, "{what}: {name}: {differ:?}");
     }
@@ -338,7 +344,8 @@ fn both_ways(peer: &Program, compat: &str) {
     }
     let theirs = Server::start(peer, &DEBUG);
     let ours = Server::ochre(&[DEBUG[0], DEBUG[1], "--compat", compat]);
-    let (mut theirs, mut ours) = (theirs.client(), ours.client());
+    let mut theirs = theirs.client();
+    let mut ours = ours.client();
     let newer = !matches!(peer, Program::Redis7);
     for tiny in [false, true] {
         if tiny {
@@ -362,29 +369,31 @@ fn both_ways(peer: &Program, compat: &str) {
 }
 
 #[test]
-fn with_redis_7() {
+fn payloads_are_exchanged_with_redis_7() {
     both_ways(&Program::Redis7, "redis-7.0");
 }
 
 #[test]
-fn with_redis_8() {
+fn payloads_are_exchanged_with_redis_8() {
     both_ways(&Program::Redis8, "redis-8");
 }
 
 #[test]
-fn with_valkey_9() {
+fn payloads_are_exchanged_with_valkey_9() {
     both_ways(&Program::Valkey9, "valkey-9");
 }
 
 /// Both Redis and Valkey can restore payloads in the default format.
 #[test]
-fn the_default_is_read_by_both_families() {
+fn redis_and_valkey_read_the_default_payload() {
     for peer in [Program::Redis8, Program::Valkey9] {
         if !peer.is_available() {
             continue;
         }
-        let (theirs, ours) = (Server::start(&peer, &DEBUG), Server::ochre(&DEBUG));
-        let (mut theirs, mut ours) = (theirs.client(), ours.client());
+        let theirs = Server::start(&peer, &DEBUG);
+        let ours = Server::ochre(&DEBUG);
+        let mut theirs = theirs.client();
+        let mut ours = ours.client();
         fill(&mut ours, false);
         carry(&mut ours, &mut theirs, "default");
     }
@@ -393,13 +402,14 @@ fn the_default_is_read_by_both_families() {
 /// Ochre translates payloads between Redis 8 and Valkey, including their incompatible hash field
 /// TTLs.
 #[test]
-fn between_the_families() {
+fn payloads_are_translated_between_redis_and_valkey() {
     if !Program::Redis8.is_available() || !Program::Valkey9.is_available() {
         return;
     }
-    let (redis, valkey) =
-        (Server::start(&Program::Redis8, &DEBUG), Server::start(&Program::Valkey9, &DEBUG));
-    let (mut redis, mut valkey) = (redis.client(), valkey.client());
+    let redis = Server::start(&Program::Redis8, &DEBUG);
+    let valkey = Server::start(&Program::Valkey9, &DEBUG);
+    let mut redis = redis.client();
+    let mut valkey = valkey.client();
     fill(&mut redis, true);
     let as_valkey = Server::ochre(&[DEBUG[0], DEBUG[1], "--compat", "valkey-9"]);
     carry(&mut redis, &mut as_valkey.client(), "redis to ochre");
@@ -411,7 +421,7 @@ fn between_the_families() {
 }
 
 #[test]
-fn events() {
+fn restore_fires_the_events_of_redis() {
     let mut pair = redis7_pair(&[]);
     pair.run(&["CONFIG", "SET", "notify-keyspace-events", "KEAn"], &[]);
     pair.run_as("b", &["PSUBSCRIBE", "__key*__:*"], &[]);
@@ -426,7 +436,7 @@ fn events() {
 /// Entries released by XNACK have no consumer, which other servers cannot represent. They
 /// round-trip under a consumer with an empty name.
 #[test]
-fn entries_that_were_given_back() {
+fn entries_released_by_xnack_survive_dump_and_restore() {
     let server = Server::ochre(&[]);
     let mut ours = server.client();
     for n in 1..=5 {
@@ -441,8 +451,10 @@ fn entries_that_were_given_back() {
             continue;
         }
         let compat = if matches!(peer, Program::Redis7) { "redis-7.0" } else { "redis-7.2" };
-        let (as_peer, theirs) = (Server::ochre(&["--compat", compat]), Server::start(&peer, &[]));
-        let (mut as_peer, mut theirs) = (as_peer.client(), theirs.client());
+        let as_peer = Server::ochre(&["--compat", compat]);
+        let theirs = Server::start(&peer, &[]);
+        let mut as_peer = as_peer.client();
+        let mut theirs = theirs.client();
         for (from, to) in [(0, 1), (1, 2), (2, 1)] {
             let clients = [&mut ours, &mut as_peer, &mut theirs];
             let payload = clients[from].cmd(&["DUMP", "x"]);
@@ -460,7 +472,7 @@ fn entries_that_were_given_back() {
 /// Ochre packs small collections even if elements are long. OBJECT ENCODING and the saved type
 /// still follow the thresholds, and do not revert when the long element is removed.
 #[test]
-fn small_values_with_long_elements_are_named_as_by_the_peers() {
+fn small_values_with_long_elements_are_encoded_as_in_redis_and_valkey() {
     let long = "x".repeat(100);
     let makers: [&[&[&str]]; 7] = [
         &[&["HSET", "k", "f", &long, "g", "short"]],
@@ -496,7 +508,8 @@ fn small_values_with_long_elements_are_named_as_by_the_peers() {
             seen.push(client.cmd(&["ZSCORE", "k", &long]));
             seen
         };
-        let (mut theirs, mut ours) = (theirs.client(), ours.client());
+        let mut theirs = theirs.client();
+        let mut ours = ours.client();
         for maker in makers {
             assert_eq!(
                 look(&mut ours, maker),

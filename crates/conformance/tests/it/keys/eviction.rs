@@ -1,7 +1,7 @@
 //! maxmemory and its policies: R3.3.
 
 use crate::check;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Server, Value};
 
 #[test]
@@ -58,7 +58,7 @@ fn fill(server: &Server, expire: bool) -> (Client, i64) {
         }
     }
     // Eviction may go on for a moment after the last write.
-    let left = wait_until("every key is there or was evicted", || {
+    let left = wait_for("every key is there or was evicted", || {
         let evicted: i64 = client.info("stats", "evicted_keys").parse().unwrap();
         let left = client.integer("DBSIZE");
         (evicted + left == total).then_some(left)
@@ -68,7 +68,7 @@ fn fill(server: &Server, expire: bool) -> (Client, i64) {
 }
 
 #[test]
-fn every_policy_that_may_evict_does() {
+fn every_eviction_policy_evicts_keys() {
     for policy in [
         "allkeys-lru",
         "allkeys-lfu",
@@ -90,7 +90,7 @@ fn every_policy_that_may_evict_does() {
 }
 
 #[test]
-fn volatile_policies_spare_what_has_no_deadline() {
+fn volatile_policies_keep_keys_without_a_ttl() {
     let server = Server::ochre(&["--maxmemory-policy", "volatile-lru"]);
     let mut client = server.client();
     for i in 0..500 {
@@ -104,7 +104,7 @@ fn volatile_policies_spare_what_has_no_deadline() {
     // Everything with a deadline is evicted, then writes are refused.
     wait_until("writes are refused", || {
         let reply = client.shown("SET x y EX 100");
-        reply.starts_with("(err) OOM command not allowed").then_some(())
+        reply.starts_with("(err) OOM command not allowed")
     });
     assert_eq!(client.integer("DBSIZE"), 500);
 }
@@ -142,7 +142,7 @@ fn lru_and_lfu_keep_what_is_used() {
 }
 
 #[test]
-fn evicted_keys_wake_nobody_and_dirty_watches() {
+fn an_eviction_aborts_a_watch_and_wakes_no_client() {
     let server = Server::ochre(&["--maxmemory-policy", "allkeys-random"]);
     let mut watcher = server.client();
     watcher.line("SET watched v");
@@ -150,9 +150,7 @@ fn evicted_keys_wake_nobody_and_dirty_watches() {
     let (mut client, _) = fill(&server, false);
     client.line("CONFIG SET maxmemory 1");
     client.line("SET last v");
-    wait_until("the watched key is evicted", || {
-        (client.integer("EXISTS watched") == 0).then_some(())
-    });
+    wait_until("the watched key is evicted", || client.integer("EXISTS watched") == 0);
     watcher.line("MULTI");
     watcher.line("PING");
     assert!(watcher.line("EXEC").is_null());

@@ -10,7 +10,7 @@ use crate::support::{debug_server, text_of};
 use crate::{check, redis7_pair};
 
 #[test]
-fn setting_and_reading() {
+fn expire_ttl_and_persist_match_redis() {
     check(
         r#"
         TTL none
@@ -105,7 +105,7 @@ fn setting_and_reading() {
 }
 
 #[test]
-fn what_keeps_and_what_drops_a_deadline() {
+fn an_overwrite_drops_the_ttl_and_a_change_keeps_it() {
     check(
         r#"
         SET k 1 EX 100
@@ -152,7 +152,7 @@ fn what_keeps_and_what_drops_a_deadline() {
 }
 
 #[test]
-fn expired_keys_go_without_being_read() {
+fn expired_keys_are_deleted_without_being_read() {
     simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -162,7 +162,7 @@ fn expired_keys_go_without_being_read() {
     }
     assert_eq!(client.shown("SET stays v"), "OK");
     // DBSIZE counts entries, read or not; nothing reads the expired ones.
-    wait_until("only one key is left", || (client.integer("DBSIZE") == 1).then_some(()));
+    wait_until("only one key is left", || client.integer("DBSIZE") == 1);
     let expired: u64 = client.info("stats", "expired_keys").parse().unwrap();
     assert_eq!(expired, 2000);
 }
@@ -183,7 +183,7 @@ fn a_deadline_holds_to_the_millisecond() {
 }
 
 #[test]
-fn a_key_past_its_time_is_never_returned_while_expiry_is_off() {
+fn an_expired_key_is_never_returned_while_active_expiry_is_off() {
     let mut pair = redis7_pair(&["--enable-debug-command", "yes"]);
     pair.script(
         r#"
@@ -218,18 +218,18 @@ fn nothing_expires_during_a_pause() {
     client.line("CLIENT UNPAUSE");
     client.line("SET k v PX 1500");
     client.line("CLIENT PAUSE 100000 WRITE");
-    wait_until("it is past its time", || (client.shown("GET k") == "(nil)").then_some(()));
+    wait_until("it is past its time", || client.shown("GET k") == "(nil)");
     sleep(Duration::from_millis(300));
     assert_eq!(client.integer("DBSIZE"), 1);
     assert_eq!(client.info("stats", "expired_keys"), "0");
     client.line("CLIENT UNPAUSE");
-    wait_until("it goes", || (client.integer("DBSIZE") == 0).then_some(()));
+    wait_until("it goes", || client.integer("DBSIZE") == 0);
     assert_eq!(client.info("stats", "expired_keys"), "1");
 }
 
 /// SCAN and RANDOMKEY delete expired keys instead of returning them.
 #[test]
-fn walks_leave_expired_keys_out() {
+fn scan_and_randomkey_skip_expired_keys() {
     simulate!();
     let server = Server::ochre(&["--enable-debug-command", "yes"]);
     let mut client = server.client();
@@ -239,9 +239,7 @@ fn walks_leave_expired_keys_out() {
     }
     client.line("SET new v");
     client.line("SET old:last v PX 1");
-    wait_until("all are past their time", || {
-        (client.shown("GET old:last") == "(nil)").then_some(())
-    });
+    wait_until("all are past their time", || client.shown("GET old:last") == "(nil)");
     for _ in 0..5 {
         assert_eq!(client.shown("RANDOMKEY"), r#""new""#);
     }
@@ -265,7 +263,7 @@ fn walks_leave_expired_keys_out() {
 
 /// Time passes while a transaction sleeps, and stalls in a script.
 #[test]
-fn time_in_transactions_and_scripts() {
+fn time_passes_in_a_transaction_and_stands_still_in_a_script() {
     simulate!();
     let server = debug_server(&[]);
     let mut client = server.client();

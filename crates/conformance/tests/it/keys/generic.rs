@@ -4,7 +4,7 @@ use crate::{check, check_with, redis_pair};
 use ochre_testkit::oracle::Resp;
 
 #[test]
-fn existence_and_type() {
+fn exists_and_type_match_redis() {
     check(
         r#"
         EXISTS k
@@ -39,7 +39,7 @@ fn existence_and_type() {
 }
 
 #[test]
-fn keys_and_random() {
+fn keys_and_randomkey_match_redis() {
     check(
         r#"
         RANDOMKEY
@@ -67,7 +67,7 @@ fn keys_and_random() {
 }
 
 #[test]
-fn rename() {
+fn rename_matches_redis() {
     check(
         r#"
         RENAME none x
@@ -98,7 +98,7 @@ fn rename() {
 }
 
 #[test]
-fn copy() {
+fn copy_matches_redis() {
     check(
         r#"
         COPY none x
@@ -147,7 +147,7 @@ fn copy() {
 }
 
 #[test]
-fn databases() {
+fn commands_across_databases_match_redis() {
     check(
         r#"
         SET k zero
@@ -210,7 +210,7 @@ fn databases() {
 }
 
 #[test]
-fn object_and_memory() {
+fn object_and_memory_match_redis() {
     check(
         r#"
         OBJECT ENCODING none

@@ -20,9 +20,10 @@ fn servers() -> Vec<Server> {
 }
 
 #[test]
-fn a_source_sees_what_is_past_its_time() {
+fn an_import_source_sees_expired_keys() {
     for server in servers() {
-        let (mut other, mut source) = (server.client(), server.client());
+        let mut other = server.client();
+        let mut source = server.client();
         const NOT: &str = "(err) ERR Server is not in import mode";
         run(
             &mut source,
@@ -39,7 +40,7 @@ fn a_source_sees_what_is_past_its_time() {
                 ("SET k v PX 1", "OK"),
             ],
         );
-        wait_until("it is past its time", || (other.shown("GET k") == "(nil)").then_some(()));
+        wait_until("it is past its time", || other.shown("GET k") == "(nil)");
         run(&mut other, &[("EXISTS k", "(int) 0"), ("TTL k", "(int) -2"), ("DBSIZE", "(int) 1")]);
         run(
             &mut source,
@@ -69,12 +70,12 @@ fn a_source_sees_what_is_past_its_time() {
         run(&mut source, &[("CLIENT IMPORT-SOURCE OFF", "OK"), ("GET k2", "(nil)")]);
         run(&mut source, &[("CLIENT IMPORT-SOURCE ON", "OK"), ("GET k2", "\"vw\"")]);
         run(&mut source, &[("CONFIG SET import-mode no", "OK"), ("GET k2", "(nil)")]);
-        wait_until("it is removed", || (other.shown("DBSIZE") == "(int) 1").then_some(()));
+        wait_until("it is removed", || other.shown("DBSIZE") == "(int) 1");
     }
 }
 
 #[test]
-fn nothing_is_evicted() {
+fn import_mode_evicts_no_key() {
     for server in servers() {
         let mut client = server.client();
         let fill = |client: &mut Client| {

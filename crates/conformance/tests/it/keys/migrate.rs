@@ -72,8 +72,10 @@ fn there_and_back(program: &Program) {
     if !program.is_available() {
         return;
     }
-    let (here, there) = (Server::ochre(&[]), Server::start(program, &[]));
-    let (mut ours, mut theirs) = (here.client(), there.client());
+    let here = Server::ochre(&[]);
+    let there = Server::start(program, &[]);
+    let mut ours = here.client();
+    let mut theirs = there.client();
     for line in lines(FILL) {
         ours.line(line);
     }
@@ -103,29 +105,29 @@ fn there_and_back(program: &Program) {
 }
 
 #[test]
-fn to_redis_7_and_back() {
+fn keys_move_to_redis_7_and_back() {
     there_and_back(&Program::Redis7);
 }
 
 #[test]
-fn to_redis_8_and_back() {
+fn keys_move_to_redis_8_and_back() {
     there_and_back(&Program::Redis8);
 }
 
 #[test]
-fn to_valkey_9_and_back() {
+fn keys_move_to_valkey_9_and_back() {
     there_and_back(&Program::Valkey9);
 }
 
 #[test]
-fn between_two_of_ours() {
+fn keys_move_between_two_ochre_servers() {
     simulate!();
     there_and_back(&Program::Ochre);
 }
 
 /// Arguments and their order, as redis-server 7.0.15 checks them; port 1 is closed.
 #[test]
-fn arguments_as_the_peers() {
+fn arguments_are_checked_as_by_redis() {
     check(
         r#"
         MIGRATE 127.0.0.1 1 none 0 100
@@ -157,10 +159,11 @@ fn arguments_as_the_peers() {
 }
 
 #[test]
-fn what_the_target_says() {
+fn an_error_of_the_target_reaches_the_client() {
     let here = Server::ochre(&[]);
     let there = Server::start(&Program::Redis7, &["--requirepass", "secret"]);
-    let (mut ours, mut theirs) = (here.client(), there.client());
+    let mut ours = here.client();
+    let mut theirs = there.client();
     theirs.line("AUTH secret");
     ours.line("MSET a 1 b 2 c 3");
     let prefix = "ERR Target instance replied with error: ";
@@ -191,9 +194,11 @@ fn what_the_target_says() {
 
 /// Migrates more keys than fit in one round, to a target that reads only the oldest format.
 #[test]
-fn many_keys() {
-    let (here, there) = (Server::ochre(&[]), Server::start(&Program::Redis7, &[]));
-    let (mut ours, mut theirs) = (here.client(), there.client());
+fn many_keys_move_in_several_rounds() {
+    let here = Server::ochre(&[]);
+    let there = Server::start(&Program::Redis7, &[]);
+    let mut ours = here.client();
+    let mut theirs = there.client();
     let names: Vec<String> = (0..2500).map(|n| format!("key:{n}")).collect();
     for name in &names {
         ours.cmd(&["SET", name, name]);
@@ -213,17 +218,15 @@ fn writers_wait_while_a_key_moves() {
     let here = Server::ochre(&[]);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = silent.local_addr().unwrap().port().to_string();
-    let (mut ours, mut writer, mut other) = (here.client(), here.client(), here.client());
+    let mut ours = here.client();
+    let mut writer = here.client();
+    let mut other = here.client();
     ours.line("SET k old");
     let id = ours.integer("CLIENT ID");
     ours.send(&["MIGRATE", "127.0.0.1", &port, "k", "0", "1500"]);
-    wait_until("the client waits", || {
-        (other.info("clients", "blocked_clients") == "1").then_some(())
-    });
+    wait_until("the client waits", || other.info("clients", "blocked_clients") == "1");
     writer.send(&["SET", "k", "new"]);
-    wait_until("the writer waits", || {
-        (other.info("clients", "blocked_clients") == "2").then_some(())
-    });
+    wait_until("the writer waits", || other.info("clients", "blocked_clients") == "2");
     assert_eq!(other.shown("GET k"), r#""old""#);
     assert_eq!(other.shown("SET j 1"), "OK");
     assert_eq!(other.integer(&format!("CLIENT UNBLOCK {id}")), 0);
@@ -237,7 +240,8 @@ fn writers_wait_while_a_key_moves() {
 /// Migrating counters during concurrent increments loses no increment.
 #[test]
 fn no_write_is_lost() {
-    let (here, there) = (Server::ochre(&["--io-threads", "2"]), Server::ochre(&[]));
+    let here = Server::ochre(&["--io-threads", "2"]);
+    let there = Server::ochre(&[]);
     let stop = AtomicBool::new(false);
     // Write directly, in a transaction, and in scripts with and without declared keys.
     let ways: &[&[&[&str]]] = &[
@@ -250,7 +254,8 @@ fn no_write_is_lost() {
         let writers: Vec<_> = ways
             .iter()
             .map(|commands| {
-                let (here, stop) = (&here, &stop);
+                let here = &here;
+                let stop = &stop;
                 scope.spawn(move || {
                     let mut client = here.client();
                     let mut counted = 0i64;
@@ -265,9 +270,11 @@ fn no_write_is_lost() {
                 })
             })
             .collect();
-        let (mut ours, mut theirs) = (here.client(), there.client());
+        let mut ours = here.client();
+        let mut theirs = there.client();
         ours.patience(Duration::from_secs(60));
-        let (mut moved, mut total) = (0, 0);
+        let mut moved = 0;
+        let mut total = 0;
         for _ in 0..200 {
             let reply = send(&mut ours, &there, &["k", "0", "10000", "REPLACE"]);
             match reply.as_str() {
@@ -296,12 +303,14 @@ fn no_write_is_lost() {
 #[test]
 fn a_move_is_a_deletion_in_the_log() {
     simulate!();
-    let (here, there) = (Server::ochre(&[]), Server::ochre(&[]));
+    let here = Server::ochre(&[]);
+    let there = Server::ochre(&[]);
     let replica = Server::ochre(&["--replicaof", &format!("127.0.0.1 {}", here.port())]);
-    let (mut ours, mut behind) = (here.client(), replica.client());
+    let mut ours = here.client();
+    let mut behind = replica.client();
     ours.line("MSET a 1 b 2");
     let both = r#"["1", "2"]"#;
-    wait_until("the replica has both", || (behind.shown("MGET a b") == both).then_some(()));
+    wait_until("the replica has both", || behind.shown("MGET a b") == both);
     assert_eq!(send(&mut ours, &there, &["", "0", "10000", "KEYS", "a", "b"]), "OK");
     assert_eq!(ours.integer("WAIT 1 10000"), 1);
     assert_eq!(behind.integer("DBSIZE"), 0);
@@ -313,10 +322,11 @@ fn writers_do_not_wait_for_ever_for_a_silent_target() {
     let silent = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = silent.local_addr().unwrap().port().to_string();
     let server = Server::ochre(&["--io-threads", "2"]);
-    let (mut mover, mut writer) = (server.client(), server.client());
+    let mut mover = server.client();
+    let mut writer = server.client();
     writer.cmd(&["SET", "k", "v"]);
     mover.send(&["MIGRATE", "127.0.0.1", &port, "k", "0", "100000000"]);
-    wait_until("it waits", || (writer.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("it waits", || writer.info("clients", "blocked_clients") == "1");
     assert_eq!(writer.shown("SET k w"), "OK");
     assert_eq!(writer.shown("FLUSHALL"), "OK");
 }
@@ -324,15 +334,18 @@ fn writers_do_not_wait_for_ever_for_a_silent_target() {
 #[test]
 fn a_group_that_is_created_during_a_slow_move_arrives() {
     simulate!();
-    let (source, target) = (Server::ochre(&[]), Server::ochre(&[]));
-    let (mut mover, mut writer, mut there) = (source.client(), source.client(), target.client());
+    let source = Server::ochre(&[]);
+    let target = Server::ochre(&[]);
+    let mut mover = source.client();
+    let mut writer = source.client();
+    let mut there = target.client();
     writer.line("XADD s 1 f v");
     there.line("CLIENT PAUSE 60000 WRITE");
     let port = target.port().to_string();
     let mut command = vec!["MIGRATE", "127.0.0.1", &port, "s", "0", "60000"];
     command.extend(login(target.port()).iter().flat_map(|(user, word)| ["AUTH2", user, word]));
     mover.send(&command);
-    wait_until("it waits", || (there.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("it waits", || there.info("clients", "blocked_clients") == "1");
     assert_eq!(writer.shown("XGROUP CREATE s late 0"), "OK");
     there.line("CLIENT UNPAUSE");
     assert_eq!(mover.reply().error(), None);
@@ -342,12 +355,10 @@ fn a_group_that_is_created_during_a_slow_move_arrives() {
 /// The password of a target may change while a connection to it is kept; it never appears in
 /// MONITOR or the slow log.
 #[test]
-fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
+fn migrate_logs_in_each_time_and_shows_no_password() {
     simulate!();
-    let (source, target) = (
-        debug_server(&["--slowlog-log-slower-than", "0"]),
-        debug_server(&["--requirepass", "first"]),
-    );
+    let source = debug_server(&["--slowlog-log-slower-than", "0"]);
+    let target = debug_server(&["--requirepass", "first"]);
     let mut client = source.client();
     let mut monitor = source.client();
     monitor.cmd(&["MONITOR"]);
@@ -377,10 +388,11 @@ fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
 }
 
 #[test]
-fn a_silent_target_is_given_up_when_the_client_has_gone() {
+fn migrate_abandons_a_silent_target_when_its_client_disconnects() {
     let server = ochre_testkit::Server::ochre(&[]);
     let target = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let (mut client, port) = (server.client(), target.local_addr().unwrap().port().to_string());
+    let mut client = server.client();
+    let port = target.local_addr().unwrap().port().to_string();
     client.line("SET k v");
     client.send(&["MIGRATE", "127.0.0.1", &port, "k", "0", "100000000"]);
     let (mut link, _) = target.accept().unwrap();

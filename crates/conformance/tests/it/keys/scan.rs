@@ -8,7 +8,7 @@ use ochre_testkit::{Client, Program, Server, Value};
 use crate::{check, check_with};
 
 #[test]
-fn options() {
+fn scan_options_match_redis() {
     check(
         r#"
         SCAN 0
@@ -163,27 +163,27 @@ fn whole_while_growing_and_shrinking(command: &str, key: Option<&str>, add: &str
 }
 
 #[test]
-fn scan_while_growing_and_shrinking() {
+fn scan_misses_nothing_while_the_table_grows_and_shrinks() {
     whole_while_growing_and_shrinking("SCAN", None, "SET {e} v", "DEL {e}");
 }
 
 #[test]
-fn hscan_while_growing_and_shrinking() {
+fn hscan_misses_nothing_while_the_table_grows_and_shrinks() {
     whole_while_growing_and_shrinking("HSCAN", Some("k"), "HSET k {e} v", "HDEL k {e}");
 }
 
 #[test]
-fn sscan_while_growing_and_shrinking() {
+fn sscan_misses_nothing_while_the_table_grows_and_shrinks() {
     whole_while_growing_and_shrinking("SSCAN", Some("k"), "SADD k {e}", "SREM k {e}");
 }
 
 #[test]
-fn zscan_while_growing_and_shrinking() {
+fn zscan_misses_nothing_while_the_table_grows_and_shrinks() {
     whole_while_growing_and_shrinking("ZSCAN", Some("k"), "ZADD k 1 {e}", "ZREM k {e}");
 }
 
 #[test]
-fn scans_without_values_or_scores() {
+fn a_scan_can_omit_values_and_scores() {
     check_with(
         &Program::Valkey9,
         r#"

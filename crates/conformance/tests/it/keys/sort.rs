@@ -8,17 +8,17 @@ use crate::types::bitmap::{facts_agree, walk};
 use crate::{check, check_encodings, redis_pair};
 
 #[test]
-fn facts() {
+fn command_info_matches_redis() {
     facts_agree(&["sort", "sort_ro"]);
 }
 
 #[test]
-fn walk_over_the_family() {
+fn any_arguments_get_the_replies_of_redis() {
     walk(&["sort", "sort_ro"]);
 }
 
 #[test]
-fn orders_and_limits() {
+fn orders_and_limits_match_redis() {
     check_encodings(
         r#"
         RPUSH l 3 1 10 2 -5 1.5 1e2 0x10 inf -inf
@@ -75,7 +75,7 @@ fn orders_and_limits() {
 }
 
 #[test]
-fn patterns() {
+fn by_and_get_patterns_match_redis() {
     check_encodings(
         r#"
         RPUSH l 3 1 10 2
@@ -124,7 +124,7 @@ fn patterns() {
 }
 
 #[test]
-fn stores() {
+fn sort_store_matches_redis() {
     check_encodings(
         r#"
         RPUSH l 3 1 10 2
@@ -166,7 +166,7 @@ fn stores() {
 }
 
 #[test]
-fn refusals() {
+fn errors_match_redis() {
     check_encodings(
         r#"
         RPUSH l 3 1
@@ -193,7 +193,7 @@ fn refusals() {
 
 /// Equal weights are ordered by bytes. The input is large enough to cover every selection path.
 #[test]
-fn many_elements() {
+fn equal_weights_in_a_large_input_are_ordered_by_bytes() {
     let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "many");
     let mut args = vec!["RPUSH".to_owned(), "l".to_owned()];
@@ -222,7 +222,7 @@ fn many_elements() {
 }
 
 #[test]
-fn key_specifications_of_sort() {
+fn key_specifications_of_sort_match_redis() {
     check(
         r#"
         ~size COMMAND INFO SORT SORT_RO
@@ -248,7 +248,7 @@ fn key_specifications_of_sort() {
 
 /// Both SORT and its ACL check use the last STORE option. No other argument can hide it.
 #[test]
-fn the_store_of_sort_is_the_one_that_is_checked() {
+fn the_destination_that_sort_uses_is_the_one_that_is_checked() {
     let server = debug_server(&NO_PASSWORD);
     let mut client = server.client();
     client.cmd(&["RPUSH", "l", "3", "1"]);

@@ -28,7 +28,7 @@ fn compare(script: &str) {
 }
 
 #[test]
-fn pinned_replies() {
+fn basic_commands_give_the_expected_replies() {
     check_pinned(
         Resp::Two,
         r#"
@@ -64,7 +64,7 @@ fn pinned_replies() {
 
 /// The order of the ACL categories differs.
 #[test]
-fn rows_equal_those_of_redis() {
+fn command_info_matches_redis() {
     compare(
         "~deep COMMAND INFO arcount ardel ardelrange arget argetrange argrep arinfo
         ~deep COMMAND INFO arinsert arlastitems arlen armget armset
@@ -74,7 +74,7 @@ fn rows_equal_those_of_redis() {
 }
 
 #[test]
-fn access_by_index() {
+fn access_by_index_matches_redis() {
     compare(
         r#"
         SET s x ; ARSET a 0 a b c ; ARSET a 2 c d ; ARSET a 4 "" -0 007 -5 9223372036854775808
@@ -102,7 +102,7 @@ fn access_by_index() {
 }
 
 #[test]
-fn cursors_and_rings() {
+fn cursors_and_rings_match_redis() {
     compare(
         "
         SET s x ; ARNEXT no ; ARNEXT s ; ARSEEK no 1 ; ARSEEK s x ; ARSEEK s 1 ; ARINSERT s x
@@ -123,7 +123,7 @@ fn cursors_and_rings() {
 }
 
 #[test]
-fn aggregates() {
+fn aggregates_match_redis() {
     let mut script = String::from(
         "SET s x ; ARSET a 0 a 1 1 01 ; AROP a 0 9 MATCH 1 ; AROP a 0 9 MATCH ; AROP a 0 9 MATCH a b
         AROP a 0 9 SUM x ; AROP s 0 9 foo x ; AROP a x 9 foo ; AROP s 0 9 SUM ; AROP no 0 9 MATCH a
@@ -144,7 +144,7 @@ fn aggregates() {
 }
 
 #[test]
-fn searches() {
+fn searches_match_redis() {
     let mut script = String::from(
         r#"
         SET s x ; ARSET t 0 abc ABC "a\nb" a.c "" 123 é É "\xff" "a\x00b" "a b" a{ a\ d a] - aa
@@ -175,7 +175,7 @@ fn searches() {
 }
 
 #[test]
-fn events() {
+fn events_match_redis() {
     let mut script = String::from("CONFIG SET notify-keyspace-events Egan ; b: PSUBSCRIBE *\n");
     for (commands, events) in [
         ("ARSET a 0 x", 2),
@@ -234,13 +234,15 @@ fn random_command(rng: &mut Rng) -> Vec<String> {
 }
 
 #[test]
-fn random_commands() {
+fn random_commands_match_redis() {
     let seed = PrintSeed(seed());
     let mut rng = Rng::new(seed.0);
     with_redis(|pair| {
         for resp in [Resp::Two, Resp::Three] {
             pair.restart(resp, "random");
-            (0..3000).for_each(|_| pair.run(&random_command(&mut rng), &[]));
+            for _ in 0..3000 {
+                pair.run(&random_command(&mut rng), &[]);
+            }
         }
     });
 }
@@ -276,9 +278,11 @@ fn dumps_and_files_move_in_both_directions() {
     let seed = PrintSeed(seed());
     let mut rng = Rng::new(seed.0);
     let options = ["--enable-debug-command", "yes"];
-    let (ours, theirs) = (Server::ochre(&options), Server::start(&REDIS, &options));
+    let ours = Server::ochre(&options);
+    let theirs = Server::start(&REDIS, &options);
     for (source, target) in [(&ours, &theirs), (&theirs, &ours)] {
-        let (mut from, mut to) = (source.client(), target.client());
+        let mut from = source.client();
+        let mut to = target.client();
         from.line("FLUSHALL");
         fill(&mut from, &mut rng);
         let expected = content(&mut from);

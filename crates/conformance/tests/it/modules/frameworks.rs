@@ -22,7 +22,7 @@ fn langchain_redisvl_langgraph_and_redis_om_print_the_same() {
 }
 
 #[test]
-fn a_semantic_search_has_the_recall_of_the_reference() {
+fn a_semantic_search_has_the_same_recall_as_on_redis() {
     let Some(servers) = servers() else { return };
     assert!(python("semantic.py", &servers.each_ref().map(Server::port)).contains("recall"));
 }
@@ -41,5 +41,7 @@ fn redis_py_passes_the_tests_that_it_passes_on_the_references() {
     ];
     let programs = python_programs("redis-py", "requirements-redis-py.txt");
     let output = python_in(&programs, "redis_py_suite.py", &servers.each_ref().map(Server::port));
-    output.lines().filter(|line| line.starts_with("passed of")).for_each(|line| println!("{line}"));
+    for line in output.lines().filter(|line| line.starts_with("passed of")) {
+        println!("{line}");
+    }
 }

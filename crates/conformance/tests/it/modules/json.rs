@@ -7,7 +7,7 @@ use super::STACK;
 use crate::{PrintSeed, both_protocols, check_pinned, seed};
 
 #[test]
-fn pinned_replies() {
+fn basic_commands_give_the_expected_replies() {
     check_pinned(
         Resp::Two,
         r#"
@@ -30,7 +30,8 @@ fn pinned_replies() {
 #[test]
 fn edits_cannot_exceed_the_limits() {
     let server = ochre_testkit::Server::ochre(&["--proto-max-bulk-len", "1mb"]);
-    let (mut client, deep) = (server.client(), "[".repeat(100) + &"]".repeat(100));
+    let mut client = server.client();
+    let deep = "[".repeat(100) + &"]".repeat(100);
     client.cmd(&["JSON.SET", "d", "$", &deep]);
     let large = format!("\"{}\"", "x".repeat(100_000));
     for (command, error) in [
@@ -49,7 +50,7 @@ fn edits_cannot_exceed_the_limits() {
 }
 
 #[test]
-fn commands_and_errors_are_those_of_the_reference() {
+fn commands_and_errors_match_redisjson() {
     let mut pair = crate::recorded_pair(&STACK, &[]);
     both_protocols(&mut pair, &include_str!("json.txt").replace(" ;; ", "\n"), "");
     pair.finish();
@@ -75,9 +76,10 @@ fn value(rng: &mut Rng, depth: u32) -> String {
 
 /// Each write starts from a new document, because a deletion reorders the reference's members.
 #[test]
-fn random_commands_give_the_replies_of_the_reference() {
-    let (mut rng, _seed, mut pair) =
-        (Rng::new(seed()), PrintSeed(seed()), crate::recorded_pair(&STACK, &[]));
+fn random_commands_match_redisjson() {
+    let mut rng = Rng::new(seed());
+    let _seed = PrintSeed(seed());
+    let mut pair = crate::recorded_pair(&STACK, &[]);
     for _ in 0..1500 {
         pair.run(&["JSON.SET", "d", "$", &value(&mut rng, 3)], &[]);
         let mut path = pick(&mut rng, "$ $ $.a $.b .a").to_owned();

@@ -80,14 +80,14 @@ const ERRORS_AND_OTHERS: &str = r#"
 "#;
 
 #[test]
-fn commands_and_errors_are_those_of_the_reference() {
+fn commands_and_errors_match_redisearch() {
     let mut pair = crate::recorded_pair(&STACK, &[]);
     both_protocols(&mut pair, &[DOCUMENTS, QUERIES, ERRORS_AND_OTHERS].concat(), "");
     pair.finish();
 }
 
 #[test]
-fn pinned_replies() {
+fn basic_commands_give_the_expected_replies() {
     let documents = DOCUMENTS.lines().filter(|line| !line.trim().is_empty());
     let script = String::from_iter(documents.map(|line| format!("~any {}\n", line.trim())))
         + r#"
@@ -121,7 +121,9 @@ fn a_hybrid_query_fuses_two_lists() {
         JSON.MSET a $ '{"t":"red red","n":1,"v":[3]}' b $ '{"t":"red car","n":2,"v":[1]}' c $ '{"t":"blue","n":3,"v":[0]}'"#;
     let server = Server::ochre(&[]);
     let mut client = server.client();
-    setup.lines().for_each(|line| assert_eq!(client.shown(line.trim()), "OK"));
+    for line in setup.lines() {
+        assert_eq!(client.shown(line.trim()), "OK");
+    }
     let mut rows = |rest: &str| {
         let reply =
             client.line(&format!(r#"FT.HYBRID h SEARCH {rest} PARAMS 2 zero "\x00\x00\x00\x00""#));
@@ -147,13 +149,14 @@ fn a_hybrid_query_fuses_two_lists() {
 }
 
 #[test]
-fn a_temporary_index_ends_on_the_primary_and_takes_its_documents() {
+fn a_temporary_index_expires_on_the_primary_and_deletes_its_documents() {
     let pairs =
         [[Program::Ochre, Program::Ochre], [STACK, Program::Ochre], [Program::Ochre, STACK]];
     for programs in pairs.iter().filter(|it| it.iter().all(Program::is_available)) {
         let [primary, replica] =
             programs.each_ref().map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
-        let (mut client, mut follower) = (primary.client(), follow(&replica, &primary));
+        let mut client = primary.client();
+        let mut follower = follow(&replica, &primary);
         client.line("FT.CREATE short PREFIX 1 d: TEMPORARY 2 SCHEMA t TEXT");
         client.line("HSET d:1 t word");
         client.line("HSET other t word");
@@ -164,7 +167,7 @@ fn a_temporary_index_ends_on_the_primary_and_takes_its_documents() {
         }
         assert_eq!(follower.shown("FT._LIST"), "[short]");
         for client in [&mut client, &mut follower] {
-            wait_until("it has ended", || (client.shown("FT._LIST") == "[]").then_some(()));
+            wait_until("it has ended", || client.shown("FT._LIST") == "[]");
             assert_eq!(client.shown("KEYS *"), r#"["other"]"#);
         }
     }
@@ -174,10 +177,13 @@ fn a_temporary_index_ends_on_the_primary_and_takes_its_documents() {
 fn a_new_replica_keeps_the_documents_of_a_temporary_index_that_is_in_use() {
     for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
         let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
-        let (replica, mut client) = (Server::start(&program, &[]), primary.client());
+        let replica = Server::start(&program, &[]);
+        let mut client = primary.client();
         let lines = "FT.CREATE a TEMPORARY 3 PREFIX 1 a SCHEMA t TEXT;FT.ALIASADD other a;HSET a t x;\
             FT.CREATE b TEMPORARY 3 PREFIX 1 b SCHEMA t TEXT;FT.SYNUPDATE b g x y;HSET b t x;FT.DICTADD d w";
-        lines.split(';').for_each(|line| assert_eq!(client.line(line).error(), None, "{line}"));
+        for line in lines.split(';') {
+            assert_eq!(client.line(line).error(), None, "{line}");
+        }
         let mut follower = replica.client();
         follower.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
         let mut query = || {
@@ -187,7 +193,7 @@ fn a_new_replica_keeps_the_documents_of_a_temporary_index_that_is_in_use() {
         };
         wait_until("the definitions have arrived", || {
             query();
-            (follower.shown("FT.DICTDUMP d") == r#"["w"]"#).then_some(())
+            follower.shown("FT.DICTDUMP d") == r#"["w"]"#
         });
         for _ in 0..40 {
             query();
@@ -204,7 +210,7 @@ fn an_index_without_a_lifetime_deletes_nothing() {
     let mut client = server.client();
     client.line("HSET d t word");
     assert_eq!(client.shown("FT.CREATE none TEMPORARY 0 SCHEMA t TEXT"), "OK");
-    wait_until("it has ended", || (client.shown("FT._LIST") == "[]").then_some(()));
+    wait_until("it has ended", || client.shown("FT._LIST") == "[]");
     assert_eq!(client.integer("DBSIZE"), 1);
 }
 
@@ -220,24 +226,27 @@ fn a_temporary_index_stays_temporary_in_files_and_waits_during_a_pause() {
         let server = folder.server(&[]);
         let mut client = server.client();
         client.line("CLIENT PAUSE 60000 WRITE");
-        wait_until("it is due", || (client.integer("FT.DEBUG TTL short") == 0).then_some(()));
+        wait_until("it is due", || client.integer("FT.DEBUG TTL short") == 0);
         sleep(std::time::Duration::from_millis(1200));
         assert_eq!(client.integer("DBSIZE"), 1);
         client.line("CLIENT UNPAUSE");
-        wait_until("it has ended", || (client.integer("DBSIZE") == 0).then_some(()));
+        wait_until("it has ended", || client.integer("DBSIZE") == 0);
     }
 }
 
 #[test]
 fn a_temporary_index_outlives_the_wait_of_a_query() {
     let server = Server::ochre(&["--io-threads", "2", "--enable-debug-command", "yes"]);
-    let (mut client, mut other) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut other = server.client();
     client.line("FT.CREATE short TEMPORARY 2 SCHEMA t TEXT");
     client.line("HSET d t word");
     for _ in 0..2 {
         assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
         // KEYS makes the transaction exclusive.
-        ["MULTI", "KEYS *", "DEBUG SLEEP 2.5"].iter().for_each(|line| drop(other.line(line)));
+        for line in &["MULTI", "KEYS *", "DEBUG SLEEP 2.5"] {
+            other.line(line);
+        }
         other.send(&["EXEC"]);
         sleep(std::time::Duration::from_millis(200));
         assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
@@ -246,7 +255,7 @@ fn a_temporary_index_outlives_the_wait_of_a_query() {
 }
 
 #[test]
-fn the_reference_gets_the_definitions_after_a_full_synchronization() {
+fn redisearch_gets_the_index_definitions_after_a_full_synchronization() {
     if !STACK.is_available() {
         return;
     }
@@ -267,9 +276,7 @@ fn the_reference_gets_the_definitions_after_a_full_synchronization() {
         let answers = |client: &mut ochre_testkit::Client| {
             ["FT.SEARCH a wolf", "FT.DICTDUMP names"].map(|it| client.shown(it))
         };
-        wait_until("it has them", || {
-            (answers(&mut follower) == answers(&mut client)).then_some(())
-        });
+        wait_until("it has them", || answers(&mut follower) == answers(&mut client));
         assert_eq!(client.integer("WAIT 2 10000"), 2);
         assert_eq!(follower.info("stats", "unexpected_error_replies"), "0");
     }
@@ -298,8 +305,8 @@ fn a_setting_has_a_directive_a_module_argument_and_an_option_of_ft_config() {
 #[test]
 fn config_rewrite_keeps_a_setting_among_the_modules_arguments() {
     let folder = Folder::new("arguments");
-    let (file, line) =
-        (folder.join("ochre.conf"), "loadmodule /lib/redisearch.so DEFAULT_DIALECT 2 TIMEOUT 9\n");
+    let file = folder.join("ochre.conf");
+    let line = "loadmodule /lib/redisearch.so DEFAULT_DIALECT 2 TIMEOUT 9\n";
     std::fs::write(&file, line).unwrap();
     let server = folder.server(&[file.to_str().unwrap()]);
     let mut client = server.client();
@@ -314,7 +321,8 @@ fn config_rewrite_keeps_a_setting_among_the_modules_arguments() {
 #[test]
 fn a_user_needs_all_prefixes_of_an_index() {
     let server = Server::ochre(&[]);
-    let (mut admin, mut user) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut user = server.client();
     admin.line("FT.CREATE own PREFIX 1 app:doc: SCHEMA t TEXT");
     admin.line("FT.CREATE wide PREFIX 2 app: secret: SCHEMA t TEXT");
     admin.line("ACL SETUSER reader on >pw +@all %R~app:* ~secret: -@admin \"(~* +strlen)\"");
@@ -355,7 +363,9 @@ fn an_expired_field_stops_matching_before_it_is_deleted() {
     let mut client = server.client();
     let lines = "DEBUG SET-ACTIVE-EXPIRE 0;FT.CREATE i SCHEMA t TEXT u TEXT;HSET a t gone u kept;\
         HSET b t gone;HPEXPIRE a 200 FIELDS 1 t;HPEXPIRE b 200 FIELDS 1 t;FT.SEARCH i gone";
-    lines.split(';').for_each(|line| assert_eq!(client.line(line).error(), None, "{line}"));
+    for line in lines.split(';') {
+        assert_eq!(client.line(line).error(), None, "{line}");
+    }
     sleep(std::time::Duration::from_millis(210));
     for (query, count) in [("gone", 0), ("kept", 1), ("*", 1), ("-gone", 1)] {
         assert_eq!(
@@ -380,7 +390,7 @@ fn a_large_field_cannot_be_multiplied_or_searched_in_quadratic_time() {
 }
 
 #[test]
-fn hostile_queries_meet_limits() {
+fn hostile_queries_are_stopped_by_limits() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     client.line("FT.CREATE i SCHEMA t TEXT");
@@ -423,7 +433,7 @@ fn hostile_queries_meet_limits() {
 }
 
 #[test]
-fn the_definitions_in_a_file_of_the_reference_load() {
+fn index_definitions_load_from_a_redisearch_file() {
     if !STACK.is_available() {
         return;
     }
@@ -448,7 +458,7 @@ fn the_definitions_in_a_file_of_the_reference_load() {
     ] {
         let answer =
             || Some(server.client().shown(line)).filter(|reply| *reply == client.shown(line));
-        ochre_testkit::raw::wait_until(line, answer);
+        ochre_testkit::raw::wait_for(line, answer);
     }
 }
 
@@ -468,7 +478,8 @@ impl Queries {
 
     /// Each part has parentheses, because the reference's operators bind by the kind of their operands.
     fn query(&mut self, depth: u32) -> String {
-        let (word, number) = (self.pick(Self::WORDS), self.0.next_u64() % 20);
+        let word = self.pick(Self::WORDS);
+        let number = self.0.next_u64() % 20;
         let text = match self.0.next_u64() % if depth == 0 { 8 } else { 14 } {
             0 | 1 => word.to_owned(),
             2 => format!("{}*", &word[..3]),
@@ -487,18 +498,22 @@ impl Queries {
 
 /// Documents are updated and deleted between the queries, so the index is compacted several times.
 #[test]
-fn random_queries_find_the_documents_of_the_reference() {
-    let (mut random, _seed, mut pair) =
-        (Queries(Rng::new(seed())), PrintSeed(seed()), crate::recorded_pair(&STACK, &[]));
+fn random_queries_find_the_same_documents_as_redisearch() {
+    let mut random = Queries(Rng::new(seed()));
+    let _seed = PrintSeed(seed());
+    let mut pair = crate::recorded_pair(&STACK, &[]);
     pair.script("FT.CREATE i SCHEMA t TEXT u TEXT g TAG n NUMERIC id NUMERIC SORTABLE");
     for step in 0..1500 {
         let id = (random.0.next_u64() % 50).to_string();
-        let (t, u, n) = (random.words(3), random.words(6) + " red", (step % 23).to_string());
+        let t = random.words(3);
+        let u = random.words(6) + " red";
+        let n = (step % 23).to_string();
         match random.pick("x y z x,y delete") {
             "delete" => pair.run(&["DEL", &id], &[Norm::Kind]),
             tags => pair.run(&["HSET", &id, "t", &t, "u", &u, "g", tags, "n", &n, "id", &id], &[]),
         }
-        let (query, dialect) = (random.query(2), random.pick("1 2 3"));
+        let query = random.query(2);
+        let dialect = random.pick("1 2 3");
         pair.run(&["FT.SEARCH", "i", &query, "NOCONTENT", "SORTBY", "id", "DIALECT", dialect], &[]);
     }
     pair.finish();

@@ -38,19 +38,20 @@ fn read(client: &mut Client, index: &str, writer: usize, n: u64) {
 }
 
 fn await_link(replica: &mut Client) {
-    wait_until("the link is up", || {
-        (replica.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link is up", || replica.info("replication", "master_link_status") == "up");
 }
 
 #[test]
 fn eight_readers_find_what_eight_writers_have_written() {
     let folder = Folder::new("settling");
     let options = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
-    let (mut primary, replica) = (folder.server(&options), Server::ochre(&[]));
+    let mut primary = folder.server(&options);
+    let replica = Server::ochre(&[]);
     assert_eq!(primary.client().shown(&format!("FT.CREATE first {SCHEMA}")), "OK");
-    let (written, searches) = ([(); WRITERS].map(|()| AtomicU64::new(0)), AtomicU64::new(0));
-    let (has_second, is_over) = (AtomicBool::new(false), AtomicBool::new(false));
+    let written = [(); WRITERS].map(|()| AtomicU64::new(0));
+    let searches = AtomicU64::new(0);
+    let has_second = AtomicBool::new(false);
+    let is_over = AtomicBool::new(false);
     let disturb = |client: &mut Client| {
         for round in 1..=ROUNDS {
             let mut follower = replica.client();
@@ -69,7 +70,7 @@ fn eight_readers_find_what_eight_writers_have_written() {
             for _ in 0..SEARCHES {
                 let goal = searches.load(SeqCst) + WRITERS as u64;
                 wait_until(&format!("the readers go on in round {round}"), || {
-                    (searches.load(SeqCst) >= goal || is_over.load(SeqCst)).then_some(())
+                    searches.load(SeqCst) >= goal || is_over.load(SeqCst)
                 });
             }
         }
@@ -79,7 +80,8 @@ fn eight_readers_find_what_eight_writers_have_written() {
         || primary.client(),
         |number, mut client| {
             let _ends_all = EndsAll(&is_over);
-            let (writer, own) = (number % WRITERS, &written[number % WRITERS]);
+            let writer = number % WRITERS;
+            let own = &written[number % WRITERS];
             while !is_over.load(SeqCst) {
                 match (number / WRITERS, own.load(SeqCst)) {
                     (0, n) => {
@@ -107,12 +109,10 @@ fn eight_readers_find_what_eight_writers_have_written() {
     };
     let expected = answers(&primary);
     assert!(expected.iter().all(|reply| reply.starts_with('[')), "{expected:?}");
-    wait_until("the replica answers alike", || (answers(&replica) == expected).then_some(()));
+    wait_until("the replica answers alike", || answers(&replica) == expected);
     primary.kill();
     let restarted = folder.server(&options);
-    wait_until("it has loaded", || {
-        (reply_text(&mut restarted.client(), &["PING"]) == "PONG").then_some(())
-    });
+    wait_until("it has loaded", || reply_text(&mut restarted.client(), &["PING"]) == "PONG");
     assert_eq!(answers(&restarted), expected);
 }
 
@@ -127,7 +127,7 @@ impl Drop for EndsAll<'_> {
 
 /// More queries wait for the scan than there are spare threads, and more writes than a lane holds.
 #[test]
-fn clients_that_wait_for_an_index_stop_no_other() {
+fn clients_that_wait_for_an_index_block_no_other_client() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     let fill = "for n = 1, 20000 do redis.call('HSET', 'doc:' .. n, 'text', 'one two w' .. n) end";
@@ -141,7 +141,11 @@ fn clients_that_wait_for_an_index_stop_no_other() {
     for other in &mut waiting {
         assert_eq!(other.reply().items().unwrap()[0].integer(), Some(20_000));
     }
-    (0..5000).for_each(|n| client.send(&["DEL", &format!("doc:{}", n + 1)]));
-    (0..5000).for_each(|_| assert_eq!(client.reply().integer(), Some(1)));
+    for n in 0..5000 {
+        client.send(&["DEL", &format!("doc:{}", n + 1)]);
+    }
+    for _ in 0..5000 {
+        assert_eq!(client.reply().integer(), Some(1));
+    }
     assert_eq!(client.shown("FT.SEARCH first two LIMIT 0 0 TIMEOUT 0"), "[(int) 15000]");
 }

@@ -13,7 +13,8 @@ fn with_both(test: impl FnOnce(&mut [Client; 2], &mut Rng)) {
         return;
     }
     let options = ["--rdbcompression", "no"];
-    let (servers, seed) = ([Server::ochre(&options), Server::start(&STACK, &options)], seed());
+    let servers = [Server::ochre(&options), Server::start(&STACK, &options)];
+    let seed = seed();
     let _print = PrintSeed(seed);
     test(&mut servers.each_ref().map(Server::client), &mut Rng::new(seed));
 }
@@ -91,7 +92,7 @@ fn the_same_commands_give_the_same_replies_and_payloads() {
 
 /// Their updates differ: a top-k sketch draws random numbers, and Ochre's digests are finer.
 #[test]
-fn top_k_sketches_and_digests_go_on_after_a_move() {
+fn top_k_sketches_and_t_digests_stay_usable_on_the_other_server() {
     with_both(|both, rng| {
         for (from, to, count) in [(0, 1, 0), (1, 0, 0), (0, 1, 69), (0, 1, 500), (1, 0, 500)] {
             same(both, "FLUSHALL");
@@ -130,7 +131,7 @@ fn top_k_sketches_and_digests_go_on_after_a_move() {
 
 /// The reference does not save that sample itself, but only the bounds.
 #[test]
-fn a_digest_of_the_reference_with_one_sample_has_it() {
+fn a_t_digest_from_redis_stack_keeps_its_only_sample() {
     with_both(|[ours, theirs], _| {
         theirs.line("TDIGEST.CREATE k");
         theirs.line("TDIGEST.ADD k 7");
@@ -140,7 +141,7 @@ fn a_digest_of_the_reference_with_one_sample_has_it() {
 }
 
 #[test]
-fn a_digest_of_the_reference_stays_accurate_under_more_samples() {
+fn a_t_digest_from_redisbloom_stays_accurate_with_more_samples() {
     with_both(|[ours, theirs], _| {
         // Both rounds cover 0 to 1200 evenly.
         let add = |step: usize| {
@@ -166,7 +167,9 @@ fn chunks_of_scandump_load_on_the_other_server() {
     with_both(|both, _| {
         for (family, from, to) in [("BF", 0, 1), ("BF", 1, 0), ("CF", 0, 1), ("CF", 1, 0)] {
             same(both, "DEL k");
-            (0..1500).for_each(|n| drop(both[from].line(&format!("{family}.ADD k {n}"))));
+            for n in 0..1500 {
+                both[from].line(&format!("{family}.ADD k {n}"));
+            }
             let mut step = "0".to_owned();
             loop {
                 let reply = both[from].line(&format!("{family}.SCANDUMP k {step}"));
@@ -185,7 +188,7 @@ fn chunks_of_scandump_load_on_the_other_server() {
 }
 
 #[test]
-fn directives_give_the_defaults_and_a_restart_with_others_changes_nothing() {
+fn directives_set_the_defaults_and_a_restart_with_new_defaults_changes_no_sketch() {
     let folder = ochre_testkit::Folder::new("defaults");
     let plain = ["--appendonly", "yes", "--enable-debug-command", "yes"];
     let own = "--bf-initial-size 7 --bf-error-rate 0.001 --cf-initial-size 8 --cf-bucket-size 4 --cf-max-expansions 1 \

@@ -22,7 +22,7 @@ const AGGREGATORS: [&str; 13] = [
 ];
 
 #[test]
-fn pinned_replies() {
+fn basic_commands_give_the_expected_replies() {
     check_pinned(
         Resp::Two,
         r#"
@@ -83,7 +83,7 @@ fn compare(script: &str) {
 }
 
 #[test]
-fn writes_equal_the_reference() {
+fn writes_match_redis_stack() {
     compare(
         r#"
         SET s x; TS.CREATE; TS.CREATE a; TS.CREATE a; TS.CREATE s; TS.GET a; TS.RANGE a - +
@@ -124,7 +124,7 @@ fn writes_equal_the_reference() {
 }
 
 #[test]
-fn queries_equal_the_reference() {
+fn queries_match_redis_stack() {
     let ranges = "-; x x; - x; 20 10; - + junk; - + COUNT; - + COUNT x; - + COUNT 0; - + ALIGN 1; \
         - + ALIGN; - + ALIGN x; - + ALIGN start; - + EMPTY; - + AGGREGATION avg; \
         - + AGGREGATION x 0; - + AGGREGATION avg 0; - + AGGREGATION count 10 COUNT 2; \
@@ -186,7 +186,7 @@ const RULES: &str = r#"
 "#;
 
 #[test]
-fn rules_equal_the_reference() {
+fn compaction_rules_match_redis_stack() {
     compare(&format!("{RULES} SET a x; TS.GET e LATEST; TS.CREATERULE d e AGGREGATION min 1"));
 }
 
@@ -215,7 +215,8 @@ impl Workload {
             "TS.CREATE p1 IGNORE 9 5 LABELS all 1".into(),
         ];
         for (n, aggregator) in AGGREGATORS.iter().chain(&["twa"; 2]).enumerate() {
-            let (width, align) = (5 + self.rng.below(40), self.rng.below(50));
+            let width = 5 + self.rng.below(40);
+            let align = self.rng.below(50);
             lines.push(format!("TS.CREATE d{n} LABELS all 1 rule {n}"));
             let rule = format!("AGGREGATION {aggregator} {width} {align}");
             let source = if *aggregator == "twa" { 1 } else { n % 3 };
@@ -252,18 +253,21 @@ impl Workload {
     fn read(&mut self) -> String {
         let from = 60 + self.rng.below(self.clock);
         let to = from + self.rng.below(40).pow(2);
-        let (reverse, aggregator) = (self.pick(&["", "REV"]), self.pick(&AGGREGATORS));
+        let reverse = self.pick(&["", "REV"]);
+        let aggregator = self.pick(&AGGREGATORS);
         let times = format!("FILTER_BY_TS {} {} {}", from + 1, from + 9, from + 4);
         let filter = self.pick(&["", "", "", "FILTER_BY_VALUE 0 9", &times]);
         let filter = if aggregator == "twa" { "" } else { filter };
         let empty = if reverse.is_empty() { self.pick(&["", "EMPTY"]) } else { "" };
-        let (width, align) = (1 + self.rng.below(50), self.rng.below(99));
+        let width = 1 + self.rng.below(50);
+        let align = self.rng.below(99);
         let mark = self.pick(&["-", "+", "~"]);
         let buckets = format!(
             "ALIGN {align} AGGREGATION {aggregator} {width} BUCKETTIMESTAMP {mark} {empty}"
         );
         let buckets = self.pick(&["", &buckets, &buckets]);
-        let (latest, count) = (self.pick(&["", "LATEST"]), self.pick(&["", "", "COUNT 3"]));
+        let latest = self.pick(&["", "LATEST"]);
+        let count = self.pick(&["", "", "COUNT 3"]);
         // In reverse, the reference may return no buckets if the open one is after the range.
         let latest = if reverse.is_empty() || buckets.is_empty() { latest } else { "" };
         let range = format!("{from} {to} {latest} {filter} {count} {buckets}");
@@ -280,7 +284,9 @@ impl Workload {
     }
 
     fn write_to(&mut self, count: usize, mut run: impl FnMut(&str)) {
-        (0..count).flat_map(|_| self.writes()).for_each(|line| run(&line));
+        for line in (0..count).flat_map(|_| self.writes()) {
+            run(&line);
+        }
     }
 }
 
@@ -304,7 +310,8 @@ fn state(client: &mut Client) -> Vec<Value> {
 }
 
 fn assert_same_state(ours: &mut Client, theirs: &mut Client) {
-    let (ours, theirs) = (state(ours), state(theirs));
+    let ours = state(ours);
+    let theirs = state(theirs);
     assert_eq!(ours.len(), theirs.len());
     for (ours, theirs) in ours.iter().zip(&theirs) {
         assert_eq!(show(ours), show(theirs));
@@ -312,7 +319,7 @@ fn assert_same_state(ours: &mut Client, theirs: &mut Client) {
 }
 
 #[test]
-fn random_commands_equal_the_reference() {
+fn random_commands_match_redis_stack() {
     let seed = PrintSeed(seed());
     let mut pair = crate::recorded_pair(&STACK, &[]);
     for (resp, more) in [(Resp::Two, 0), (Resp::Three, 1)] {
@@ -349,27 +356,32 @@ fn payloads_cross_in_both_directions() {
     work.write_to(1500, |line| _ = ours.line(line));
     let keys = Vec::from_iter(setup.iter().filter_map(|it| it.strip_prefix("TS.CREATE ")));
     let keys = Vec::from_iter(keys.iter().filter_map(|it| it.split(' ').next()));
-    keys.iter().for_each(|key| restore(ours, theirs, key));
+    for key in &keys {
+        restore(ours, theirs, key);
+    }
     for key in &keys {
         let range = format!("TS.RANGE {key} - +");
         assert_eq!(ours.line(&range), theirs.line(&range), "{key}");
     }
     work.write_to(500, |line| _ = theirs.line(line));
-    keys.iter().for_each(|key| restore(theirs, ours, key));
+    for key in &keys {
+        restore(theirs, ours, key);
+    }
     let all = "TS.MRANGE - + WITHLABELS FILTER all=1";
     assert_eq!(ours.line(all), theirs.line(all));
 }
 
 /// Writes before and after a replica joins, so that both a file and the stream carry rules.
 fn replicate(primary: &Server, replica: &Server) -> (Client, Client) {
-    let (mut writer, mut reader) = (primary.client(), replica.client());
+    let mut writer = primary.client();
+    let mut reader = replica.client();
     let mut work = Workload::new(seed());
     work.setup().iter().for_each(|line| _ = writer.line(line));
     writer.line("TS.CREATE empty LABELS all 1");
     work.write_to(1500, |line| _ = writer.line(line));
     reader.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     let is_up = |reader: &mut Client| reader.info("replication", "master_link_status") == "up";
-    wait_until("the link to the primary", || is_up(&mut reader).then_some(()));
+    wait_until("the link to the primary", || is_up(&mut reader));
     work.write_to(500, |line| _ = writer.line(line));
     let more = "TS.ALTER a LABELS all 1; TS.ALTER d LABELS all 1; TS.ALTER e LABELS all 1
         TS.ADD empty 1 1; TS.ADD a * 1; TS.MADD p1 * 1 no 1 1 p1 -1 1";
@@ -380,18 +392,20 @@ fn replicate(primary: &Server, replica: &Server) -> (Client, Client) {
 }
 
 #[test]
-fn the_reference_is_a_replica_and_a_primary() {
+fn series_replicate_to_and_from_redis_stack() {
     if !STACK.is_available() {
         return;
     }
-    let (ours, theirs) = (Server::ochre(DEBUG), Server::start(&STACK, DEBUG));
+    let ours = Server::ochre(DEBUG);
+    let theirs = Server::start(&STACK, DEBUG);
     let (mut writer, mut reader) = replicate(&ours, &theirs);
     writer.line("TS.INCRBY now 1 LABELS all 1");
     writer.line("TS.DECRBY now 2 RETENTION 9 TIMESTAMP *");
     assert_eq!(writer.integer("WAIT 1 10000"), 1);
     assert_same_state(&mut writer, &mut reader);
 
-    let (ours, theirs) = (Server::ochre(DEBUG), Server::start(&STACK, DEBUG));
+    let ours = Server::ochre(DEBUG);
+    let theirs = Server::start(&STACK, DEBUG);
     let (mut writer, mut reader) = replicate(&theirs, &ours);
     assert_same_state(&mut reader, &mut writer);
 }
@@ -403,7 +417,9 @@ fn a_replica_and_the_append_only_file_reach_the_same_digest() {
     let (mut writer, mut reader) = replicate(&primary, &replica);
     // RESTORE keeps a rule, whichever end comes first.
     let before = state(&mut writer);
-    ["s0", "d0", "d1", "s1"].iter().for_each(|key| restore(&mut reader, &mut writer, key));
+    for key in &["s0", "d0", "d1", "s1"] {
+        restore(&mut reader, &mut writer, key);
+    }
     assert_eq!(format!("{:?}", state(&mut writer)), format!("{before:?}"));
     for line in ["TS.INCRBY s0 1", "TS.DECRBY s1 1 TIMESTAMP *", "DEL d2", "TS.ADD s2 * 1"] {
         writer.line(line);
@@ -518,7 +534,7 @@ fn a_rule_that_counts_nan_is_saved_under_another_type_name() {
 
 /// No reference here has these: the replies follow the documentation of Redis 8.8.
 #[test]
-fn nan_and_several_aggregators() {
+fn nan_and_several_aggregators_follow_the_documentation() {
     check_pinned(
         Resp::Two,
         r#"

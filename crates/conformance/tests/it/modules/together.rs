@@ -105,13 +105,19 @@ impl Sample {
         let lines = Vec::from_iter(
             create.chain(numbers.clone().map(|n| self.write.replace('#', &(n + 1).to_string()))),
         );
-        lines.iter().for_each(|line| client.send(&ochre_testkit::line::words(line)));
-        lines.iter().for_each(|line| assert_eq!(client.reply().error(), None, "{line}"));
+        for line in &lines {
+            client.send(&ochre_testkit::line::words(line));
+        }
+        for line in &lines {
+            assert_eq!(client.reply().error(), None, "{line}");
+        }
     }
 }
 
 fn fill(client: &mut Client, numbers: std::ops::Range<u32>) {
-    SAMPLES.iter().for_each(|sample| sample.fill(client, numbers.clone()));
+    for sample in &SAMPLES {
+        sample.fill(client, numbers.clone());
+    }
 }
 
 fn answers(client: &mut Client) -> Vec<String> {
@@ -121,14 +127,12 @@ fn answers(client: &mut Client) -> Vec<String> {
 pub(super) fn follow(replica: &Server, primary: &Server) -> Client {
     let mut client = replica.client();
     client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    wait_until("the link is up", || {
-        (client.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link is up", || client.info("replication", "master_link_status") == "up");
     client
 }
 
 #[test]
-fn a_snapshot_has_the_values_of_its_cut() {
+fn a_snapshot_has_the_values_from_the_moment_it_began() {
     let folder = Folder::new("cut");
     let mut server = folder.server(&["--rdb-key-save-delay", "100000", "--save", ""]);
     let mut client = server.client();
@@ -136,9 +140,7 @@ fn a_snapshot_has_the_values_of_its_cut() {
     let expected = answers(&mut client);
     client.line("BGSAVE");
     fill(&mut client, 600..700);
-    wait_until("it has saved", || {
-        (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
-    });
+    wait_until("it has saved", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
     server.kill();
     assert!(answers(&mut folder.server(&[]).client()) == expected);
 }
@@ -147,8 +149,8 @@ fn a_snapshot_has_the_values_of_its_cut() {
 fn replicas_files_and_copies_have_the_same_digest() {
     let options =
         ["--appendonly", "yes", "--repl-diskless-sync-delay", "0", "--activedefrag", "yes"];
-    let (primary, replica) =
-        (debug_server(&options), debug_server(&["--repl-diskless-load", "swapdb"]));
+    let primary = debug_server(&options);
+    let replica = debug_server(&["--repl-diskless-load", "swapdb"]);
     let mut client = primary.client();
     fill(&mut client, 0..600);
     assert_eq!(client.shown("FT.CREATE all ON JSON SCHEMA $[*].text AS text TEXT"), "OK");
@@ -161,7 +163,7 @@ fn replicas_files_and_copies_have_the_same_digest() {
     };
     let expected = state(&mut client);
     assert!(expected[1].contains("{t}json") && expected[2].contains("{t}series"), "{expected:?}");
-    wait_until("the replica has it all", || (state(&mut follower) == expected).then_some(()));
+    wait_until("the replica has it all", || state(&mut follower) == expected);
     // The replica would resynchronize after DEBUG LOADAOF, and its snapshot would fail DEBUG RELOAD.
     drop(replica);
     for reload in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
@@ -178,7 +180,7 @@ fn replicas_files_and_copies_have_the_same_digest() {
 }
 
 #[test]
-fn the_references_are_primaries_and_replicas() {
+fn all_types_replicate_to_and_from_redis() {
     for sample in SAMPLES.iter().filter(|sample| sample.peer.is_available()) {
         for programs in [[&sample.peer, &Program::Ochre], [&Program::Ochre, &sample.peer]] {
             let [primary, replica] =
@@ -189,20 +191,21 @@ fn the_references_are_primaries_and_replicas() {
             sample.fill(&mut client, 600..650);
             let expected = client.shown(sample.read);
             let what = format!("{} has {}", replica.name(), sample.key);
-            wait_until(&what, || (follower.shown(sample.read) == expected).then_some(()));
+            wait_until(&what, || follower.shown(sample.read) == expected);
         }
     }
 }
 
 /// The reference, Ochre and the reference again run in one directory, with all of its types.
 #[test]
-fn files_and_migrate_carry_them_from_the_references_and_back() {
+fn files_and_migrate_carry_all_types_from_redis_and_back() {
     for peer in [STACK, Program::Redis("redis88")].into_iter().filter(Program::is_available) {
         let samples = Vec::from_iter(SAMPLES.iter().filter(|sample| sample.peer == peer));
         let read =
             |client: &mut Client| Vec::from_iter(samples.iter().map(|it| client.shown(it.read)));
         for options in [&[][..], &["--appendonly", "yes"]] {
-            let (folder, mut before) = (Folder::new("types"), None);
+            let folder = Folder::new("types");
+            let mut before = None;
             for (round, program) in (0..).zip([&peer, &Program::Ochre, &peer]) {
                 let server = folder.run(program, options);
                 let mut client = server.client();
@@ -210,14 +213,18 @@ fn files_and_migrate_carry_them_from_the_references_and_back() {
                     before.is_none_or(|before| read(&mut client) == before),
                     "{round} {options:?}"
                 );
-                samples.iter().for_each(|it| it.fill(&mut client, round * 300..round * 300 + 300));
+                for it in &samples {
+                    it.fill(&mut client, round * 300..round * 300 + 300);
+                }
                 before = Some(read(&mut client));
                 assert_eq!(client.shown("SAVE"), "OK");
                 stop(server);
             }
         }
         let servers = [&peer, &Program::Ochre].map(|program| Server::start(program, &NO_PASSWORD));
-        samples.iter().for_each(|sample| sample.fill(&mut servers[0].client(), 0..600));
+        for sample in &samples {
+            sample.fill(&mut servers[0].client(), 0..600);
+        }
         let expected = read(&mut servers[0].client());
         for (from, to) in [(&servers[0], &servers[1]), (&servers[1], &servers[0])] {
             let mut source = from.client();
@@ -235,22 +242,24 @@ fn files_and_migrate_carry_them_from_the_references_and_back() {
 
 /// The values are large enough to be sent once, and then to be followed by their commands.
 #[test]
-fn both_kinds_of_slot_move_carry_them() {
-    let (cluster, model) = (Cluster::start(&[&Program::Ochre; 2], 2), Server::ochre(&[]));
+fn both_kinds_of_slot_move_carry_all_types() {
+    let cluster = Cluster::start(&[&Program::Ochre; 2], 2);
+    let model = Server::ochre(&[]);
     assert_eq!(cluster.0[0].client().integer("CLUSTER KEYSLOT {t}"), i64::from(SLOT));
     let mut source = cluster.0[1].client();
     fill(&mut source, 0..5000);
     fill(&mut model.client(), 0..5000);
     std::thread::scope(|scope| {
         let moving = scope.spawn(|| migrate(&cluster, &format!("{SLOT} {SLOT}"), 1, 0));
-        let (mut expected, mut target) = (model.client(), cluster.0[0].client());
+        let mut expected = model.client();
+        let mut target = cluster.0[0].client();
         for n in (5001..).take_while(|_| !moving.is_finished()) {
             for line in SAMPLES.iter().map(|sample| sample.write.replace('#', &n.to_string())) {
                 expected.line(&line);
                 wait_until(&line, || {
                     [&mut source, &mut target]
                         .into_iter()
-                        .find_map(|it| it.line(&line).error().is_none().then_some(()))
+                        .any(|node| node.line(&line).error().is_none())
                 });
             }
         }
@@ -279,20 +288,21 @@ fn eviction_frees_documents_and_their_index() {
             &format!("{{\"text\":\"all {words}\"}}"),
         ]);
     }
-    (0..10_000).for_each(|_| drop(client.reply()));
+    for _ in 0..10_000 {
+        client.reply();
+    }
     wait_until("the index has the keys that are left", || {
-        let found = client.line("FT.SEARCH docs all LIMIT 0 0").items()?[0].integer()?;
-        (found == client.integer("DBSIZE")
-            && found < 10_000
-            && used(&mut client) < limit + (1 << 20))
-            .then_some(())
+        let reply = client.line("FT.SEARCH docs all LIMIT 0 0");
+        let Some(found) = reply.items().and_then(|items| items[0].integer()) else { return false };
+        found == client.integer("DBSIZE") && found < 10_000 && used(&mut client) < limit + (1 << 20)
     });
 }
 
 #[test]
 fn an_acl_rule_allows_or_denies_every_command_by_its_name() {
     let server = Server::ochre(&[]);
-    let (mut client, mut checked) = (server.client(), 0);
+    let mut client = server.client();
+    let mut checked = 0;
     for row in client.line("COMMAND").items().unwrap() {
         let [name, arity, flags, .., subcommands] = row.items().unwrap() else { panic!("{row:?}") };
         if show(flags).contains("no_auth") || !subcommands.items().unwrap().is_empty() {

@@ -29,7 +29,7 @@ fn compare(script: &str) {
 }
 
 #[test]
-fn pinned_replies() {
+fn basic_commands_give_the_expected_replies() {
     check_pinned(
         Resp::Two,
         r#"
@@ -66,7 +66,7 @@ fn pinned_replies() {
 }
 
 #[test]
-fn writes_and_their_errors() {
+fn writes_and_their_errors_match_redis() {
     compare(
         r#"
         SET s x
@@ -142,7 +142,7 @@ fn writes_and_their_errors() {
 }
 
 #[test]
-fn reads_and_their_errors() {
+fn reads_and_their_errors_match_redis() {
     let mut script = String::from(
         r#"
         SET s x
@@ -195,7 +195,7 @@ fn reads_and_their_errors() {
 }
 
 #[test]
-fn filter_expressions() {
+fn filter_expressions_match_redis() {
     const ATTRIBUTES: &str = r#"{"n":5,"z":0,"s":"abc","e":"","ns":"12","t":true,"f":false,"u":null,
         "l":[1,"a",2.5],"el":[],"o":{"a":"}"},"ll":[[1],2],"lo":[{"a":1},2],"a-b":3,"9":9,
         "esc":"a\nb\"c","uni":"\u0041","d":1,"d":2,"ln":[null],"E":1e+2,"bad":[1 2],"tc":[1,]}"#;
@@ -238,7 +238,8 @@ fn random_vector(rng: &mut Rng) -> String {
 
 /// A write to the set of one shape. Its key is the shape's index.
 fn random_write(rng: &mut Rng, key: usize, names: u64) -> String {
-    let ((reduce, options), name) = (SHAPES[key], rng.below(names));
+    let (reduce, options) = SHAPES[key];
+    let name = rng.below(names);
     let attributes = format!(r#"'{{"n":{}}}'"#, rng.below(10));
     let add = format!("VADD {key} {reduce} {} e{name} {options} EF 40", random_vector(rng));
     match rng.below(6) {
@@ -260,7 +261,8 @@ fn scores(client: &mut Client, line: &str) -> Vec<(String, f64)> {
 fn assert_same_scores(pair: &mut Pair, line: &str) {
     let line = format!("{line} TRUTH WITHSCORES");
     let (ours, theirs) = pair.client("a");
-    let (ours, theirs) = (scores(ours, &line), scores(theirs, &line));
+    let ours = scores(ours, &line);
+    let theirs = scores(theirs, &line);
     let by_name = BTreeMap::from_iter(theirs.iter().cloned());
     let is_close = |a: f64, b: f64| (a - b).abs() < 1e-6;
     let agrees = ours.iter().zip(&theirs).all(|((name, score), (_, ranked))| {
@@ -277,12 +279,14 @@ fn info(client: &mut Client, key: usize, ignored: &[&str]) -> Vec<Vec<Value>> {
 }
 
 #[test]
-fn random_commands() {
+fn random_commands_match_redis() {
     let Some(mut pair) = reference_pair() else { return };
     let seed = PrintSeed(seed());
     let mut rng = Rng::new(seed.0);
     for _ in 0..4000 {
-        let (key, name, other) = (rng.below(4) as usize, rng.below(60), rng.below(60));
+        let key = rng.below(4) as usize;
+        let name = rng.below(60);
+        let other = rng.below(60);
         match rng.below(12) {
             0 => pair.script(&format!("~float VEMB {key} e{name}\n~float VEMB {key} e{name} RAW")),
             1 => pair.script(&format!("VGETATTR {key} e{name}\nVISMEMBER {key} e{other}")),
@@ -311,10 +315,13 @@ fn dump_and_restore_carry_the_graph_both_ways() {
     for key in 0..SHAPES.len() {
         // Each round goes on with the graph that the other side has built.
         for is_from_ours in [true, false, true] {
-            (0..400).for_each(|_| pair.script(&random_write(&mut rng, key, 300)));
+            for _ in 0..400 {
+                pair.script(&random_write(&mut rng, key, 300));
+            }
             let (ours, theirs) = pair.client("a");
             let (from, to) = if is_from_ours { (ours, theirs) } else { (theirs, ours) };
-            let (payload, name) = (from.line(&format!("DUMP {key}")), key.to_string());
+            let payload = from.line(&format!("DUMP {key}"));
+            let name = key.to_string();
             let restore = [b"RESTORE", name.as_bytes(), b"0", payload.bytes().unwrap(), b"REPLACE"];
             assert_eq!(text_of(&to.cmd(&restore)), "OK");
             // Redis forgets the id of its newest element once that is removed.

@@ -1,6 +1,8 @@
 //! The console in Chromium. `clients/console.mjs` has the visits.
 
-use ochre_conformance::libraries::node;
+use std::path::Path;
+
+use ochre_conformance::libraries::{check_types, node};
 use ochre_testkit::server::in_path;
 use ochre_testkit::skip::may_use;
 use ochre_testkit::{Client, Program, Server, login};
@@ -21,13 +23,18 @@ fn has_time() -> bool {
 }
 
 #[test]
+fn the_javascript_passes_the_type_check() {
+    check_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../console"));
+}
+
+#[test]
 fn an_incident_is_seen_and_undone() {
     let server = Server::ochre(&["--appendonly", "yes"]);
     visit("quick", server.client(), server.port());
 }
 
 #[test]
-fn every_screen_in_every_state() {
+fn every_screen_works_in_every_state() {
     if has_time() {
         let server = Server::ochre(&["--appendonly", "yes"]);
         visit("all", server.client(), server.port());
@@ -35,7 +42,7 @@ fn every_screen_in_every_state() {
 }
 
 #[test]
-fn every_screen_of_a_sentinel_group() {
+fn every_screen_works_in_a_sentinel_group() {
     if has_time() {
         let servers = three(&Program::Ochre);
         let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, servers[0].port(), 2, &[]));
@@ -45,7 +52,7 @@ fn every_screen_of_a_sentinel_group() {
 }
 
 #[test]
-fn every_screen_of_a_cluster() {
+fn every_screen_works_in_a_cluster() {
     if has_time() {
         let lines = "requirepass sesame\nmasterauth sesame\nrepl-ping-replica-period 1";
         let cluster = Cluster::start_with(&[&Program::Ochre; 6], 3, lines);

@@ -30,10 +30,13 @@ impl Page {
     /// Sends commands, one on each line.
     fn post_with(&self, headers: &str, action: &str, commands: &str) -> Response {
         let mut body = Vec::new();
-        commands.lines().for_each(|command| push_command(&mut body, &line::words(command)));
+        for command in commands.lines() {
+            push_command(&mut body, &line::words(command));
+        }
         let headers =
             headers.replace("Ochre-Console: 1", &format!("Ochre-Console: {}", self.secret));
-        let (cookie, length) = (&self.cookie, body.len());
+        let cookie = &self.cookie;
+        let length = body.len();
         let head = format!(
             "POST /api/{action} HTTP/1.1\r\n{headers}Cookie: {cookie}\r\nContent-Length: {length}\r\n\r\n"
         );
@@ -126,7 +129,9 @@ fn many_logins_of_one_user_end_no_session_of_another() {
     let (server, admin) = logged_in();
     server.client().line("ACL SETUSER eve on >pw");
     let mut eve = Page { port: admin.port, cookie: String::new(), secret: "none".into() };
-    (0..300).for_each(|_| eve.log_in("eve pw"));
+    for _ in 0..300 {
+        eve.log_in("eve pw");
+    }
     assert_eq!(admin.post("commands", "PING").status, 200);
 }
 
@@ -144,7 +149,7 @@ fn a_browser_behind_a_proxy_is_not_local() {
 }
 
 #[test]
-fn changes_need_the_switch_and_no_command_changes_the_user() {
+fn writes_need_allow_changes_and_no_command_switches_the_user() {
     let (server, page) = logged_in();
     for command in
         ["SET k v", "flushall", "EVAL_RO 1 0", "CONFIG SET hz 5", "ACL LOG reset", "MULTI"]
@@ -172,11 +177,13 @@ fn guessing_passwords_is_slowed_and_logged() {
 }
 
 #[test]
-fn slow_and_huge_requests_stop_nobody() {
+fn slow_and_huge_requests_block_no_other_client() {
     let (_server, page) = logged_in();
     let mut slow = Vec::from_iter((0..200).map(|_| connect(page.port)));
     // The server may have closed the oldest ones already.
-    slow.iter_mut().for_each(|stream| drop(stream.write_all(b"POST /api/login HTTP/1.1\r\nHo")));
+    for stream in &mut slow {
+        drop(stream.write_all(b"POST /api/login HTTP/1.1\r\nHo"));
+    }
     assert!(page.post("commands", "PING").body.contains("+PONG"));
     let huge = format!("POST /api/login HTTP/1.1\r\n{OWN}Content-Length: 9999999999\r\n\r\n");
     assert_eq!(exchange(page.port, huge.as_bytes()).status, 413);

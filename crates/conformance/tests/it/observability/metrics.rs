@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::server::in_path;
 use ochre_testkit::skip::may_use;
 use ochre_testkit::{Server, free_port};
@@ -42,7 +42,7 @@ fn metrics_count_what_happened() {
         (r#"ochre_command_duration_seconds_count{cmd="get"}"#, 2.0),
         (r#"ochre_finding_level{rule="mass-deletion"}"#, 0.0),
     ] {
-        wait_until(series, || (value(port, series) == expected).then_some(()));
+        wait_until(series, || value(port, series) == expected);
     }
     client.line("FLUSHALL");
     assert!(value(port, r#"ochre_finding_level{rule="mass-deletion"}"#) > 0.0);
@@ -52,10 +52,11 @@ fn metrics_count_what_happened() {
 #[test]
 fn a_script_that_holds_every_shard_stops_neither_scrapes_nor_probes() {
     let server = Server::ochre(&["--busy-reply-threshold", "10"]);
-    let (mut client, mut script) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut script = server.client();
     let port = open_port(&mut client, "metrics-port");
     script.send(&["EVAL", "redis.call('DBSIZE') while true do end", "0"]);
-    wait_until("the script runs", || client.shown("GET k").contains("BUSY").then_some(()));
+    wait_until("the script runs", || client.shown("GET k").contains("BUSY"));
     assert_eq!(value(port, "redis_up"), 1.0);
     assert_eq!(get(port, "/livez").status, 200);
     assert!(!client.shown("RECORDER FINDINGS").contains("BUSY"));
@@ -63,16 +64,17 @@ fn a_script_that_holds_every_shard_stops_neither_scrapes_nor_probes() {
 }
 
 #[test]
-fn a_replica_is_ready_only_with_its_link() {
-    let (mut primary, replica) = (ochre(&[]), ochre(&[]));
+fn a_replica_is_ready_only_while_connected_to_its_primary() {
+    let mut primary = ochre(&[]);
+    let replica = ochre(&[]);
     let mut client = replica.client();
     let port = open_port(&mut client, "metrics-port");
     follow(&mut client, &primary);
     await_link(&mut client);
-    wait_until("it is ready", || (get(port, "/readyz").status == 200).then_some(()));
+    wait_until("it is ready", || get(port, "/readyz").status == 200);
     primary.kill();
     let refusal =
-        wait_until("it is not", || Some(get(port, "/readyz")).filter(|it| it.status == 503));
+        wait_for("it is not", || Some(get(port, "/readyz")).filter(|it| it.status == 503));
     assert!(refusal.body.contains("the link to the primary is down"));
     assert_eq!(get(port, "/livez").status, 200);
 }
@@ -90,7 +92,8 @@ fn the_port_is_open_before_the_first_command_runs() {
 
 #[test]
 fn a_sentinel_has_metrics_and_probes() {
-    let (primary, port) = (ochre(&[]), free_port());
+    let primary = ochre(&[]);
+    let port = free_port();
     let _watcher = Watcher::new(Kind::Ochre, primary.port(), 1, &[&format!("metrics-port {port}")]);
     assert_eq!(value(port, "redis_sentinel_masters"), 1.0);
     assert!(get(port, "/metrics").body.contains("redis_sentinel_master_status{master_name=\"m\""));
@@ -99,7 +102,8 @@ fn a_sentinel_has_metrics_and_probes() {
 
 #[test]
 fn the_dashboard_and_the_alerts_use_metrics_that_exist() {
-    let (primary, replica) = (ochre(&["--appendonly", "yes"]), ochre(&[]));
+    let primary = ochre(&["--appendonly", "yes"]);
+    let replica = ochre(&[]);
     follow(&mut replica.client(), &primary);
     await_link(&mut replica.client());
     primary.client().line("NOSUCH");
@@ -128,11 +132,11 @@ fn promtool_accepts_metrics_and_rules() {
     );
     let server = Server::ochre(&["--appendonly", "yes", "--metrics-prefixes", "yes"]);
     server.client().line(r#"SET "a\"\n\xff:1" 1"#);
-    let (port, file) =
-        (open_port(&mut server.client(), "metrics-port"), server.dir().join("scrape"));
+    let port = open_port(&mut server.client(), "metrics-port");
+    let file = server.dir().join("scrape");
     let with_prefix =
         || Some(get(port, "/metrics").body).filter(|it| it.contains("ochre_memory_bytes{"));
-    std::fs::write(&file, wait_until("the walk has ended", with_prefix)).unwrap();
+    std::fs::write(&file, wait_for("the walk has ended", with_prefix)).unwrap();
     let mut check = Command::new("promtool");
     let output = check
         .args(["check", "metrics"])

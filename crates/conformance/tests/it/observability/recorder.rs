@@ -1,6 +1,6 @@
 //! The history, the event list, and MEMORY PREFIXES.
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Server, Value};
 
 use crate::replication::replica::{await_link, follow, ochre};
@@ -16,7 +16,7 @@ fn recorded(client: &mut Client, column: &str) -> i64 {
 }
 
 fn await_event(client: &mut Client, text: &str) -> String {
-    wait_until(text, || Some(client.shown("RECORDER EVENTS 100")).filter(|it| it.contains(text)))
+    wait_for(text, || Some(client.shown("RECORDER EVENTS 100")).filter(|it| it.contains(text)))
 }
 
 #[test]
@@ -25,14 +25,14 @@ fn samples_add_up_to_what_happened_even_over_a_reset() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for total in [300, 600] {
-        (0..300).for_each(|_| drop(client.line("GET missing")));
-        wait_until("a sample has them", || {
-            (recorded(&mut client, "misses") >= total).then_some(())
-        });
+        for _ in 0..300 {
+            client.line("GET missing");
+        }
+        wait_until("a sample has them", || recorded(&mut client, "misses") >= total);
         assert_eq!(recorded(&mut client, "misses"), total);
         client.line("CONFIG RESETSTAT");
         let before = recorded(&mut client, "ms");
-        wait_until("a later sample", || (recorded(&mut client, "ms") > before).then_some(()));
+        wait_until("a later sample", || recorded(&mut client, "ms") > before);
     }
 }
 
@@ -40,7 +40,8 @@ fn samples_add_up_to_what_happened_even_over_a_reset() {
 fn events_say_who_changed_what_without_secrets() {
     simulate!();
     let server = Server::ochre(&[]);
-    let (mut admin, mut eve) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut eve = server.client();
     admin.line("ACL SETUSER eve on >hunter2 ~* +@all");
     for command in [
         "AUTH eve hunter2",
@@ -69,7 +70,8 @@ fn events_say_who_changed_what_without_secrets() {
 #[test]
 fn a_change_of_role_is_an_event() {
     simulate!();
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
     let mut client = replica.client();
     follow(&mut client, &primary);
     await_link(&mut client);
@@ -84,7 +86,7 @@ fn a_slow_command_becomes_a_finding() {
     let mut client = server.client();
     client.line("DEBUG SLEEP 0.6");
     let finding = || Some(client.shown("RECORDER FINDINGS")).filter(|it| it.contains("DEBUG took"));
-    assert!(wait_until("the finding", finding).contains("by user"));
+    assert!(wait_for("the finding", finding).contains("by user"));
     assert!(client.shown("RECORDER SLOW 10").contains(r#"["DEBUG", "SLEEP", "0.6"]"#));
 }
 
@@ -93,10 +95,12 @@ fn memory_is_shown_by_name_pattern() {
     let server = debug_server(&[]);
     let mut client = server.client();
     client.line("DEBUG POPULATE 3000 session 100");
-    (0..200).for_each(|id| drop(client.line(&format!("HSET cart:{id}:items a 1"))));
+    for id in 0..200 {
+        client.line(&format!("HSET cart:{id}:items a 1"));
+    }
     let groups = [r#""session:{id}""#, "3000", r#""cart:{id}:items""#, "3200"];
     wait_until("the walk has ended", || {
         let usage = client.shown("MEMORY PREFIXES");
-        groups.iter().all(|text| usage.contains(text)).then_some(())
+        groups.iter().all(|text| usage.contains(text))
     });
 }

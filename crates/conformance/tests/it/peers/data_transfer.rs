@@ -67,9 +67,7 @@ fn by_replica(from: &Program, to: &Program, fields_expire: bool) {
         let port = primary.port().to_string();
         let replica = start(to, &folders[1], &["--replicaof", "127.0.0.1", &port]);
         let mut reader = replica.client();
-        wait_until(&what, || {
-            (reader.info("replication", "master_link_status") == "up").then_some(())
-        });
+        wait_until(&what, || reader.info("replication", "master_link_status") == "up");
         compare(&mut client, &mut reader, fields_expire, &what);
         assert_eq!(reader.shown("SELECT 5"), "OK");
         assert_eq!(reader.cmd(&["GET", "elsewhere"]), Value::Bulk(b"x".to_vec()), "{what}");
@@ -83,7 +81,8 @@ fn by_file(from: &Program, to: &Program, fields_expire: bool) {
     let server = source(from, &folder, fields_expire);
     let mut client = server.client();
     assert_eq!(client.shown("SAVE"), "OK", "{what}");
-    let (expected, names) = (digest(&mut client), keys(&mut client));
+    let expected = digest(&mut client);
+    let names = keys(&mut client);
     stop(server);
     let server = start(to, &folder, &[]);
     let mut client = server.client();
@@ -100,7 +99,8 @@ fn by_dump(from: &Program, to: &Program, fields_expire: bool) {
     let folders = [Folder::new("moving-from"), Folder::new("moving-to")];
     let from = source(from, &folders[0], fields_expire);
     let to = start(to, &folders[1], &[]);
-    let (mut from, mut to) = (from.client(), to.client());
+    let mut from = from.client();
+    let mut to = to.client();
     for key in keys(&mut from) {
         let payload = from.cmd(&["DUMP", &key]);
         let Value::Integer(ttl) = from.cmd(&["PTTL", &key]) else { panic!("{what}: {key}") };
@@ -116,7 +116,8 @@ fn by_migrate(from: &Program, to: &Program, fields_expire: bool) {
     let folders = [Folder::new("moving-from"), Folder::new("moving-to")];
     let from = source(from, &folders[0], fields_expire);
     let to = start(to, &folders[1], &[]);
-    let (mut from, port) = (from.client(), to.port().to_string());
+    let mut from = from.client();
+    let port = to.port().to_string();
     let names = keys(&mut from);
     let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "10000", "COPY"];
     migrate.extend(login(to.port()).iter().flat_map(|(user, word)| ["AUTH2", user, word]));
@@ -140,22 +141,24 @@ fn both_ways(peer: &Program, options: &[bool]) {
 }
 
 #[test]
-fn redis_7() {
+fn data_moves_from_redis_7_and_back() {
     both_ways(&Program::Redis7, &[false]);
 }
 
 #[test]
-fn redis_8() {
+fn data_moves_from_redis_8_and_back() {
     both_ways(&Program::Redis8, &[false, true]);
 }
 
 #[test]
-fn valkey_9() {
+fn data_moves_from_valkey_9_and_back() {
     both_ways(&Program::Valkey9, &[false]);
     // Redis and Valkey encode field TTLs differently. Files and payloads default to the Redis
     // format; replication and MIGRATE adapt to the receiver.
     if Program::Valkey9.is_available() {
-        WAYS.iter().for_each(|way| way(&Program::Valkey9, &Program::Ochre, true));
+        for way in &WAYS {
+            way(&Program::Valkey9, &Program::Ochre, true);
+        }
         by_replica(&Program::Ochre, &Program::Valkey9, true);
         by_migrate(&Program::Ochre, &Program::Valkey9, true);
     }

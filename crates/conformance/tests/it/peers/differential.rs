@@ -490,71 +490,71 @@ fn read_back(pair: &mut Pair) {
 }
 
 #[test]
-fn strings() {
+fn random_commands_on_strings_match_redis() {
     differential(STRINGS);
 }
 
 #[test]
-fn lists() {
+fn random_commands_on_lists_match_redis() {
     differential(LISTS);
 }
 
 #[test]
-fn hashes() {
+fn random_commands_on_hashes_match_redis() {
     differential(HASHES);
 }
 
 #[test]
-fn sets() {
+fn random_commands_on_sets_match_redis() {
     differential(SETS);
 }
 
 #[test]
-fn sorted_sets() {
+fn random_commands_on_sorted_sets_match_redis() {
     differential(SORTED_SETS);
 }
 
 #[test]
-fn bitmaps() {
+fn random_commands_on_bitmaps_match_redis() {
     differential(BITS);
 }
 
 #[test]
-fn sketches() {
+fn random_commands_on_sketches_match_redis() {
     differential(SKETCHES);
 }
 
 #[test]
-fn places() {
+fn random_geo_commands_match_redis() {
     differential(PLACES);
 }
 
 #[test]
-fn sorts() {
+fn random_sorts_match_redis() {
     differential(SORTS);
 }
 
 #[test]
-fn streams() {
+fn random_commands_on_streams_match_redis() {
     differential(STREAMS);
 }
 
 #[test]
-fn mixed() {
+fn random_commands_of_all_families_match_redis() {
     differential(MIXED);
 }
 
 #[test]
-fn redis_7_0() {
+fn random_commands_match_redis_7_0() {
     other(&Program::Redis7, &[&FAMILIES[..], &[PLACES]].concat());
 }
 
 #[test]
-fn redis_7_2() {
+fn random_commands_match_redis_7_2() {
     other(&Program::Redis("redis72"), &[&FAMILIES[..], &[PLACES, STREAMS]].concat());
 }
 
 #[test]
-fn valkey_9() {
+fn random_commands_match_valkey_9() {
     other(&Program::Valkey9, &[&FAMILIES[..], &[PLACES, STREAMS]].concat());
 }

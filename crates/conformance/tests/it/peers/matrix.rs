@@ -215,7 +215,9 @@ impl Trial {
 
     /// The peer, Ochre and the peer again run in one directory.
     fn through_files(&mut self, way: &str, options: &[&str]) {
-        let (folder, peer, mut before) = (Folder::new("matrix"), self.peer.clone(), None);
+        let folder = Folder::new("matrix");
+        let peer = self.peer.clone();
+        let mut before = None;
         for program in [&peer, &Program::Ochre, &peer] {
             if before.is_some() && *program == Program::Redis("redis62") && way == "AOF" {
                 go_back_to_single_file(program, &folder);
@@ -231,7 +233,7 @@ impl Trial {
             if way == "AOF of commands" && *program == Program::Ochre {
                 client.line("BGREWRITEAOF");
                 wait_until("the rewrite ends", || {
-                    (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+                    client.info("persistence", "aof_rewrite_in_progress") == "0"
                 });
             }
             stop(server);
@@ -242,13 +244,14 @@ impl Trial {
     fn through_replication(&mut self) {
         let servers = [&self.peer, &Program::Ochre].map(|program| Server::start(program, &FAST));
         for (primary, replica) in [(&servers[0], &servers[1]), (&servers[1], &servers[0])] {
-            let (mut source, mut target) = (primary.client(), replica.client());
+            let mut source = primary.client();
+            let mut target = replica.client();
             source.line("REPLICAOF NO ONE");
             target.line("FLUSHALL");
             self.write(&mut source);
             Self::write_edges(&mut source);
             follow(&mut target, primary);
-            wait_until("the link is up", || is_linked(&mut target).then_some(()));
+            wait_until("the link is up", || is_linked(&mut target));
             for way in ["full synchronization", "stream", "stream of RESTORE"] {
                 if way == "stream" {
                     self.write(&mut source);
@@ -259,9 +262,7 @@ impl Trial {
                 }
                 // WAIT waits for this client's last write.
                 source.line("SET way done");
-                wait_until("the replica has all", || {
-                    (source.integer("WAIT 1 100") == 1).then_some(())
-                });
+                wait_until("the replica has all", || source.integer("WAIT 1 100") == 1);
                 self.check(way, &self.contents(&mut source), &mut target);
             }
             assert_eq!(target.info("stats", "unexpected_error_replies"), "0", "{}", replica.log());
@@ -276,7 +277,7 @@ impl Trial {
         let replica = Server::start(&self.peer, &FAST);
         let mut target = replica.client();
         follow(&mut target, &primary);
-        wait_until("the link is up", || is_linked(&mut target).then_some(()));
+        wait_until("the link is up", || is_linked(&mut target));
         self.check("a new replica", &self.contents(&mut source), &mut target);
     }
 
@@ -308,7 +309,8 @@ impl Trial {
             if from.name() != "ochre" {
                 Self::write_edges(&mut source);
             }
-            let (wanted, port) = (self.contents(&mut source), to.port().to_string());
+            let wanted = self.contents(&mut source);
+            let port = to.port().to_string();
             let (user, password) = ochre_testkit::login(to.port()).unwrap();
             for key in keys(&mut source) {
                 let place = [b"MIGRATE", &b"127.0.0.1"[..], port.as_bytes(), &key, b"0", b"10000"];
@@ -328,7 +330,9 @@ impl Trial {
             if is_atomic && self.peer != Program::Valkey9 {
                 return;
             }
-            cluster.0.iter().for_each(|node| self.write(&mut node.client()));
+            for node in &cluster.0 {
+                self.write(&mut node.client());
+            }
             let wanted = self.contents_of(&cluster.0);
             let slots = BTreeSet::from_iter(
                 keys(&mut cluster.0[from].client()).iter().map(|key| slot_of(key)),
@@ -337,7 +341,9 @@ impl Trial {
                 let ranges = Vec::from_iter(slots.iter().map(|slot| format!("{slot} {slot}")));
                 migrate(&cluster, &ranges.join(" "), from, to);
             } else {
-                slots.iter().for_each(|slot| cluster.move_slot(*slot, from, to));
+                for slot in &slots {
+                    cluster.move_slot(*slot, from, to);
+                }
             }
             cluster.settle();
             self.compare("slot migration", &wanted, &self.contents_of(&cluster.0[to..=to]));
@@ -456,31 +462,31 @@ fn both_ways(peer: Program) {
 }
 
 #[test]
-fn redis_6_2() {
+fn every_encoding_moves_from_redis_6_2_and_back() {
     both_ways(Program::Redis("redis62"));
 }
 
 #[test]
-fn redis_7_0() {
+fn every_encoding_moves_from_redis_7_0_and_back() {
     both_ways(Program::Redis7);
 }
 
 #[test]
-fn redis_7_2() {
+fn every_encoding_moves_from_redis_7_2_and_back() {
     both_ways(Program::Redis("redis72"));
 }
 
 #[test]
-fn redis_8_0() {
+fn every_encoding_moves_from_redis_8_0_and_back() {
     both_ways(Program::Redis8);
 }
 
 #[test]
-fn redis_8_8() {
+fn every_encoding_moves_from_redis_8_8_and_back() {
     both_ways(Program::Redis("redis88"));
 }
 
 #[test]
-fn valkey_9_1() {
+fn every_encoding_moves_from_valkey_9_1_and_back() {
     both_ways(Program::Valkey9);
 }

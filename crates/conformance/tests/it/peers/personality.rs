@@ -98,7 +98,7 @@ pub(crate) fn same(options: &[&str], script: &str) {
 }
 
 #[test]
-fn scripts_are_refused_in_the_familys_words() {
+fn script_errors_follow_compat() {
     same(
         &[],
         r##"
@@ -123,7 +123,7 @@ fn scripts_are_refused_in_the_familys_words() {
 }
 
 #[test]
-fn what_a_transaction_and_a_walk_refuse() {
+fn errors_of_transactions_and_scans_follow_compat() {
     same(
         &[],
         r#"
@@ -139,7 +139,7 @@ fn what_a_transaction_and_a_walk_refuse() {
 }
 
 #[test]
-fn scripts_ask_for_replicas_without_waiting() {
+fn wait_in_a_script_does_not_block() {
     same(
         &[],
         r#"
@@ -152,7 +152,7 @@ fn scripts_ask_for_replicas_without_waiting() {
 
 /// `compat` selects the older server's error texts and command syntax.
 #[test]
-fn older_texts_by_the_server_named() {
+fn older_error_texts_follow_compat() {
     for (compat, counts, shapes) in [
         ("redis-7.0", "ERR syntax error", "exactly one of BYRADIUS and BYBOX can"),
         ("redis-7.2", "ERR syntax error", "exactly one of BYRADIUS and BYBOX can"),
@@ -214,7 +214,7 @@ fn a_queued_select_counts_for_the_rights_of_later_commands() {
 }
 
 #[test]
-fn fields_that_get_a_past_time_fire_the_familys_events() {
+fn events_of_a_field_ttl_in_the_past_follow_compat() {
     let script = [
         "HEXPIRE h 0 FIELDS 1 a",
         "HGETEX h PXAT 1 FIELDS 2 a b",
@@ -223,7 +223,8 @@ fn fields_that_get_a_past_time_fire_the_familys_events() {
         "HSETEX new PXAT 1 FIELDS 1 a 2",
     ];
     let events = |server: Server| {
-        let (mut client, mut listener) = (server.client(), server.client());
+        let mut client = server.client();
+        let mut listener = server.client();
         client.line("CONFIG SET notify-keyspace-events AE");
         listener.line("PSUBSCRIBE __keyevent@*");
         for command in script {

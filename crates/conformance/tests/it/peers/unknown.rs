@@ -24,12 +24,13 @@ const NEW_TYPE: &[u8] = b"\x63\x03new\x01a";
 /// Plays a primary: accepts a replica, and gives it this snapshot.
 fn serve(listener: &TcpListener, snapshot: &[u8]) -> TcpStream {
     let (mut link, _) = listener.accept().unwrap();
-    let (mut seen, mut answered) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut answered = 0;
     while !seen.windows(5).any(|word| word == b"PSYNC") {
         let commands = seen.iter().filter(|byte| **byte == b'*').count();
-        (answered..commands).for_each(|n| {
+        for n in answered..commands {
             link.write_all(if n == 0 { b"+PONG\r\n" } else { b"+OK\r\n" }).unwrap();
-        });
+        }
         answered = commands;
         let mut bytes = [0; 1024];
         let count = link.read(&mut bytes).unwrap();
@@ -54,7 +55,7 @@ fn command(line: &str) -> Vec<u8> {
 }
 
 fn await_log(server: &Server, text: &str) {
-    wait_until(text, || server.log().contains(text).then_some(()));
+    wait_until(text, || server.log().contains(text));
 }
 
 #[test]
@@ -102,7 +103,7 @@ fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) ->
     link.write_all(&request).unwrap();
     *sent += request.len();
     wait_until("it is applied", || {
-        (replica.info("replication", "slave_repl_offset") == sent.to_string()).then_some(())
+        replica.info("replication", "slave_repl_offset") == sent.to_string()
     });
     // The replica also acknowledges once a second, so the second read has only fresh ones.
     let mut bytes = [0; 4096];
@@ -113,19 +114,20 @@ fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) ->
 
 #[test]
 fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
-    let ((listener, port), folder) = (primary(), Folder::new("diverged"));
+    let (listener, port) = primary();
+    let folder = Folder::new("diverged");
     let options = ["--appendonly", "yes", "--replicaof", "127.0.0.1", &port];
     let options = [&NO_PASSWORD[..], &options].concat();
     let replica = folder.server(&options);
-    let (mut client, mut link) = (replica.client(), serve(&listener, &rdb("0014", STRING)));
+    let mut client = replica.client();
+    let mut link = serve(&listener, &rdb("0014", STRING));
     wait_until("the AOF is on", || {
         let states = ["aof_enabled", "aof_rewrite_in_progress", "loading"];
         let is_linked = client.info("replication", "master_link_status") == "up";
-        (is_linked && states.map(|it| client.info("persistence", it)) == ["1", "0", "0"])
-            .then_some(())
+        is_linked && states.map(|it| client.info("persistence", it)) == ["1", "0", "0"]
     });
-    let (good, rest) =
-        (command("SET a 1"), [command("GRAPH.QUERY g x"), command("SET b 1")].concat());
+    let good = command("SET a 1");
+    let rest = [command("GRAPH.QUERY g x"), command("SET b 1")].concat();
     link.write_all(&[&good[..], &rest].concat()).unwrap();
     assert_eq!(acknowledged(&mut link, &mut client, &mut (good.len() + rest.len())), good.len());
     assert!(client.info("replication", "replica_diverged_reason").contains("GRAPH.QUERY"));
@@ -170,27 +172,30 @@ fn a_hash_that_had_a_field_ttl_is_readable_by_redis_7_0() {
 }
 
 #[test]
-fn an_ochre_replica_saves_for_the_family_of_its_primary() {
+fn an_ochre_replica_saves_in_the_format_of_its_primary() {
     for (compat, magic) in [("redis-8", b"REDIS0012"), ("valkey-9", b"VALKEY080")] {
         let primary = Server::ochre(&["--repl-diskless-sync-delay", "0", "--compat", compat]);
         assert_eq!(primary.client().integer("HSETEX h EX 1000 FIELDS 1 f v"), 1);
         let replica = Server::ochre(&[]);
         follow(&mut replica.client(), &primary);
         await_link(&mut replica.client());
-        wait_until("it has saved", || (replica.client().shown("SAVE") == "OK").then_some(()));
+        wait_until("it has saved", || replica.client().shown("SAVE") == "OK");
         assert!(std::fs::read(replica.dir().join("dump.rdb")).unwrap().starts_with(magic));
     }
 }
 
 #[test]
 fn writes_that_redis_has_appended_to_an_outdated_aof_are_kept() {
-    let (folder, options) = (Folder::new("outdated"), ["--appendonly", "yes"]);
+    let folder = Folder::new("outdated");
+    let options = ["--appendonly", "yes"];
     for (program, lines) in [
         (Program::Ochre, &["SET a 1", "CONFIG SET appendonly no", "SAVE"][..]),
         (Program::Redis7, &["SET b 1"]),
     ] {
         let server = folder.run(&program, &options);
-        lines.iter().for_each(|line| assert_eq!(server.client().shown(line), "OK"));
+        for line in lines {
+            assert_eq!(server.client().shown(line), "OK");
+        }
         stop(server);
     }
     assert_eq!(folder.server(&options).client().integer("EXISTS a b"), 2);
@@ -200,14 +205,15 @@ fn writes_that_redis_has_appended_to_an_outdated_aof_are_kept() {
 fn deduplication_and_released_entries_reach_an_ochre_replica() {
     let primary = Server::ochre(&["--repl-diskless-sync-delay", "0", "--stream-idmp-maxsize", "7"]);
     let replica = Server::ochre(&[]);
-    let (mut source, mut target) = (primary.client(), replica.client());
+    let mut source = primary.client();
+    let mut target = replica.client();
     follow(&mut target, &primary);
     await_link(&mut target);
     let id = source.shown("XADD x IDMP p m * f v");
     source.line("XGROUP CREATE x g 0");
     source.line("XREADGROUP GROUP g me STREAMS x >");
     assert_eq!(source.integer(&format!("XNACK x g FAIL IDS 1 {id}")), 1);
-    wait_until("the replica has all", || (source.integer("WAIT 1 100") == 1).then_some(()));
+    wait_until("the replica has all", || source.integer("WAIT 1 100") == 1);
     target.line("REPLICAOF NO ONE");
     assert_eq!(target.shown("XPENDING x g - + 9"), source.shown("XPENDING x g - + 9"));
     assert_eq!(target.shown("XADD x IDMP p m * f v"), id);
@@ -220,8 +226,10 @@ fn the_configuration_of_redis_8_8_is_accepted() {
     if !redis.is_available() {
         return;
     }
-    let (theirs, ours) = (Server::start(&redis, &[]), Server::ochre(&[]));
-    let (mut theirs, mut ours) = (theirs.client(), ours.client());
+    let theirs = Server::start(&redis, &[]);
+    let ours = Server::ochre(&[]);
+    let mut theirs = theirs.client();
+    let mut ours = ours.client();
     for pair in theirs.line("CONFIG GET *").items().unwrap().chunks(2) {
         let name = pair[0].bytes().unwrap();
         let known = ours.cmd(&[&b"CONFIG"[..], b"GET", name]);
@@ -275,7 +283,7 @@ fn a_sentinel_of_redis_promotes_the_sound_replica() {
 }
 
 #[test]
-fn a_missing_aof_directory_stops_the_start() {
+fn a_missing_aof_directory_prevents_startup() {
     let folder = Folder::new("signpost");
     std::fs::write(folder.join("appendonly.aof"), command("SET k v")).unwrap();
     stop(folder.server(&["--appendonly", "yes"]));
@@ -299,8 +307,10 @@ fn a_single_file_aof_loads_if_the_aof_directory_is_its_own() {
 #[test]
 fn a_new_type_under_an_old_version_reaches_an_old_replica() {
     let options = ["--repl-diskless-sync-delay", "0"];
-    let (primary, replica) = (Server::ochre(&options), Server::start(&Program::Redis7, &[]));
-    let (mut source, mut target) = (primary.client(), replica.client());
+    let primary = Server::ochre(&options);
+    let replica = Server::start(&Program::Redis7, &[]);
+    let mut source = primary.client();
+    let mut target = replica.client();
     follow(&mut target, &primary);
     await_link(&mut target);
     // The set of `a` as a listpack, which Redis 7.2 introduced, with the version 6.

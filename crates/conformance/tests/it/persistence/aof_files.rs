@@ -2,16 +2,14 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Program, Server};
 
 use crate::support::{debug_server, reply_text, text_of};
 
 fn loaded(server: &Server) -> Client {
     let mut client = server.client();
-    wait_until("the server to be loaded", || {
-        (text_of(&client.cmd(&["PING"])) == "PONG").then_some(())
-    });
+    wait_until("the server to be loaded", || text_of(&client.cmd(&["PING"])) == "PONG");
     client
 }
 
@@ -21,7 +19,7 @@ fn aof_folder(server: &Server) -> std::path::PathBuf {
 
 /// Startup recovers from a crash between writing the first manifest and moving the legacy AOF.
 #[test]
-fn an_interrupted_migration_of_an_old_append_only_file_goes_on() {
+fn an_interrupted_migration_of_an_old_append_only_file_resumes() {
     let folder = std::env::temp_dir().join(format!("ochre-take-over-{}", std::process::id()));
     drop(std::fs::remove_dir_all(&folder));
     std::fs::create_dir_all(folder.join("appendonlydir")).unwrap();
@@ -98,7 +96,7 @@ fn refused_manifest(manifest: &str) -> String {
 }
 
 #[test]
-fn a_damaged_manifest_is_refused_in_the_peers_words() {
+fn a_damaged_manifest_is_refused_with_the_message_of_redis() {
     simulate!();
     for (manifest, words) in [
         ("", "Found an empty AOF manifest"),
@@ -122,7 +120,7 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     wait_until("the rewrite", || {
         let log = server.log();
         assert!(!log.contains("AOF rewrite failed"), "{log}");
-        log.contains("Background AOF rewrite finished successfully").then_some(())
+        log.contains("Background AOF rewrite finished successfully")
     });
     assert_eq!(client.info("persistence", "aof_enabled"), "0");
     let manifest =
@@ -134,7 +132,7 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     // Enabling the AOF continues from that base. Disabling it aborts a running rewrite.
     assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "appendonly", "yes"]), "OK");
     wait_until("the first rewrite", || {
-        (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+        client.info("persistence", "aof_rewrite_in_progress") == "0"
     });
     assert_eq!(client.info("persistence", "aof_enabled"), "1");
     assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "rdb-key-save-delay", "10000000"]), "OK");
@@ -142,7 +140,7 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     assert_eq!(client.info("persistence", "aof_rewrite_in_progress"), "1");
     assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "appendonly", "no"]), "OK");
     wait_until("the rewrite to be given up", || {
-        (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+        client.info("persistence", "aof_rewrite_in_progress") == "0"
     });
 }
 
@@ -156,7 +154,7 @@ fn replaced_files_are_kept_on_demand() {
         wait_until("the rewrite", || {
             let scheduled = client.info("persistence", "aof_rewrite_scheduled");
             let running = client.info("persistence", "aof_rewrite_in_progress");
-            (scheduled == "0" && running == "0").then_some(())
+            scheduled == "0" && running == "0"
         });
     };
     rewrites(&mut client);
@@ -183,7 +181,7 @@ fn replaced_files_are_kept_on_demand() {
 fn the_aof_directory_is_writable_for_its_owner_only() {
     let no_umask = ["sh", "-c", "umask 0; exec \"$@\"", "sh"];
     let server = Server::start_behind(&no_umask, &Program::Ochre, &["--appendonly", "yes"]);
-    let folder = wait_until("the directory", || server.dir().join("appendonlydir").metadata().ok());
+    let folder = wait_for("the directory", || server.dir().join("appendonlydir").metadata().ok());
     assert_eq!(folder.permissions().mode() & 0o022, 0);
 }
 
@@ -220,7 +218,7 @@ fn a_base_without_a_snapshot_has_only_commands_and_all_data() {
     let before = look(&mut client);
     client.line("BGREWRITEAOF");
     ochre_testkit::raw::wait_until("the rewrite ends", || {
-        server.log().contains("rewrite finished successfully").then_some(())
+        server.log().contains("rewrite finished successfully")
     });
     let base = std::fs::read(folder.join("appendonlydir/appendonly.aof.2.base.aof")).unwrap();
     let text = String::from_utf8_lossy(&base);

@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Folder, Program, Server};
 
 use crate::persistence::save_format::{digest, fill, stop};
@@ -21,7 +21,7 @@ pub(crate) fn await_backup(client: &mut Client) -> String {
         let reply = client.shown("TIME");
         reply.trim_start_matches("[\"").split('"').next().unwrap().parse().unwrap()
     };
-    wait_until("a backup", || {
+    wait_for("a backup", || {
         let last: i64 = backup_field(client, "last_time").parse().unwrap();
         (last > now).then(|| backup_field(client, "last_url"))
     })
@@ -54,9 +54,10 @@ pub(crate) fn fails_to_start(prefix: &[String], folder: &Folder, url: &str) -> S
 }
 
 #[test]
-fn a_folder_end_to_end() {
+fn a_backup_in_a_directory_can_be_restored() {
     simulate!();
-    let (work, backups) = (Folder::new("backup-work"), Folder::new("backup-folder"));
+    let work = Folder::new("backup-work");
+    let backups = Folder::new("backup-folder");
     let folder = backups.path().join("of/this/server");
     fs::create_dir_all(&folder).unwrap();
     // Create backups from the same hour and from other periods, plus unrelated files.
@@ -95,7 +96,7 @@ fn a_folder_end_to_end() {
     assert_eq!(client.shown("CONFIG SET backup-schedule weekly"), "OK");
     assert_eq!(client.shown(&format!("CONFIG SET backup-url {url}")), "OK");
     wait_until("the first backup and its clean-up", || {
-        (backup_field(&mut client, "in_progress") == "0" && names(&folder).len() == 6).then_some(())
+        backup_field(&mut client, "in_progress") == "0" && names(&folder).len() == 6
     });
     let now = names(&folder);
     for name in [&c, &e, &f].into_iter().chain(&foreign) {
@@ -110,7 +111,7 @@ fn a_folder_end_to_end() {
     let size = fs::metadata(folder.join(newest)).unwrap().len().to_string();
     assert_eq!(backup_field(&mut client, "last_size"), size);
     let last: i64 = backup_field(&mut client, "last_time").parse().unwrap();
-    let next = wait_until("the time of the next backup", || {
+    let next = wait_for("the time of the next backup", || {
         backup_field(&mut client, "next_time").parse::<i64>().ok().filter(|next| *next > last)
     });
     assert!(next - last <= 7 * 24 * 3600 && (next + 3 * 86_400) % 604_800 == 0);
@@ -167,7 +168,7 @@ fn a_broken_backup_is_not_restored() {
     let mut client = server.client();
     client.cmd(&["SET", "key", &"value ".repeat(1000)]);
     assert_eq!(client.shown(&format!("CONFIG SET backup-url {url}")), "OK");
-    wait_until("a backup", || (backup_field(&mut client, "last_size") != "0").then_some(()));
+    wait_until("a backup", || backup_field(&mut client, "last_size") != "0");
     stop(server);
     let name = names(backups.path()).first().unwrap().clone();
     let good = backups.path().join(&name);
@@ -214,14 +215,13 @@ fn failures_are_shown_and_tried_again() {
     let url = format!("file://{}/inside", place.display());
     let mut server = Server::ochre(&["--backup-url", &url, "--backup-schedule", "1"]);
     let mut client = server.client();
-    wait_until("a failure", || (backup_field(&mut client, "last_status") == "err").then_some(()));
+    wait_until("a failure", || backup_field(&mut client, "last_status") == "err");
     assert!(!backup_field(&mut client, "last_error").is_empty());
     assert_eq!(backup_field(&mut client, "last_time"), "0");
     fs::remove_file(&place).unwrap();
     wait_until("a backup", || {
-        (backup_field(&mut client, "last_status") == "ok"
-            && backup_field(&mut client, "last_time") != "0")
-            .then_some(())
+        backup_field(&mut client, "last_status") == "ok"
+            && backup_field(&mut client, "last_time") != "0"
     });
     assert!(server.log().contains("Backup failed: "));
     assert!(server.is_alive());

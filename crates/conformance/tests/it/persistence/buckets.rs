@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::skip::may_use;
 use ochre_testkit::time::Instant;
 use ochre_testkit::{Folder, Program, Server, free_port};
@@ -35,7 +35,7 @@ fn s3_environment(port: u16) -> Vec<String> {
 
 /// A destination that takes connections and never answers does not hold up shutdown.
 #[test]
-fn the_end_waits_for_no_destination() {
+fn a_shutdown_does_not_wait_for_the_bucket() {
     if !has_object_stores() {
         return;
     }
@@ -65,7 +65,8 @@ impl Moto {
         let program = python_programs("s3", "requirements-s3.txt").join("moto_server");
         let port = free_port();
         let log = folder.path().join("moto.log");
-        let (out, err) = (File::create(&log).unwrap(), File::options().append(true).open(&log));
+        let out = File::create(&log).unwrap();
+        let err = File::options().append(true).open(&log);
         let child = Command::new(program)
             .args(["-H", "127.0.0.1", "-p", &port.to_string()])
             .stdout(out)
@@ -73,7 +74,7 @@ impl Moto {
             .spawn()
             .unwrap();
         let moto = Self { child, port, log };
-        wait_until("the S3 server", || moto.request("PUT /bucket"));
+        wait_for("the S3 server", || moto.request("PUT /bucket"));
         moto
     }
 
@@ -106,7 +107,7 @@ impl Drop for Moto {
 }
 
 #[test]
-fn an_s3_server_end_to_end() {
+fn a_backup_in_s3_can_be_restored() {
     if !has_object_stores() {
         return;
     }
@@ -122,7 +123,7 @@ fn an_s3_server_end_to_end() {
     // Make the backup large enough for a multipart upload.
     client.cmd(&["SETRANGE", "large", "20000000", "end"]);
     client.cmd(&["RPUSH", "list", "a", "b", "c"]);
-    let size = wait_until("a backup of all of it", || {
+    let size = wait_for("a backup of all of it", || {
         let size: u64 = backup_field(&mut client, "last_size").parse().unwrap();
         (size > 20_000_000 && backup_field(&mut client, "last_status") == "ok").then_some(size)
     });
@@ -139,7 +140,7 @@ fn an_s3_server_end_to_end() {
         let options = ["--restore-url", from];
         let server = Server::start_behind(&prefix, &Program::Ochre, &options);
         let mut client = server.client();
-        wait_until("the data", || (client.shown("DBSIZE") == "(int) 2").then_some(()));
+        wait_until("the data", || client.shown("DBSIZE") == "(int) 2");
         assert_eq!(client.shown("GETRANGE large 20000000 -1"), "\"end\"");
         assert_eq!(client.shown("LRANGE list 0 -1"), "[\"a\", \"b\", \"c\"]");
         assert!(server.log().contains("Restored "));

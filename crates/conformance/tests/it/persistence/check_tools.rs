@@ -37,7 +37,7 @@ fn with_data(program: &Program) -> Server {
 }
 
 #[test]
-fn files_of_all_families_are_good() {
+fn the_checkers_accept_files_of_ochre_redis_and_valkey() {
     for program in [Program::Ochre, Program::Redis7, Program::Valkey9, Program::Redis8] {
         if !program.is_available() {
             continue;
@@ -57,10 +57,11 @@ fn files_of_all_families_are_good() {
 }
 
 #[test]
-fn the_tools_have_names_of_their_own() {
+fn the_program_name_selects_the_checker() {
     let mut server = with_data(&Program::Ochre);
     server.kill();
-    let (rdb, aof) = (server.dir().join("ochre-check-rdb"), server.dir().join("ochre-check-aof"));
+    let rdb = server.dir().join("ochre-check-rdb");
+    let aof = server.dir().join("ochre-check-aof");
     symlink(ochre(), &rdb).unwrap();
     symlink(ochre(), &aof).unwrap();
     let dump = server.dir().join("dump.rdb");

@@ -43,7 +43,7 @@ fn start(folder: &Folder, fsync: &str) -> Server {
 /// Writes acknowledged during an endless script are in the AOF, including those of the script's own
 /// iteration.
 #[test]
-fn beside_a_script_that_does_not_end() {
+fn data_survives_sigkill_beside_a_script_that_does_not_end() {
     let folder = Folder::new("beside-a-script");
     let options = ["--appendonly", "yes", "--appendfsync", "always", "--io-threads", "1"];
     let busy = ["--busy-reply-threshold", "50", "--enable-debug-command", "yes"];
@@ -77,7 +77,8 @@ fn write(writer: &Writer, port: u16, number: usize, seed: u64) {
     let Ok(mut client) = Client::try_connect(port) else { return };
     let mut rng = Rng::new(seed);
     let filler = "f".repeat(FILLER);
-    let (one, other) = (format!("count:{number}"), format!("twin:{number}"));
+    let one = format!("count:{number}");
+    let other = format!("twin:{number}");
     loop {
         let key = format!("filler:{number}:{}", rng.below(200));
         writer.asked.fetch_add(1, Ordering::SeqCst);
@@ -113,7 +114,8 @@ fn rounds(name: &str, fsync: &str, meanwhile: Meanwhile) {
     for round in 0..asked.unwrap_or(ROUNDS) {
         let mut server = start(&folder, fsync);
         check(&mut server.client(), &writers, &format!("{name}, round {round}"));
-        let (port, stop) = (server.port(), AtomicBool::new(false));
+        let port = server.port();
+        let stop = AtomicBool::new(false);
         let life = Duration::from_micros(rng.below(LIFE_MS * 1000));
         let seeds: Vec<u64> = (0..WRITERS).map(|_| rng.below(u64::MAX)).collect();
         std::thread::scope(|scope| {
@@ -157,7 +159,8 @@ fn check(client: &mut Client, writers: &[Writer], what: &str) {
             let text = reply.bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
             text.map_or(0, |text| text.parse::<u64>().unwrap())
         };
-        let (one, other) = (count("count"), count("twin"));
+        let one = count("count");
+        let other = count("twin");
         assert_eq!(one, other, "{what}: half of a transaction");
         let acknowledged = writer.acknowledged.load(Ordering::SeqCst);
         let asked = writer.asked.load(Ordering::SeqCst);
@@ -167,21 +170,21 @@ fn check(client: &mut Client, writers: &[Writer], what: &str) {
 }
 
 #[test]
-fn under_always() {
+fn data_survives_sigkill_under_always() {
     rounds("crash-always", "always", Meanwhile::Nothing);
 }
 
 #[test]
-fn under_everysec() {
+fn data_survives_sigkill_under_everysec() {
     rounds("crash-everysec", "everysec", Meanwhile::Nothing);
 }
 
 #[test]
-fn while_the_file_is_rewritten() {
+fn data_survives_sigkill_while_the_file_is_rewritten() {
     rounds("crash-rewrite", "always", Meanwhile::Rewrite);
 }
 
 #[test]
-fn while_a_snapshot_is_taken() {
+fn data_survives_sigkill_while_a_snapshot_is_taken() {
     rounds("crash-save", "everysec", Meanwhile::Save);
 }

@@ -52,7 +52,7 @@ fn refused_start(folder: &Folder) -> String {
 }
 
 #[test]
-fn damage_stops_the_start_and_the_named_way_out_works() {
+fn damage_prevents_startup_and_the_suggested_repair_works() {
     let value = format!("value:95:{}", "x".repeat(1000));
     for (from, to) in [
         ("value:95:x", "value:95:y"),
@@ -73,7 +73,7 @@ fn damage_stops_the_start_and_the_named_way_out_works() {
 }
 
 #[test]
-fn a_damaged_manifest_or_an_emptied_base_stops_the_start() {
+fn a_damaged_manifest_or_an_emptied_base_file_prevents_startup() {
     for (from, to) in
         [("type i", "type h"), ("type b", "type h"), ("file ", "# "), ("type b\n", "type b\x0b")]
     {
@@ -87,7 +87,7 @@ fn a_damaged_manifest_or_an_emptied_base_stops_the_start() {
 }
 
 #[test]
-fn a_file_that_the_manifest_has_lost_is_named() {
+fn a_file_missing_from_the_manifest_is_reported() {
     let folder = written(&[]);
     fs::copy(folder.join(INCREMENT), folder.join("appendonlydir/appendonly.aof.7.incr.aof"))
         .unwrap();
@@ -95,7 +95,7 @@ fn a_file_that_the_manifest_has_lost_is_named() {
 }
 
 #[test]
-fn bytes_that_a_start_has_synced_are_no_torn_write() {
+fn bytes_synced_at_startup_are_not_mistaken_for_a_torn_write() {
     let folder = written(&["CONFIG SET appendfsync no", &format!("SET last {}", "y".repeat(2000))]);
     drop(folder.server(AOF));
     edit(&folder, INCREMENT, &"y".repeat(2000), &"\0".repeat(2000));
@@ -103,7 +103,7 @@ fn bytes_that_a_start_has_synced_are_no_torn_write() {
 }
 
 #[test]
-fn each_tail_that_is_cut_off_is_kept_and_named() {
+fn bytes_truncated_from_the_aof_are_kept_and_reported_each_time() {
     let folder = written(&[]);
     let whole = fs::read(folder.join(INCREMENT)).unwrap();
     let first = format!("{INCREMENT}.cut-at-{}", whole.len());
@@ -142,7 +142,7 @@ fn a_person_deletes_a_flushall_with_an_editor() {
 }
 
 #[test]
-fn a_peer_appends_to_our_file() {
+fn redis_can_append_to_an_aof_of_ochre() {
     for peer in [Program::Redis7, Program::Valkey9, Program::Redis("redis88")] {
         if !peer.is_available() {
             continue;

@@ -5,7 +5,7 @@ use std::io::Write;
 use ochre_testkit::Folder;
 
 #[test]
-fn an_aof_that_ends_in_zeros_has_a_torn_tail() {
+fn an_aof_that_ends_in_zeros_counts_as_truncated() {
     for torn in ["", "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nne", "*1\r\n$5\r\nMULTI\r\n"] {
         let folder = Folder::new("zeros");
         let mut server = folder.server(&["--appendonly", "yes"]);
@@ -23,7 +23,7 @@ fn an_aof_that_ends_in_zeros_has_a_torn_tail() {
 
 /// A link to itself cannot be looked up, even by root.
 #[test]
-fn a_data_file_that_cannot_be_looked_up_stops_the_start() {
+fn a_data_file_that_cannot_be_looked_up_prevents_startup() {
     for (name, append_only) in [
         ("dump.rdb", "no"),
         ("dump.rdb", "yes"),

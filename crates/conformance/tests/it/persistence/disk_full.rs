@@ -85,7 +85,7 @@ fn has(client: &mut Client, n: usize) -> bool {
 }
 
 #[test]
-fn the_append_only_file_goes_on_when_there_is_room() {
+fn aof_writes_resume_when_disk_space_is_free() {
     let folder = Folder::new("full-aof");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec", "--io-threads", "2"];
     let mut server = start(&folder, &LIMITED, &options);
@@ -142,7 +142,7 @@ fn a_rewrite_on_a_full_disk_changes_nothing() {
 }
 
 #[test]
-fn what_was_written_before_the_disk_was_full_is_whole() {
+fn writes_before_the_disk_was_full_are_intact() {
     let folder = Folder::new("full-kill");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec"];
     let mut server = start(&folder, &LIMITED, &options);
@@ -156,7 +156,7 @@ fn what_was_written_before_the_disk_was_full_is_whole() {
 }
 
 #[test]
-fn always_ends_the_process_rather_than_its_promise() {
+fn appendfsync_always_exits_on_a_full_disk() {
     let folder = Folder::new("full-always");
     let options = ["--appendonly", "yes", "--appendfsync", "always"];
     let mut server = start(&folder, &LIMITED, &options);

@@ -49,7 +49,7 @@ fn writes_are_refused_while_fsync_fails_and_accepted_when_the_disk_is_back() {
 }
 
 #[test]
-fn after_one_failed_fsync_waitaof_confirms_only_what_was_written_again() {
+fn after_a_failed_fsync_waitaof_acknowledges_only_rewritten_data() {
     let mut trial = Trial::new(EVERYSEC);
     let first = trial.disk.moment_count();
     fail_one_sync(&trial.disk);
@@ -58,7 +58,7 @@ fn after_one_failed_fsync_waitaof_confirms_only_what_was_written_again() {
 }
 
 #[test]
-fn under_always_the_restart_does_not_append_behind_a_hole() {
+fn with_appendfsync_always_a_restart_does_not_append_after_lost_bytes() {
     let mut trial = Trial::new("--appendonly yes --appendfsync always");
     let first = trial.disk.moment_count();
     fail_one_sync(&trial.disk);
@@ -75,7 +75,7 @@ fn under_always_the_restart_does_not_append_behind_a_hole() {
 fn a_save_or_a_shutdown_after_a_failed_fsync_keeps_the_data() {
     let only_the_aof = |call: &Call| is_sync(call) && call.path.extension().unwrap() == "aof";
     let mut trial = with_lost_write(only_the_aof);
-    wait_until("no rewrite is in the way", || (trial.client().shown("SAVE") == "OK").then_some(()));
+    wait_until("no rewrite is in the way", || trial.client().shown("SAVE") == "OK");
     trial.confirmed().cut_now("after SAVE");
     let mut trial = Trial::new("--appendonly yes --appendfsync no");
     fail_one_sync(&trial.disk);
@@ -83,7 +83,7 @@ fn a_save_or_a_shutdown_after_a_failed_fsync_keeps_the_data() {
 }
 
 #[test]
-fn a_replica_follows_through_a_failed_fsync_and_confirms_after_its_repair() {
+fn a_replica_keeps_replicating_after_a_failed_fsync_and_acknowledges_once_repaired() {
     let primary = ochre(&[]);
     let mut writer = primary.client();
     let mut trial = Trial::new(EVERYSEC);
@@ -102,7 +102,7 @@ fn a_replica_follows_through_a_failed_fsync_and_confirms_after_its_repair() {
 }
 
 #[test]
-fn a_stalled_fsync_delays_no_write_and_confirms_none() {
+fn a_stalled_fsync_delays_no_write_and_reports_none_as_durable() {
     let mut trial = Trial::new(EVERYSEC);
     let stall = Stall::new(&trial.disk, is_sync);
     await_info(trial.run("SET a 1").client(), "aof_pending_bio_fsync", "1");
@@ -122,7 +122,7 @@ fn failed_attempts_leave_no_files() {
 
 /// Each call of the workload fails in turn, whatever its kind. The power then fails too.
 #[test]
-fn any_one_call_may_fail() {
+fn acknowledged_writes_survive_any_single_failed_disk_call() {
     for failing in 0.. {
         let mut trial = Trial::new("--appendonly yes --appendfsync no");
         let calls = Arc::new(AtomicUsize::new(0));

@@ -65,7 +65,9 @@ impl Cache {
                 }));
                 self.client.send(&command);
             }
-            batch.iter().for_each(|_| assert_eq!(self.client.reply().error(), None));
+            for _ in batch {
+                assert_eq!(self.client.reply().error(), None);
+            }
         }
     }
 
@@ -86,7 +88,7 @@ impl Cache {
         link.cmd(&["REPLCONF", "capa", "eof", "capa", "psync2"]);
         link.send(&["PSYNC", "?", "-1"]);
         wait_until("the snapshot runs", || {
-            (self.number("persistence", "rdb_bgsave_in_progress") == 1).then_some(())
+            self.number("persistence", "rdb_bgsave_in_progress") == 1
         });
         link
     }
@@ -95,15 +97,13 @@ impl Cache {
     fn let_go(&mut self) {
         assert_eq!(self.client.shown("CONFIG SET rdb-key-save-delay 0"), "OK");
         for field in ["rdb_bgsave_in_progress", "aof_rewrite_in_progress"] {
-            wait_until("the snapshot has ended", || {
-                (self.number("persistence", field) == 0).then_some(())
-            });
+            wait_until("the snapshot has ended", || self.number("persistence", field) == 0);
         }
         for field in ["rdb_last_bgsave_status", "aof_last_bgrewrite_status"] {
             assert_eq!(self.client.info("persistence", field), "ok");
         }
         wait_until("its memory is free", || {
-            (self.number("memory", "mem_not_counted_for_evict") < 1 << 20).then_some(())
+            self.number("memory", "mem_not_counted_for_evict") < 1 << 20
         });
     }
 
@@ -125,7 +125,7 @@ const EXPIRE: &[&str] = &["PEXPIRE", "1"];
 const UNLINK: &[&str] = &["UNLINK"];
 
 #[test]
-fn a_slow_save_or_rewrite_costs_no_keys() {
+fn a_slow_save_or_rewrite_causes_no_eviction() {
     for command in ["BGSAVE", "BGREWRITEAOF"] {
         let mut cache = Cache::full(STRING);
         cache.start_slow(command);
@@ -135,7 +135,7 @@ fn a_slow_save_or_rewrite_costs_no_keys() {
 }
 
 #[test]
-fn a_replica_that_does_not_read_costs_no_keys() {
+fn a_replica_that_does_not_read_causes_no_eviction() {
     let hash = &["HSET", "a", "{}", "b", "{}", "c", "{}", "d", "{}", "e", "{}", "f", "{}"];
     let list = &["RPUSH", "{}", "{}", "{}", "{}", "{}", "{}"];
     for write in [STRING, hash, list] {
@@ -147,7 +147,7 @@ fn a_replica_that_does_not_read_costs_no_keys() {
 }
 
 #[test]
-fn a_flushed_database_that_a_snapshot_needs_costs_no_keys() {
+fn a_flushed_database_that_a_snapshot_needs_causes_no_eviction() {
     let mut cache = Cache::full(STRING);
     let before = cache.client.integer("DBSIZE");
     cache.start_slow("BGSAVE");
@@ -160,7 +160,7 @@ fn a_flushed_database_that_a_snapshot_needs_costs_no_keys() {
 
 /// The snapshot keeps more than 64 MB, and the old values are more than `maxmemory` has room for.
 #[test]
-fn overwrites_beside_a_slow_save_neither_fail_nor_fail_it() {
+fn overwrites_and_a_slow_save_both_succeed() {
     let mut cache = Cache::new("noeviction", STRING);
     assert_eq!(cache.client.shown("CONFIG SET maxmemory 100mb"), "OK");
     cache.add(27_000);
@@ -170,20 +170,25 @@ fn overwrites_beside_a_slow_save_neither_fail_nor_fail_it() {
 }
 
 #[test]
-fn clients_that_do_not_read_cost_no_keys() {
+fn clients_that_do_not_read_cause_no_eviction() {
     let mut cache = Cache::full(STRING);
     let mut subscribers = [(); 20].map(|()| cache.server.client());
-    subscribers.iter_mut().for_each(|subscriber| drop(subscriber.line("SUBSCRIBE news")));
-    let (before, message) = (cache.client.integer("DBSIZE"), "x".repeat(1000));
+    for subscriber in &mut subscribers {
+        subscriber.line("SUBSCRIBE news");
+    }
+    let before = cache.client.integer("DBSIZE");
+    let message = "x".repeat(1000);
     while cache.number("memory", "used_memory") < 60 << 20 {
-        (0..100).for_each(|_| drop(cache.client.cmd(&["PUBLISH", "news", &message])));
+        for _ in 0..100 {
+            cache.client.cmd(&["PUBLISH", "news", &message]);
+        }
         assert!(cache.client.integer("DBSIZE") > before * 9 / 10);
     }
 }
 
 /// The snapshot needs every key that goes away, and new keys take their place.
 #[test]
-fn mass_expiry_and_deletion_beside_a_snapshot_cost_no_other_keys() {
+fn mass_expiry_and_deletion_during_a_snapshot_cause_no_eviction() {
     for task in ["BGSAVE", "BGREWRITEAOF", "PSYNC"] {
         for removal in [EXPIRE, UNLINK] {
             let mut cache = Cache::full(STRING);
@@ -194,7 +199,7 @@ fn mass_expiry_and_deletion_beside_a_snapshot_cost_no_other_keys() {
             }
             cache.write = removal;
             cache.write(0..cache.written);
-            wait_until("all keys are gone", || (cache.client.integer("DBSIZE") == 0).then_some(()));
+            wait_until("all keys are gone", || cache.client.integer("DBSIZE") == 0);
             cache.write = STRING;
             cache.add(before as usize);
             let now = cache.client.integer("DBSIZE");
@@ -233,7 +238,7 @@ fn no_copy_of_a_large_write_counts_against_maxmemory() {
         wait_until(&format!("the {role} has freed the 50 MB of commands"), || {
             let [used, uncounted] = ["used_memory", "mem_not_counted_for_evict"]
                 .map(|name| client.info("memory", name).parse::<u64>().unwrap());
-            (used < uncounted + (30 << 20)).then_some(())
+            used < uncounted + (30 << 20)
         });
     }
 }

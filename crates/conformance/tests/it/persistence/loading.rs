@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::wait_for;
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Folder, Program, Value, free_port};
 
@@ -64,7 +64,7 @@ fn saved(folder: &Folder) -> String {
 }
 
 #[test]
-fn clients_are_told_until_the_data_is_there() {
+fn clients_get_loading_until_the_snapshot_is_loaded() {
     simulate!();
     let folder = Folder::new("loading-rdb");
     let digest = saved(&folder);
@@ -115,7 +115,7 @@ fn clients_are_told_until_the_data_is_there() {
 }
 
 #[test]
-fn the_words_are_those_of_the_family() {
+fn the_text_of_the_loading_error_follows_compat() {
     simulate!();
     let folder = Folder::new("loading-family");
     saved(&folder);
@@ -127,7 +127,7 @@ fn the_words_are_those_of_the_family() {
 }
 
 #[test]
-fn access_comes_before_loading() {
+fn authentication_is_checked_before_the_loading_error() {
     simulate!();
     let folder = Folder::new("loading-access");
     saved(&folder);
@@ -139,7 +139,7 @@ fn access_comes_before_loading() {
 }
 
 #[test]
-fn the_append_only_file_is_loaded_while_clients_are_told() {
+fn clients_get_loading_until_the_aof_is_loaded() {
     simulate!();
     let folder = Folder::new("loading-aof");
     let options = ["--appendonly", "yes"];
@@ -168,7 +168,7 @@ fn the_append_only_file_is_loaded_while_clients_are_told() {
 
 /// An expired key in the AOF base still exists while the following commands are replayed.
 #[test]
-fn keys_of_the_base_do_not_expire_before_the_commands_behind_it() {
+fn keys_of_the_aof_base_do_not_expire_before_later_commands_are_replayed() {
     let folder = Folder::new("loading-base");
     let server = folder.start(&[]);
     let mut client = server.client();
@@ -198,7 +198,7 @@ fn keys_of_the_base_do_not_expire_before_the_commands_behind_it() {
 
 /// A shutdown during loading does not overwrite the file with partial data.
 #[test]
-fn the_end_comes_at_once_and_leaves_the_file() {
+fn a_shutdown_during_loading_is_immediate_and_keeps_the_file() {
     simulate!();
     let folder = Folder::new("loading-end");
     saved(&folder);
@@ -244,7 +244,7 @@ pub(crate) fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String
 }
 
 #[test]
-fn a_broken_file_ends_the_start_and_is_left_alone() {
+fn a_broken_file_prevents_startup_and_is_left_unchanged() {
     simulate!();
     let folder = Folder::new("loading-broken");
     saved(&folder);
@@ -302,7 +302,7 @@ fn keys_without_elements_are_named_in_the_log() {
     let file = b"REDIS0009\xFE\0\x02\x05a_set\0\x04\x06a_hash\0\xFF\0\0\0\0\0\0\0\0";
     std::fs::write(folder.join("dump.rdb"), file).unwrap();
     let server = debug_server(&["--dir", folder.to_str().unwrap()]);
-    let log = wait_until("the file to be loaded", || {
+    let log = wait_for("the file to be loaded", || {
         let log = server.log();
         log.contains("Done loading RDB").then_some(log)
     });

@@ -49,7 +49,7 @@ impl Machine {
         let server = self.folder.start_behind(&["env", &variable], &Program::Ochre, &options);
         let mut client = server.client();
         // On a failing disk, PING gets MISCONF even during the load.
-        wait_until("it has loaded", || (!client.shown("DBSIZE").contains("LOADING")).then_some(()));
+        wait_until("it has loaded", || !client.shown("DBSIZE").contains("LOADING"));
         Life { server, client, _service: service }
     }
 }
@@ -110,9 +110,7 @@ pub(super) fn data(client: &mut Client) -> String {
 
 /// Waits until a field of INFO has a value.
 pub(super) fn await_info(client: &mut Client, field: &str, value: &str) {
-    wait_until(&format!("{field} is {value}"), || {
-        (client.info("all", field) == value).then_some(())
-    });
+    wait_until(&format!("{field} is {value}"), || client.info("all", field) == value);
 }
 
 /// Waits until no snapshot or rewrite is running or scheduled.

@@ -115,7 +115,7 @@ fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
 }
 
 #[test]
-fn a_flush_is_left_out() {
+fn recovery_stops_before_a_flush() {
     simulate!();
     let folder = Recovery::new("flush");
     let (before, _) = with_mistake(&folder, "FLUSHALL");
@@ -157,26 +157,25 @@ fn a_flush_is_left_out() {
 fn a_base_is_not_dated_before_the_writes_in_it() {
     let folder = Recovery::new("slow");
     let mut server = folder.server(&["--io-threads", "2", "--compat", "redis-7.0"]);
-    let (mut client, mut slow) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut slow = server.client();
     client.line("SET a 1");
     let began = later_second(&mut client, 0);
     let second = later_second(&mut client, began);
     let script = "redis.call('KEYS', '*') redis.log(redis.LOG_WARNING, 'all locked')
         repeat until redis.call('TIME')[1] > ARGV[1] redis.call('DEL', 'a')";
     slow.send(&["EVAL", script, "0", &second.to_string()]);
-    wait_until("the script runs", || server.log().contains("all locked").then_some(()));
+    wait_until("the script runs", || server.log().contains("all locked"));
     assert!(client.shown("BGREWRITEAOF").contains("started"));
     assert_eq!(slow.reply().error(), None);
-    wait_until("the rewrite ends", || {
-        (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
-    });
+    wait_until("the rewrite ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
     server.kill();
     let (_, text) = folder.run(&["--recover-list", "--recover-until", &format!("time:{second}")]);
     assert!(text.contains("the base was written at"), "{text}");
 }
 
 #[test]
-fn a_time_and_an_offset() {
+fn recovery_stops_at_a_time_or_an_offset() {
     simulate!();
     let folder = Recovery::new("time");
     let (before, second) = with_mistake(&folder, "DEL a l b");
@@ -213,7 +212,7 @@ fn large_deletions_are_listed() {
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_and_changes_nothing() {
+fn an_impossible_recovery_is_refused_and_changes_nothing() {
     simulate!();
     let folder = Recovery::new("refused");
     with_mistake(&folder, "FLUSHALL");

@@ -83,7 +83,7 @@ fn snapshots_survive_a_restart() {
 
 /// Ochre and redis-server load each other's RDB files.
 #[test]
-fn files_go_both_ways() {
+fn ochre_and_redis_load_each_others_snapshots() {
     let folder = Folder::new("both-ways");
     let ours = folder.server(&["--compat", "redis-7.0", "--save", ""]);
     let mut client = ours.client();
@@ -103,7 +103,7 @@ fn files_go_both_ways() {
 }
 
 #[test]
-fn snapshots_in_the_background() {
+fn bgsave_saves_while_clients_write() {
     simulate!();
     let folder = Folder::new("background");
     let server = folder.server(&["--save", ""]);
@@ -181,7 +181,7 @@ fn the_append_only_file_survives_kill() {
 
 /// Ochre and redis-server load each other's append-only files.
 #[test]
-fn append_only_files_go_both_ways() {
+fn ochre_and_redis_load_each_others_aof() {
     let folder = Folder::new("aof-both-ways");
     let options = ["--appendonly", "yes", "--save", ""];
     let mut ours = folder.server(&[&options[..], &["--compat", "redis-7.0"]].concat());
@@ -212,7 +212,7 @@ fn increment(folder: &Folder) -> PathBuf {
 
 /// A file truncated at any length loads as an earlier state, without partial transactions.
 #[test]
-fn a_torn_tail_is_cut_back() {
+fn an_incomplete_last_aof_write_is_truncated() {
     simulate!();
     let folder = Folder::new("torn");
     let options = ["--appendonly", "yes", "--save", ""];
@@ -233,7 +233,8 @@ fn a_torn_tail_is_cut_back() {
         std::fs::write(&path, &whole[..length]).unwrap();
         let mut server = folder.server(&options);
         let mut client = server.client();
-        let (a, b) = (client.cmd(&["GET", "a"]), client.cmd(&["GET", "b"]));
+        let a = client.cmd(&["GET", "a"]);
+        let b = client.cmd(&["GET", "b"]);
         assert_eq!(a, b, "cut at {length}");
         // The truncated file accepts new writes.
         assert_eq!(client.cmd(&["SET", "more", "x"]), Value::Status(b"OK".to_vec()));
@@ -246,7 +247,7 @@ fn a_torn_tail_is_cut_back() {
 
 /// A rewrite adds the next increment to the manifest before switching to it.
 #[test]
-fn a_torn_tail_may_have_an_empty_increment_behind_it() {
+fn a_truncated_aof_file_may_be_followed_by_an_empty_incremental_file() {
     simulate!();
     let folder = Folder::new("torn-rewrite");
     let options = ["--appendonly", "yes", "--save", ""];
@@ -300,7 +301,7 @@ fn the_append_only_file_is_switched_on_and_off() {
 
 /// A legacy single-file AOF is adopted.
 #[test]
-fn a_file_of_one_piece_is_taken_over() {
+fn a_single_file_aof_is_taken_over() {
     let folder = Folder::new("old");
     std::fs::write(folder.join("appendonly.aof"), "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
         .unwrap();
@@ -326,24 +327,20 @@ fn writes_stop_while_snapshots_fail() {
     client.cmd(&["SET", "k", "v"]);
     std::fs::create_dir(folder.join("dump.rdb")).unwrap();
     client.cmd(&["BGSAVE"]);
-    wait_until("the status is err", || {
-        (info(&mut client, "rdb_last_bgsave_status") == "err").then_some(())
-    });
+    wait_until("the status is err", || info(&mut client, "rdb_last_bgsave_status") == "err");
     let Value::Error(text) = client.cmd(&["SET", "k", "w"]) else { panic!("refused") };
     assert!(text.starts_with(b"MISCONF "), "{}", String::from_utf8_lossy(&text));
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     std::fs::remove_dir(folder.join("dump.rdb")).unwrap();
-    wait_until("the next save starts", || client.cmd(&["BGSAVE"]).error().is_none().then_some(()));
-    wait_until("the status is ok", || {
-        (info(&mut client, "rdb_last_bgsave_status") == "ok").then_some(())
-    });
+    wait_until("the next save starts", || client.cmd(&["BGSAVE"]).error().is_none());
+    wait_until("the status is ok", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert_eq!(client.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 
 /// A write reaches the AOF before its reply, even if a pipeline's output is flushed in the middle
 /// of an iteration.
 #[test]
-fn replies_come_after_what_they_acknowledge() {
+fn a_write_is_in_the_aof_before_its_reply() {
     let folder = Folder::new("acknowledge");
     let options =
         ["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--io-threads", "1"];
@@ -366,7 +363,7 @@ fn replies_come_after_what_they_acknowledge() {
 
 /// FLUSHALL aborts a background save, so that the file does not retain flushed data.
 #[test]
-fn flushall_gives_a_snapshot_in_the_background_up() {
+fn flushall_cancels_a_running_bgsave() {
     let server = debug_server(&["--save", "3600 1000000"]);
     let mut client = server.client();
     client.cmd(&["DEBUG", "POPULATE", "100"]);
@@ -379,7 +376,7 @@ fn flushall_gives_a_snapshot_in_the_background_up() {
     assert_eq!(reply_text(&mut client, &["FLUSHALL"]), "OK");
     wait_until("a file without keys", || {
         let now = std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len();
-        (now < full / 2).then_some(())
+        now < full / 2
     });
 }
 
@@ -392,7 +389,9 @@ fn flushall_saves_before_it_answers() {
         client.cmd(&["SAVE"]);
         let full = std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len();
         client.cmd(&["SET", "k", "v"]);
-        lines.iter().for_each(|line| drop(client.line(line)));
+        for line in lines {
+            client.line(line);
+        }
         assert_eq!(client.info("persistence", "rdb_changes_since_last_save"), "0");
         assert!(std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len() < full);
     }

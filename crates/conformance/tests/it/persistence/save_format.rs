@@ -52,20 +52,38 @@ pub(crate) fn stop(mut server: Server) {
     assert_eq!(server.await_exit(), Some(0), "the server ends");
 }
 
-/// Each format with its file signature and the servers that load it.
-fn formats() -> [(&'static str, &'static [u8], Vec<Program>); 4] {
-    let (seven, eight, valkey) = (Program::Redis7, Program::Redis8, Program::Valkey9);
+/// A value of `save-format`.
+struct Format {
+    name: &'static str,
+    /// The first bytes of a file in this format.
+    magic: &'static [u8],
+    /// The servers that load this format.
+    programs: Vec<Program>,
+}
+
+fn formats() -> [Format; 4] {
+    let seven = Program::Redis7;
+    let eight = Program::Redis8;
+    let valkey = Program::Valkey9;
     [
-        ("redis-7.0", b"REDIS0010", vec![seven, eight.clone(), valkey.clone()]),
-        ("redis-7.2", b"REDIS0011", vec![eight.clone(), valkey.clone()]),
-        ("redis-8", b"REDIS0012", vec![eight]),
-        ("valkey-9", b"VALKEY080", vec![valkey]),
+        Format {
+            name: "redis-7.0",
+            magic: b"REDIS0010",
+            programs: vec![seven, eight.clone(), valkey.clone()],
+        },
+        Format {
+            name: "redis-7.2",
+            magic: b"REDIS0011",
+            programs: vec![eight.clone(), valkey.clone()],
+        },
+        Format { name: "redis-8", magic: b"REDIS0012", programs: vec![eight] },
+        Format { name: "valkey-9", magic: b"VALKEY080", programs: vec![valkey] },
     ]
 }
 
 #[test]
-fn files_are_loaded_by_those_they_are_for() {
-    for (format, magic, programs) in formats() {
+fn each_format_is_loaded_by_its_server() {
+    for Format { name: format, magic, programs } in formats() {
         let folder = Folder::new(&format!("format-{format}"));
         // `save-format` overrides `compat`.
         let server = folder.server(&["--compat", "redis-8", "--save-format", format]);
@@ -102,9 +120,7 @@ fn append_only_files_move_to_redis_7() {
     let mut client = server.client();
     fill(&mut client);
     client.cmd(&["BGREWRITEAOF"]);
-    wait_until("the end of the rewrite", || {
-        (client.info("persistence", "aof_rewrites") == "1").then_some(())
-    });
+    wait_until("the end of the rewrite", || client.info("persistence", "aof_rewrites") == "1");
     client.cmd(&["SET", "late", "x"]);
     let expected = digest(&mut client);
     stop(server);
@@ -113,7 +129,7 @@ fn append_only_files_move_to_redis_7() {
 }
 
 #[test]
-fn what_a_format_lacks_is_refused_and_not_lost() {
+fn a_save_fails_if_the_format_cannot_hold_the_data() {
     let folder = Folder::new("format-refused");
     let server =
         folder.server(&["--save-format", "redis-7.2", "--hash-max-listpack-entries", "10"]);
@@ -123,7 +139,9 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
     let file = folder.join("dump.rdb");
     let large: Vec<String> = (0..5000).map(|n| format!("field:{n}")).collect();
     let mut hset = vec!["HSET", "many"];
-    large.iter().for_each(|field| hset.extend([field.as_str(), "v"]));
+    for field in &large {
+        hset.extend([field.as_str(), "v"]);
+    }
     // Cover inline hashes, large hashes and a sketch.
     let cases: [(&[&[&str]], &str); 3] = [
         (
@@ -148,9 +166,8 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
         assert_eq!(std::fs::read(&file).unwrap(), before, "the old file stays: {what}");
         assert_eq!(client.shown("BGSAVE"), "Background saving started");
         wait_until("a failed snapshot", || {
-            (client.info("persistence", "rdb_last_bgsave_status") == "err"
-                && client.info("persistence", "rdb_bgsave_in_progress") == "0")
-                .then_some(())
+            client.info("persistence", "rdb_last_bgsave_status") == "err"
+                && client.info("persistence", "rdb_bgsave_in_progress") == "0"
         });
         // The refused save leaves the file unchanged and does not block the next save.
         client.cmd(&["DEL", "few", "many", "seats"]);
@@ -169,7 +186,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
 
 /// Fields that expire, in the formats that have them.
 #[test]
-fn fields_that_expire_arrive() {
+fn field_ttls_are_saved_in_the_formats_that_have_them() {
     for (format, program) in [("redis-8", Program::Redis8), ("valkey-9", Program::Valkey9)] {
         if !program.is_available() {
             continue;
@@ -195,7 +212,7 @@ fn fields_that_expire_arrive() {
 
 /// Replicas receive a format they can load, regardless of `save-format`.
 #[test]
-fn replicas_do_not_depend_on_it() {
+fn save_format_does_not_affect_replicas() {
     let folder = Folder::new("format-replica");
     let primary = folder.server(&["--save-format", "redis-7.0"]);
     let mut client = primary.client();
@@ -205,9 +222,8 @@ fn replicas_do_not_depend_on_it() {
     let replica = Server::ochre(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
     let mut reader = replica.client();
     wait_until("the replica's data", || {
-        (reader.shown("BF.EXISTS bloom x") == "(int) 1"
+        reader.shown("BF.EXISTS bloom x") == "(int) 1"
             && reader.cmd(&["HPEXPIRETIME", "h", "FIELDS", "1", "f"])
-                == Value::Array(vec![Value::Integer(4_000_000_000_123)]))
-        .then_some(())
+                == Value::Array(vec![Value::Integer(4_000_000_000_123)])
     });
 }

@@ -14,7 +14,9 @@ const SIZE: usize = 200_000;
 /// Pipelines commands and returns the replies. Panics on an error reply.
 fn pipeline(client: &mut Client, commands: &[Vec<String>]) -> Vec<Value> {
     let mut bytes = Vec::new();
-    commands.iter().for_each(|command| push_command(&mut bytes, command));
+    for command in commands {
+        push_command(&mut bytes, command);
+    }
     client.send_raw(&bytes);
     let replies: Vec<Value> = commands.iter().map(|_| client.reply()).collect();
     for (command, reply) in commands.iter().zip(&replies) {
@@ -54,7 +56,8 @@ fn fill(client: &mut Client, suffix: &str, size: usize) {
 /// Each collection records `tick`.
 fn transaction(seed: u64, tick: usize) -> Vec<Vec<String>> {
     let at = |salt: u64| (seed.wrapping_mul(salt).wrapping_add(tick as u64 * 7919)) as usize % SIZE;
-    let (a, b) = (at(1_000_003), at(998_244_353));
+    let a = at(1_000_003);
+    let b = at(998_244_353);
     [
         "MULTI".to_owned(),
         format!("HINCRBY hash field:{a} -1"),
@@ -81,7 +84,8 @@ fn with_writers(server: &Server, during: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for seed in 1..=2 {
-            let (mut client, stop) = (server.client(), &stop);
+            let mut client = server.client();
+            let stop = &stop;
             scope.spawn(move || {
                 let mut tick = 0;
                 while !stop.load(Ordering::Relaxed) {
@@ -148,21 +152,19 @@ fn assert_consistent(client: &mut Client) {
 
 fn wait_until_saved(client: &mut Client) {
     wait_until("the snapshot is over", || {
-        (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
+        client.info("persistence", "rdb_bgsave_in_progress") == "0"
     });
     assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
 }
 
 #[test]
-fn large_collections_are_saved_as_they_were_at_the_cut() {
+fn large_collections_are_saved_as_they_were_when_the_snapshot_began() {
     let folder = Folder::new("large-collections");
     let server = folder.run(&Program::Ochre, &["--compat", "redis-7.0", "--io-threads", "2"]);
     let mut client = server.client();
     fill(&mut client, "", SIZE);
     with_writers(&server, || {
-        wait_until("they write", || {
-            (client.cmd(&["GET", "ticks"]) != Value::NullBulk).then_some(())
-        });
+        wait_until("they write", || client.cmd(&["GET", "ticks"]) != Value::NullBulk);
         client.cmd(&["BGSAVE"]);
         wait_until_saved(&mut client);
     });
@@ -174,7 +176,7 @@ fn large_collections_are_saved_as_they_were_at_the_cut() {
 
 /// Keys that are deleted, moved, emptied or replaced just after the cut are intact in the file.
 #[test]
-fn what_goes_right_behind_the_cut_is_in_the_file() {
+fn data_deleted_just_after_a_snapshot_begins_is_still_saved() {
     let folder = Folder::new("behind-the-cut");
     let server = folder.run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = server.client();
@@ -255,13 +257,15 @@ fn cancelled_snapshots_leave_nothing_behind() {
         batch.extend((0..50).flat_map(|tick| transaction(9, tick)));
         batch.push(words("BGSAVE CANCEL"));
         let mut bytes = Vec::new();
-        batch.iter().for_each(|command| push_command(&mut bytes, command));
+        for command in &batch {
+            push_command(&mut bytes, command);
+        }
         client.send_raw(&bytes);
         // The cancellation fails if the snapshot has already finished.
-        batch.iter().for_each(|_| drop(client.reply()));
-        wait_until("it has ended", || {
-            (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
-        });
+        for _ in &batch {
+            client.reply();
+        }
+        wait_until("it has ended", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
     }
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
     let digest = digest_of(&mut client);
@@ -282,7 +286,7 @@ fn a_rewrite_under_writes_gives_the_same_data() {
     with_writers(&server, || {
         client.cmd(&["BGREWRITEAOF"]);
         wait_until("the rewrite is over", || {
-            (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+            client.info("persistence", "aof_rewrite_in_progress") == "0"
         });
     });
     assert_eq!(client.info("persistence", "aof_last_bgrewrite_status"), "ok");
@@ -295,7 +299,7 @@ fn a_rewrite_under_writes_gives_the_same_data() {
 
 /// A full synchronization under writes gives the replica the same data.
 #[test]
-fn a_replica_that_comes_under_writes_gets_the_same_data() {
+fn a_replica_that_connects_during_writes_gets_the_same_data() {
     let folders = [Folder::new("sync-primary"), Folder::new("sync-replica")];
     let primary = folders[0].run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = primary.client();
@@ -305,9 +309,7 @@ fn a_replica_that_comes_under_writes_gets_the_same_data() {
     with_writers(&primary, || {
         let port = primary.port().to_string();
         theirs.cmd(&["REPLICAOF", "127.0.0.1", &port]);
-        wait_until("the link is up", || {
-            (theirs.info("replication", "master_link_status") == "up").then_some(())
-        });
+        wait_until("the link is up", || theirs.info("replication", "master_link_status") == "up");
     });
     let digest = digest_of(&mut client);
     // Computing digests too early would keep the replica from catching up.
@@ -316,7 +318,7 @@ fn a_replica_that_comes_under_writes_gets_the_same_data() {
     };
     let written = offset(&mut client, "master_repl_offset");
     wait_until("it has all that was written", || {
-        (offset(&mut theirs, "slave_repl_offset") >= written).then_some(())
+        offset(&mut theirs, "slave_repl_offset") >= written
     });
     assert_eq!(digest_of(&mut theirs), digest);
     assert_consistent(&mut theirs);

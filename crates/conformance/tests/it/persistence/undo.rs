@@ -1,6 +1,6 @@
 //! Undoing a mass deletion while the server runs: R4.6.
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::cluster::nodes::Cluster;
@@ -45,7 +45,7 @@ pub(super) fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
 pub(super) fn await_job(client: &mut Client) -> ([i64; 3], String) {
     let ended =
         || Some(first(client, "job")).filter(|it| text_of(&field(it, "state")) != "running");
-    let job = wait_until("the job has ended", ended);
+    let job = wait_for("the job has ended", ended);
     let counts = ["restored", "kept", "refused"].map(|name| field(&job, name).integer().unwrap());
     (counts, text_of(&field(&job, "error")))
 }
@@ -60,23 +60,23 @@ fn rewrite(client: &mut Client) {
     run(client, "BGREWRITEAOF");
     let is_idle = |client: &mut Client, field| client.info("persistence", field) == "0";
     let fields = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
-    wait_until("the rewrite has ended", || {
-        fields.iter().all(|it| is_idle(client, it)).then_some(())
-    });
+    wait_until("the rewrite has ended", || fields.iter().all(|it| is_idle(client, it)));
 }
 
 /// Waits until the AOF has the first deletion, which `everysec` may put off.
 fn await_files(client: &mut Client) -> String {
     let folder = text_of(&first(client, "folder"));
-    wait_until("the files are held", || std::fs::metadata(format!("{folder}/about")).ok());
+    wait_for("the files are held", || std::fs::metadata(format!("{folder}/about")).ok());
     folder
 }
 
 #[test]
 fn every_type_returns_as_it_was_on_the_primary_its_replica_and_its_disk() {
     let folder = Folder::new("undo-all");
-    let (primary, replica) = (folder.server(AOF), ochre(&[]));
-    let (mut client, mut follower) = (primary.client(), replica.client());
+    let primary = folder.server(AOF);
+    let replica = ochre(&[]);
+    let mut client = primary.client();
+    let mut follower = replica.client();
     follow(&mut follower, &primary);
     await_link(&mut follower);
     write(&mut client, 1, 1500);
@@ -137,7 +137,9 @@ fn later_writes_win_even_over_rewrites_and_a_restart() {
 fn deletions_by_many_commands_a_script_or_a_transaction_are_exact() {
     let script = "redis.call('SET', 'key:0', 'unseen') redis.call('SET', 'lock', 1) \
         redis.call('DEL', 'lock') for id = 0, 299 do redis.call('UNLINK', 'key:' .. id) end";
-    let (one, two, rest) = (keys(0..150, ""), keys(150..290, ""), keys(290..300, ""));
+    let one = keys(0..150, "");
+    let two = keys(150..290, "");
+    let rest = keys(290..300, "");
     for commands in [
         format!("DEL{one};DEL key:300;UNLINK{two};DEL{rest}"),
         format!("EVAL \"{script}\" 0;DEL key:300"),
@@ -152,7 +154,7 @@ fn deletions_by_many_commands_a_script_or_a_transaction_are_exact() {
 }
 
 #[test]
-fn without_an_aof_the_last_snapshot_is_held() {
+fn without_an_aof_the_last_snapshot_is_kept_for_undo() {
     let server = Server::ochre(&["--save", "3600 1"]);
     let mut client = server.client();
     run(
@@ -169,7 +171,8 @@ fn without_an_aof_the_last_snapshot_is_held() {
 #[test]
 fn the_rules_of_the_user_and_maxmemory_apply() {
     let server = Server::ochre(AOF);
-    let (mut client, mut eve) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut eve = server.client();
     run(&mut client, "MSET mine 1 yours 2;FLUSHDB;ACL SETUSER eve on >pw ~mine +@all");
     run(&mut eve, "AUTH eve pw");
     let (counts, error) = job(&mut eve, "START");
@@ -182,8 +185,10 @@ fn the_rules_of_the_user_and_maxmemory_apply() {
 
 #[test]
 fn a_replica_can_undo_a_flush_after_its_promotion() {
-    let (primary, replica) = (ochre(&[]), ochre(AOF));
-    let (mut client, mut follower) = (primary.client(), replica.client());
+    let primary = ochre(&[]);
+    let replica = ochre(AOF);
+    let mut client = primary.client();
+    let mut follower = replica.client();
     follow(&mut follower, &primary);
     await_link(&mut follower);
     // After a full synchronization, the replica's AOF begins anew.
@@ -207,22 +212,23 @@ fn keys_of_a_slot_that_has_left_are_refused() {
 }
 
 #[test]
-fn held_files_start_another_server_and_end_with_the_hold() {
+fn files_kept_for_undo_can_start_another_server_and_expire_with_recovery_hold() {
     let server = Server::ochre(AOF);
     let mut client = server.client();
     run(&mut client, "SET a 1;FLUSHALL;SET b 2");
-    let (held, elsewhere) = (await_files(&mut client), Folder::new("undo-elsewhere"));
+    let held = await_files(&mut client);
+    let elsewhere = Folder::new("undo-elsewhere");
     let copy = elsewhere.server(&["--recover-from", &held]);
     assert_eq!(copy.client().shown("KEYS *"), r#"["a"]"#);
     let id = first(&mut client, "id").integer().unwrap();
     run(&mut client, &format!("RECOVER FORGET {id}"));
-    wait_until("the files are gone", || std::fs::metadata(&held).err());
+    wait_for("the files are gone", || std::fs::metadata(&held).err());
     assert!(client.shown(&format!("RECOVER START {id}")).contains("No files are held"));
     run(&mut client, "FLUSHDB");
     let held = text_of(&field(&client.line("RECOVER LIST").items().unwrap()[0], "folder"));
-    wait_until("the files are held", || std::fs::metadata(&held).ok());
+    wait_for("the files are held", || std::fs::metadata(&held).ok());
     run(&mut client, "CONFIG SET recovery-hold 1");
-    wait_until("the hold has ended", || std::fs::metadata(&held).err());
+    wait_for("the hold has ended", || std::fs::metadata(&held).err());
 }
 
 #[test]
@@ -237,13 +243,13 @@ fn the_last_batch_of_xargs_belongs_to_the_deletion() {
 }
 
 #[test]
-fn a_deletion_does_not_join_one_whose_files_cannot_take_it() {
+fn a_deletion_is_not_merged_into_an_earlier_one_whose_files_cannot_cover_it() {
     let server = Server::ochre(AOF);
     let mut client = server.client();
     run(&mut client, &format!("MSET{};DEL{}", keys(0..400, " old"), keys(0..100, "")));
     await_files(&mut client);
     run(&mut client, "CONFIG SET appendonly no;CONFIG SET appendonly yes");
-    wait_until("the AOF is whole", || client.shown("WAITAOF 1 0 10").contains('1').then_some(()));
+    wait_until("the AOF is whole", || client.shown("WAITAOF 1 0 10").contains('1'));
     run(&mut client, &format!("DEL{}", keys(100..250, "")));
     let second = field(&client.line("RECOVER LIST").items().unwrap()[0], "id").integer().unwrap();
     run(&mut client, &format!("RECOVER FORGET {second};DEL{}", keys(250..400, "")));
@@ -289,7 +295,7 @@ fn a_key_that_is_written_and_deleted_during_the_job_stays_deleted() {
 }
 
 #[test]
-fn a_flush_ends_the_job() {
+fn a_flush_ends_a_running_recovery() {
     let server = Server::ochre(AOF);
     let mut client = paused_recovery(&server, 20_000);
     client.send_raw(b"CLIENT UNPAUSE\r\nFLUSHALL\r\n");

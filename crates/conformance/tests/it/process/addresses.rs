@@ -6,7 +6,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Stdio;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, free_port};
 
@@ -29,7 +29,8 @@ fn the_port_changes_while_the_server_runs() {
     pair.run(&["CONFIG", "GET", "bind"], &[]);
     for (theirs, name) in [(false, "ours"), (true, "theirs")] {
         let server = if theirs { pair.theirs() } else { pair.ours() };
-        let (old, new) = (server.port(), free_port());
+        let old = server.port();
+        let new = free_port();
         let mut client = server.client();
         assert_eq!(client.shown(&format!("CONFIG SET port {new}")), "OK", "{name}");
         assert_eq!(Client::connect(new).shown("PING"), "PONG", "{name}");
@@ -75,11 +76,11 @@ fn addresses_change_while_the_server_runs() {
 }
 
 fn wait_connect(host: &str, port: u16) -> std::net::TcpStream {
-    wait_until("it connects", || std::net::TcpStream::connect((host, port)).ok())
+    wait_for("it connects", || std::net::TcpStream::connect((host, port)).ok())
 }
 
 #[test]
-fn a_unix_socket_alone() {
+fn the_server_can_listen_on_a_unix_socket_alone() {
     let folder = folder();
     let path = folder.join("only.sock");
     // An existing regular file is replaced, as in Redis and Valkey.
@@ -92,7 +93,7 @@ fn a_unix_socket_alone() {
             folder: folder.join("none"),
         };
         wait_until("the socket is there", || {
-            std::os::unix::net::UnixStream::connect(&path).is_ok().then_some(())
+            std::os::unix::net::UnixStream::connect(&path).is_ok()
         });
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o740);
@@ -153,7 +154,8 @@ fn kernel_timer(client: &mut Client) -> Option<(String, u64)> {
         let word = info.split(' ').find_map(|word| word.strip_prefix(name))?;
         word.rsplit(':').next()?.parse().ok()
     };
-    let (theirs, ours) = (format!(":{:04X}", port("addr=")?), format!(":{:04X}", port("laddr=")?));
+    let theirs = format!(":{:04X}", port("addr=")?);
+    let ours = format!(":{:04X}", port("laddr=")?);
     let table = fs::read_to_string("/proc/net/tcp").unwrap();
     table.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
@@ -170,12 +172,11 @@ fn keepalive_probes_are_on_unless_switched_off() {
         let mut client = server.client();
         // Right after a reply the timer may be that of its acknowledgement.
         wait_until("the timer is as set", || {
-            let (kind, when) = kernel_timer(&mut client)?;
-            let right = match seconds {
+            let Some((kind, when)) = kernel_timer(&mut client) else { return false };
+            match seconds {
                 Some(seconds) => kind == "02" && (seconds * 90..=seconds * 100).contains(&when),
                 None => kind == "00",
-            };
-            right.then_some(())
+            }
         });
     };
     timer_is(Some(300));

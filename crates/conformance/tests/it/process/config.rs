@@ -12,7 +12,7 @@ use crate::support::{debug_server, reply_text, write_script};
 use crate::{check, redis7_pair};
 
 #[test]
-fn get_and_set() {
+fn config_get_and_set_match_redis() {
     check(
         r#"
         CONFIG GET maxmemory
@@ -94,7 +94,7 @@ fn get_and_set() {
 }
 
 #[test]
-fn get_walks_over_every_directive_of_redis_7() {
+fn config_get_knows_every_directive_of_redis_7() {
     // Every Redis 7.0 directive must be known or deliberately refused, except those listed here.
     const LATER: &[&str] = &[
         "tls-",
@@ -160,7 +160,8 @@ fn get_walks_over_every_directive_of_redis_7() {
         let items = value.items().unwrap().chunks(2);
         items.map(|p| String::from_utf8(p[0].bytes().unwrap().to_vec()).unwrap()).collect()
     };
-    let (known, expected) = (names(ours.line("CONFIG GET *")), names(theirs.line("CONFIG GET *")));
+    let known = names(ours.line("CONFIG GET *"));
+    let expected = names(theirs.line("CONFIG GET *"));
     let missing: Vec<_> = expected
         .iter()
         .filter(|name| !known.contains(name) && !LATER.iter().any(|l| name.starts_with(l)))
@@ -170,7 +171,7 @@ fn get_walks_over_every_directive_of_redis_7() {
 
 /// Sizes, durations and enumerations accept and refuse what Redis 7.0 accepts and refuses.
 #[test]
-fn values_are_parsed_as_the_peer_parses_them() {
+fn values_are_parsed_as_in_redis() {
     const NAMES: &[&str] = &[
         "maxmemory",
         "appendfsync",
@@ -260,7 +261,7 @@ fn with_file(text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
 }
 
 #[test]
-fn a_file_with_quotes_comments_and_include() {
+fn a_file_with_quotes_comments_and_include_is_read() {
     let included = std::env::temp_dir().join(format!("ochre-inc-{}.conf", std::process::id()));
     std::fs::write(&included, "timeout 77\nmaxmemory-samples 3\n").unwrap();
     let text = format!(
@@ -306,7 +307,7 @@ fn rewrite_keeps_comments_and_writes_changes() {
 }
 
 #[test]
-fn bad_options_end_the_start_with_a_message() {
+fn bad_options_abort_startup_with_a_message() {
     let binary = Program::Ochre.find().expect("ochre-server is built");
     for (options, word) in [
         (&["--nosuchdirective", "1"][..], "nosuchdirective"),
@@ -326,7 +327,7 @@ fn bad_options_end_the_start_with_a_message() {
 }
 
 #[test]
-fn version_and_help() {
+fn version_and_help_are_printed() {
     let binary = Program::Ochre.find().expect("ochre-server is built");
     for option in ["--version", "-v", "--help", "-h"] {
         let output = Command::new(&binary).arg(option).output().unwrap();
@@ -335,7 +336,7 @@ fn version_and_help() {
 }
 
 #[test]
-fn a_set_of_several_is_all_or_nothing_over_loops() {
+fn config_set_of_several_directives_is_atomic_on_all_loops() {
     let mut pair = redis7_pair(&[]);
     pair.restart(Resp::Three, "several");
     pair.run(&["CONFIG", "SET", "maxmemory", "5mb", "maxclients", "x", "timeout", "3"], &[]);
@@ -350,7 +351,7 @@ fn oom_score(server: &Server) -> i64 {
 
 /// The OOM score is updated before the reply to a role or configuration change.
 #[test]
-fn the_score_for_the_kernel_follows_directives_and_role() {
+fn the_oom_score_follows_directives_and_role() {
     let server = debug_server(&["--oom-score-adj-values", "10 20 30"]);
     let mut client = server.client();
     let base = oom_score(&server);
@@ -374,7 +375,7 @@ fn the_score_for_the_kernel_follows_directives_and_role() {
 }
 
 #[test]
-fn immutable_and_failing_directives_answer_as_the_peer() {
+fn immutable_and_failing_directives_reply_as_in_redis() {
     let mut pair = redis7_pair(&["--enable-protected-configs", "yes"]);
     pair.script(
         r#"

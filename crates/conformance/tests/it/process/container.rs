@@ -15,7 +15,8 @@ fn a_maxmemory_that_does_not_fit_is_logged() {
 #[test]
 fn the_initial_configuration_is_used_once() {
     let folder = Folder::new("initial");
-    let (template, file) = (folder.join("template"), folder.join("ochre.conf"));
+    let template = folder.join("template");
+    let file = folder.join("ochre.conf");
     let variable = format!("OCHRE_INITIAL_CONFIG={}", template.display());
     for hz in [21, 22] {
         std::fs::write(&template, format!("hz {hz}\n")).unwrap();

@@ -29,9 +29,10 @@ fn keys(client: &mut Client, name: &str) -> Vec<(String, i64)> {
 }
 
 #[test]
-fn finds_the_keys_that_take_the_most() {
+fn hotkeys_finds_the_most_costly_keys() {
     let server = Server::ochre(&["--io-threads", "2"]);
-    let (mut a, mut b) = (server.client(), server.client());
+    let mut a = server.client();
+    let mut b = server.client();
     assert_eq!(a.shown("HOTKEYS GET"), "(nil)");
     assert_eq!(a.shown("HOTKEYS STOP"), "(nil)");
     assert_eq!(a.shown("HOTKEYS START METRICS 2 CPU NET COUNT 2"), "OK");
@@ -87,7 +88,7 @@ fn finds_the_keys_that_take_the_most() {
 }
 
 #[test]
-fn options_and_mistakes() {
+fn hotkeys_checks_its_options() {
     simulate!();
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -112,9 +113,7 @@ fn options_and_mistakes() {
     }
     // Tracking stops after DURATION.
     assert_eq!(client.shown("HOTKEYS START METRICS 1 NET DURATION 1 SAMPLE 2"), "OK");
-    wait_until("it is over", || {
-        (field(&mut client, "tracking-active").integer() == Some(0)).then_some(())
-    });
+    wait_until("it is over", || field(&mut client, "tracking-active").integer() == Some(0));
     let fields = report(&mut client);
     assert!(fields.iter().all(|(name, _)| !name.contains("cpu")), "{fields:?}");
     assert_eq!(field(&mut client, "collection-duration-ms").integer(), Some(1000));
@@ -145,7 +144,7 @@ fn sizes(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn key_sizes_as_redis_8() {
+fn info_keysizes_matches_redis_8() {
     let ours = Server::ochre(&[]);
     let theirs = Program::Redis8.is_available().then(|| Server::start(&Program::Redis8, &[]));
     let mut clients = vec![ours.client()];

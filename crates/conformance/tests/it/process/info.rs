@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ochre_testkit::Server;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 
 use crate::support::{debug_server, reply_text, text_of};
 use crate::{check, redis7_pair};
@@ -24,7 +24,7 @@ fn sections(text: &str) -> BTreeMap<String, Vec<String>> {
 }
 
 #[test]
-fn sections_and_fields_of_redis_7() {
+fn info_has_the_sections_and_fields_of_redis_7() {
     // Fields about Redis internals (fork, allocator, event loop) that do not apply to Ochre.
     const NOT_HERE: &[&str] = &[
         "mem_cluster_links",
@@ -65,7 +65,7 @@ fn sections_and_fields_of_redis_7() {
 }
 
 #[test]
-fn selection_of_sections() {
+fn info_returns_only_the_named_sections() {
     check(
         r#"
         INFO nosuch
@@ -106,7 +106,7 @@ fn selection_of_sections() {
 }
 
 #[test]
-fn numbers_move() {
+fn counters_follow_the_commands() {
     simulate!();
     let server = Server::ochre(&["--io-threads", "2"]);
     let mut client = server.client();
@@ -158,17 +158,19 @@ fn used_memory_returns_to_its_baseline() {
         for i in 0..20_000 {
             writer.send(&["SET", &format!("key:{i}"), &"v".repeat(i % 300)]);
         }
-        (0..20_000).for_each(|_| drop(writer.reply()));
+        for _ in 0..20_000 {
+            writer.reply();
+        }
         assert!(used(&mut client) > baseline + 20_000 * 150);
         for i in 0..20_000 {
             writer.send(&["DEL", &format!("key:{i}")]);
         }
-        (0..20_000).for_each(|_| drop(writer.reply()));
+        for _ in 0..20_000 {
+            writer.reply();
+        }
         drop(writer);
-        wait_until("the writer has gone", || {
-            (client.info("clients", "connected_clients") == "1").then_some(())
-        });
-        let left = wait_until("the keys' memory is free", || {
+        wait_until("the writer has gone", || client.info("clients", "connected_clients") == "1");
+        let left = wait_for("the keys' memory is free", || {
             Some(used(&mut client) - baseline).filter(|left| *left < 1_000_000)
         });
         if left < 10_000 {
@@ -182,18 +184,18 @@ fn used_memory_returns_to_its_baseline() {
 #[test]
 fn a_wait_that_ends_with_an_error_is_a_failed_call() {
     let server = debug_server(&[]);
-    let (mut client, mut waiting) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut waiting = server.client();
     let id = waiting.integer("CLIENT ID").to_string();
     client.cmd(&["XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"]);
     client.cmd(&["CONFIG", "RESETSTAT"]);
     waiting.send(&["BLPOP", "list", "0"]);
     wait_until("the wait", || {
-        (reply_text(&mut client, &["CLIENT", "UNBLOCK", &id, "ERROR"]) == "Integer(1)")
-            .then_some(())
+        reply_text(&mut client, &["CLIENT", "UNBLOCK", &id, "ERROR"]) == "Integer(1)"
     });
     assert!(text_of(&waiting.reply()).starts_with("UNBLOCKED"));
     waiting.send(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "s", ">"]);
-    wait_until("the wait", || (client.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("the wait", || client.info("clients", "blocked_clients") == "1");
     client.cmd(&["XGROUP", "DESTROY", "s", "g"]);
     assert!(text_of(&waiting.reply()).starts_with("NOGROUP"));
     let stats = reply_text(&mut client, &["INFO", "commandstats"]);
@@ -228,8 +230,8 @@ fn a_snapshot_shows_its_progress() {
     client.line("BGSAVE");
     let mut count = |name: &str| client.info("persistence", name).parse::<f64>().unwrap();
     assert_eq!(count("current_save_keys_total") as u64, 5000);
-    wait_until("keys are saved", || (count("current_save_keys_processed") > 0.0).then_some(()));
+    wait_until("keys are saved", || count("current_save_keys_processed") > 0.0);
     assert!(count("current_fork_perc") > 0.0);
     server.client().line("CONFIG SET rdb-key-save-delay 0");
-    wait_until("it has ended", || (count("current_save_keys_total") < 1.0).then_some(()));
+    wait_until("it has ended", || count("current_save_keys_total") < 1.0);
 }

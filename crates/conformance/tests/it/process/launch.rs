@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::wait_for;
 use ochre_testkit::{Client, Program};
 
 /// An Ochre started with exactly these arguments, in a directory of its own.
@@ -27,7 +27,7 @@ impl Process {
     }
 
     pub(super) fn exit_code(&mut self) -> Option<i32> {
-        wait_until("the process ends", || self.child.try_wait().unwrap()).code()
+        wait_for("the process ends", || self.child.try_wait().unwrap()).code()
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) fn ochre(folder: &Path, args: &[&str]) -> Command {
 }
 
 pub(super) fn await_client(port: u16) -> Client {
-    wait_until("the server answers", || {
+    wait_for("the server answers", || {
         let mut client = Client::try_connect(port).ok()?;
         client.try_cmd(&["PING"]).ok().map(|_| client)
     })

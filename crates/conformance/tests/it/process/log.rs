@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use ochre_testkit::Server;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::skip::skip;
 
 use super::launch::{folder, ochre, signal, text};
@@ -12,7 +12,7 @@ use crate::support::debug_server;
 
 /// Tools that start a server search its log for the process id.
 #[test]
-fn the_logo_tells_port_and_process() {
+fn the_logo_shows_the_port_and_the_pid() {
     let server = debug_server(&["--always-show-logo", "yes"]);
     let log = server.log();
     assert!(log.contains(&format!(" PID: {}", server.pid())), "{log}");
@@ -20,7 +20,7 @@ fn the_logo_tells_port_and_process() {
 }
 
 #[test]
-fn the_log_says_what_tools_look_for() {
+fn the_log_has_the_lines_that_tools_wait_for() {
     let mut server = Server::ochre(&["--unixsocket", "s.sock", "--loglevel", "notice"]);
     for line in [
         "just started",
@@ -30,7 +30,7 @@ fn the_log_says_what_tools_look_for() {
         "Ready to accept connections tcp",
         "Ready to accept connections unix",
     ] {
-        wait_until(line, || server.log().contains(line).then_some(()));
+        wait_until(line, || server.log().contains(line));
     }
     let log = server.log();
     let first = log.lines().next().unwrap();
@@ -53,9 +53,10 @@ fn the_log_says_what_tools_look_for() {
 #[test]
 fn the_log_file_may_be_rotated_and_its_form_changed() {
     let mut server = Server::ochre(&["--logfile", "log.txt", "--loglevel", "verbose"]);
-    let (path, rotated) = (server.dir().join("log.txt"), server.dir().join("log.1"));
+    let path = server.dir().join("log.txt");
+    let rotated = server.dir().join("log.1");
     let mut client = server.client();
-    wait_until("the server is ready", || {
+    wait_for("the server is ready", || {
         fs::read_to_string(&path).unwrap().find("Ready to accept connections")
     });
     fs::rename(&path, &rotated).unwrap();
@@ -77,7 +78,7 @@ fn the_log_file_may_be_rotated_and_its_form_changed() {
 
 /// Log timestamps use the time zone in `TZ`.
 #[test]
-fn stamps_are_in_local_time() {
+fn timestamps_are_in_local_time() {
     let folder = folder();
     let mut command = ochre(&folder, &["--port", "0", "--log-timestamp-format", "iso8601"]);
     let output = command.env("TZ", "Asia/Kolkata").output().unwrap();

@@ -6,7 +6,7 @@ use crate::support::{await_blocked, debug_server, text_of};
 use crate::{check, check_with, redis7_pair};
 
 #[test]
-fn slow_log() {
+fn slowlog_records_slow_commands() {
     check(
         r#"
         CONFIG SET slowlog-log-slower-than 0
@@ -51,7 +51,7 @@ fn slow_log() {
 }
 
 #[test]
-fn latency() {
+fn latency_records_slow_events() {
     check(
         r#"
         LATENCY LATEST
@@ -109,7 +109,7 @@ fn monitor_shows_every_command_of_all_loops() {
 }
 
 #[test]
-fn debug_commands_that_tests_lean_on() {
+fn debug_has_the_subcommands_that_test_suites_use() {
     let mut pair = redis7_pair(&["--enable-debug-command", "yes"]);
     pair.script(
         r#"
@@ -153,7 +153,7 @@ fn debug_commands_that_tests_lean_on() {
 }
 
 #[test]
-fn command_log() {
+fn commandlog_records_commands_above_its_thresholds() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -191,7 +191,8 @@ fn command_log() {
 #[test]
 fn waiting_commands_are_logged_when_served() {
     let server = Server::ochre(&["--slowlog-log-slower-than", "0"]);
-    let (mut a, mut b) = (server.client(), server.client());
+    let mut a = server.client();
+    let mut b = server.client();
     a.line("CONFIG SET slowlog-max-len 1000");
     b.line("SLOWLOG RESET");
     a.send(&["BLPOP", "list", "0"]);
@@ -209,7 +210,8 @@ fn waiting_commands_are_logged_when_served() {
 #[test]
 fn monitor_shows_logins_without_their_secrets() {
     let server = debug_server(&[]);
-    let (mut client, mut monitor) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut monitor = server.client();
     // The client's own login is still on its way, and must not reach the monitor.
     client.cmd(&["PING"]);
     monitor.cmd(&["MONITOR"]);
@@ -222,7 +224,7 @@ fn monitor_shows_logins_without_their_secrets() {
 }
 
 #[test]
-fn latency_latest_has_totals_as_valkey_only() {
+fn latency_latest_has_totals_only_in_valkey_mode() {
     for (compat, fields) in [("redis-8", 4), ("valkey-9", 6)] {
         let server = debug_server(&["--compat", compat, "--latency-monitor-threshold", "1"]);
         let mut client = server.client();

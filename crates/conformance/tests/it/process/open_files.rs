@@ -30,9 +30,7 @@ fn more_clients_than_open_files_are_refused() {
     assert_eq!(server.client().shown("CONFIG SET maxclients 3000"), "OK");
     let clients: Vec<Client> = (0..400).map(|_| server.client()).collect();
     let mut admin = server.client();
-    wait_until("all are taken", || {
-        (admin.info("clients", "connected_clients") == "401").then_some(())
-    });
+    wait_until("all are taken", || admin.info("clients", "connected_clients") == "401");
     drop(clients);
 }
 
@@ -52,8 +50,8 @@ fn running_out_of_files_is_survived() {
     assert_eq!(clients[70].until_closed(), refused);
     clients.clear();
     wait_until("new clients are served", || {
-        let reply = server.client().try_cmd(&["PING"]).ok()?;
-        (reply == Value::Status(b"PONG".to_vec())).then_some(())
+        let reply = server.client().try_cmd(&["PING"]);
+        reply.is_ok_and(|reply| reply == Value::Status(b"PONG".to_vec()))
     });
     assert_eq!(first.shown("PING"), "PONG");
 }

@@ -24,7 +24,7 @@ const RENAMES: &[&str] = &[
 ];
 
 #[test]
-fn renamed_commands_as_the_peers() {
+fn renamed_commands_match_redis() {
     let mut pair = redis7_pair(RENAMES);
     for (name, word) in [("get", "k"), ("fetch", "k")] {
         let (ours, theirs) = pair.client("x");
@@ -64,14 +64,13 @@ fn renames_do_not_reach_the_log() {
     options.extend(["--rename-command", "SET", "store"]);
     let server = Server::ochre(&options);
     let replica = Server::ochre(&["--replicaof", &format!("127.0.0.1 {}", server.port())]);
-    let (mut client, mut behind) = (server.client(), replica.client());
+    let mut client = server.client();
+    let mut behind = replica.client();
     client.line("store k v");
     client.line("store j v");
     client.line("EVAL \"return redis.call('store', KEYS[1], 'w')\" 1 i");
     client.line("remove j");
-    wait_until("the replica has them", || {
-        (behind.shown("MGET i j k") == r#"["w", (nil), "v"]"#).then_some(())
-    });
+    wait_until("the replica has them", || behind.shown("MGET i j k") == r#"["w", (nil), "v"]"#);
     let log = std::fs::read_dir(server.dir().join("appendonlydir")).unwrap();
     let text: String = log
         .map(|entry| {

@@ -41,7 +41,7 @@ fn file_standard_input_and_options_override_one_another() {
 
 /// Configuration errors match Redis line by line, apart from the server's name.
 #[test]
-fn configuration_errors_are_the_peers() {
+fn configuration_errors_match_redis() {
     let folder = folder();
     let theirs = Program::Redis7.find().expect("redis-server is installed");
     for args in [
@@ -68,7 +68,7 @@ fn configuration_errors_are_the_peers() {
 }
 
 #[test]
-fn what_keeps_the_server_from_starting_is_said_with_exit_code_1() {
+fn a_failed_start_gives_its_reason_and_exit_code_1() {
     let folder = folder();
     let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
@@ -100,7 +100,7 @@ fn what_keeps_the_server_from_starting_is_said_with_exit_code_1() {
 }
 
 #[test]
-fn in_the_background_with_a_pid_file() {
+fn a_daemon_writes_its_pid_file() {
     let folder = folder();
     let port = free_port();
     let args = [
@@ -139,11 +139,10 @@ fn in_the_background_with_a_pid_file() {
     assert_eq!(fields[4], "0");
     client.send(&["SHUTDOWN"]);
     assert_eq!(client.until_closed(), b"");
-    wait_until("the pid file is gone", || (!folder.join("run.pid").exists()).then_some(()));
+    wait_until("the pid file is gone", || !folder.join("run.pid").exists());
     wait_until("the log ends", || {
         let log = fs::read_to_string(folder.join("log")).unwrap();
-        log.contains("Removing the pid file.").then_some(())?;
-        log.contains("ready to exit, bye bye...").then_some(())
+        log.contains("Removing the pid file.") && log.contains("ready to exit, bye bye...")
     });
     drop(fs::remove_dir_all(folder));
 }
@@ -156,11 +155,11 @@ fn a_pid_file_is_written_in_the_foreground_too() {
     let mut client = server.client();
     // The path was made absolute, so it survives the change of working directory.
     client.send(&["SHUTDOWN"]);
-    wait_until("the pid file is gone", || (!path.exists()).then_some(()));
+    wait_until("the pid file is gone", || !path.exists());
 }
 
 #[test]
-fn systemd_is_told() {
+fn systemd_is_notified_of_start_and_stop() {
     let folder = folder();
     let socket = UnixDatagram::bind(folder.join("notify")).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();

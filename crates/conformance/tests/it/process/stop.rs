@@ -8,7 +8,7 @@ use ochre_testkit::raw::wait_until;
 use super::launch::signal;
 
 #[test]
-fn replies_go_out_before_the_end() {
+fn pending_replies_are_sent_before_the_exit() {
     let mut server = Server::ochre(&["--io-threads", "2"]);
     let mut client = server.client();
     client.cmd(&["SET", "k", &"v".repeat(300_000)]);
@@ -33,11 +33,11 @@ fn a_second_interrupt_ends_the_process_at_once() {
     wait_until("the loop sleeps", || {
         let mut probe = server.client();
         probe.patience(std::time::Duration::from_millis(100));
-        probe.try_cmd(&["PING"]).is_err().then_some(())
+        probe.try_cmd(&["PING"]).is_err()
     });
     signal(server.pid(), "HUP");
     signal(server.pid(), "INT");
-    wait_until("it is noted", || server.log().contains("Received SIGINT").then_some(()));
+    wait_until("it is noted", || server.log().contains("Received SIGINT"));
     assert!(server.is_alive());
     signal(server.pid(), "INT");
     assert_eq!(server.await_exit(), Some(1));
@@ -50,7 +50,7 @@ fn a_signal_that_asks_for_a_snapshot_does_not_lose_data() {
     // A directory in the file's place: the snapshot fails.
     fs::create_dir(server.dir().join("dump.rdb")).unwrap();
     signal(server.pid(), "TERM");
-    wait_until("it is noted", || server.log().contains("can't exit").then_some(()));
+    wait_until("it is noted", || server.log().contains("can't exit"));
     let mut client = server.client();
     assert_eq!(client.shown("PING"), "PONG");
     client.line("CONFIG SET shutdown-on-sigterm nosave");
@@ -62,14 +62,15 @@ fn a_signal_that_asks_for_a_snapshot_does_not_lose_data() {
 fn only_a_second_interrupt_gives_up_the_final_save() {
     for (interrupts, code) in [(1, 0), (2, 1)] {
         let mut server = Server::ochre(&["--save", "3600 1", "--rdb-key-save-delay", "100000000"]);
-        let (mut client, mut other) = (server.client(), server.client());
+        let mut client = server.client();
+        let mut other = server.client();
         client.line("SET k v");
         client.send(&["SHUTDOWN"]);
         let unfinished = server.dir().join(format!("temp-{}.rdb", server.pid()));
-        wait_until("it saves", || unfinished.exists().then_some(()));
+        wait_until("it saves", || unfinished.exists());
         let interrupt = || signal(server.pid(), "INT");
         interrupt();
-        wait_until("it is handled", || server.log().contains("Received SIGINT").then_some(()));
+        wait_until("it is handled", || server.log().contains("Received SIGINT"));
         match interrupts {
             1 => other.send(&["CONFIG", "SET", "rdb-key-save-delay", "0"]),
             _ => interrupt(),

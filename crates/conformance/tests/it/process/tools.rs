@@ -10,7 +10,7 @@ fn ok(client: &mut Client, line: &str) {
 
 /// `redis-cli --functions-rdb` asks for a snapshot that has functions only.
 #[test]
-fn a_snapshot_of_functions_only() {
+fn a_client_can_request_a_snapshot_of_functions_only() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
@@ -56,9 +56,10 @@ fn built_in_modules_are_named() {
 
 /// A consumer group read does not invalidate WATCH or client-side caches.
 #[test]
-fn reading_a_stream_is_no_change_of_it() {
+fn reading_a_stream_does_not_count_as_a_change() {
     let server = Server::ochre(&["--compat", "valkey-9"]);
-    let (mut client, mut watcher) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut watcher = server.client();
     for (line, changes) in [
         ("XREADGROUP GROUP g new STREAMS s >", false),
         ("XCLAIM s g other 0 1-1", false),
@@ -97,7 +98,8 @@ fn reading_a_stream_is_no_change_of_it() {
 #[test]
 fn monitor_shows_the_new_database_and_not_its_own_end() {
     let server = Server::ochre(&NO_PASSWORD);
-    let (mut monitor, mut client) = (server.client(), server.client());
+    let mut monitor = server.client();
+    let mut client = server.client();
     assert_eq!(monitor.shown("MONITOR"), "OK");
     ok(&mut client, "SELECT 5");
     ok(&mut client, "MULTI");
@@ -121,9 +123,7 @@ fn replicas_redirect_clients_that_ask_for_it() {
     let port = primary.port().to_string();
     let replica = Server::ochre(&["--compat", "valkey-9", "--replicaof", "127.0.0.1", &port]);
     let mut client = replica.client();
-    wait_until("the link", || {
-        (client.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link", || client.info("replication", "master_link_status") == "up");
     assert_eq!(client.cmd(&["GET", "x"]), Value::NullBulk);
     ok(&mut client, "CLIENT CAPA REDIRECT");
     let redirect = format!("REDIRECT 127.0.0.1:{port}");
@@ -148,7 +148,7 @@ fn info_counts_fields_that_expire() {
         ok(&mut client, &format!("HSETEX h{n} PX 50 FIELDS 1 f v"));
     }
     ok(&mut client, "HSETEX stays EX 5000 FIELDS 1 f v");
-    wait_until("the count", || (client.info("stats", "expired_fields") == "32").then_some(()));
+    wait_until("the count", || client.info("stats", "expired_fields") == "32");
     assert!(client.info("keyspace", "db0").ends_with("keys_with_volatile_items=1"));
 }
 
@@ -156,13 +156,13 @@ fn info_counts_fields_that_expire() {
 fn valkey_logs_emptied_and_expired_keys_as_unlink() {
     let server = Server::ochre(&["--compat", "valkey-9", "--appendonly", "yes"]);
     let mut client = server.client();
-    wait_until("the start", || (client.shown("PING") == "PONG").then_some(()));
+    wait_until("the start", || client.shown("PING") == "PONG");
     for line in ["SADD s a", "SPOP s 2", "SET k v PX 1"] {
         ok(&mut client, line);
     }
     let file = server.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
     wait_until("both deletions", || {
-        (std::fs::read_to_string(&file).ok()?.matches("UNLINK").count() == 2).then_some(())
+        std::fs::read_to_string(&file).is_ok_and(|aof| aof.matches("UNLINK").count() == 2)
     });
 }
 
@@ -190,5 +190,5 @@ fn the_log_of_a_replica_shows_its_role() {
     let primary = Server::ochre(&[]);
     let replica = Server::ochre(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
     let prefix = format!("{}:S ", replica.pid());
-    wait_until("a line of the replica", || replica.log().contains(&prefix).then_some(()));
+    wait_until("a line of the replica", || replica.log().contains(&prefix));
 }

@@ -70,7 +70,7 @@ fn line(link: &mut Client) -> String {
 }
 
 #[test]
-fn servers_of_both_families_take_a_stream() {
+fn redis_and_valkey_load_a_diskless_snapshot() {
     let primary = primary("0", &["--compat", "redis-7.0"]);
     let mut client = primary.client();
     write(&mut client, 1, 2000);
@@ -104,7 +104,7 @@ fn servers_of_both_families_take_a_stream() {
 }
 
 #[test]
-fn the_stream_ends_with_its_mark_and_the_log_waits_for_an_acknowledgement() {
+fn a_diskless_snapshot_ends_with_its_eof_mark_and_commands_wait_for_an_ack() {
     simulate!();
     let primary = primary("0", &[]);
     let mut client = primary.client();
@@ -122,7 +122,7 @@ fn the_stream_ends_with_its_mark_and_the_log_waits_for_an_acknowledgement() {
         payload.extend(link.raw(1));
     }
     assert!(payload.starts_with(b"REDIS") || payload.starts_with(b"VALKEY"));
-    wait_until("it counts as online", || (state(&mut client) == "online").then_some(()));
+    wait_until("it counts as online", || state(&mut client) == "online");
     // The stream is withheld until the replica acknowledges the snapshot.
     let early = link.reply_within(Duration::from_millis(300));
     assert!(matches!(early, Ok(None)), "{early:?}");
@@ -165,7 +165,7 @@ fn replicas_that_come_together_share_a_snapshot() {
         if n < 2 {
             wait_until("it waits", || {
                 let count = client.info("replication", "connected_slaves");
-                (count == (n + 1).to_string()).then_some(())
+                count == (n + 1).to_string()
             });
             assert_eq!(state(&mut client), "wait_bgsave");
             assert_eq!(client.info("persistence", "rdb_bgsave_in_progress"), "0");
@@ -187,7 +187,7 @@ fn replicas_that_come_together_share_a_snapshot() {
 }
 
 #[test]
-fn who_comes_during_a_transfer_waits_for_the_next() {
+fn a_replica_that_connects_during_a_transfer_waits_for_the_next() {
     simulate!();
     let primary = primary("0", &["--repl-timeout", "30"]);
     let mut client = primary.client();
@@ -196,14 +196,12 @@ fn who_comes_during_a_transfer_waits_for_the_next() {
     let mut stalled = bare(&primary, &["eof", "psync2"]);
     assert!(line(&mut stalled).starts_with("+FULLRESYNC "));
     wait_until("a snapshot is under way", || {
-        (client.info("persistence", "rdb_bgsave_in_progress") == "1").then_some(())
+        client.info("persistence", "rdb_bgsave_in_progress") == "1"
     });
     let server = replica(&Program::Ochre, &[]);
     let mut theirs = server.client();
     follow(&mut theirs, &primary);
-    wait_until("there are two", || {
-        (client.info("replication", "connected_slaves") == "2").then_some(())
-    });
+    wait_until("there are two", || client.info("replication", "connected_slaves") == "2");
     // One snapshot at a time; the server continues meanwhile.
     let refused = client.shown("BGSAVE");
     assert!(refused.contains("in progress"), "{refused}");
@@ -214,12 +212,12 @@ fn who_comes_during_a_transfer_waits_for_the_next() {
     same(&mut client, &mut [&mut theirs]);
     assert!(primary.log().contains("all replicas have disconnected"));
     wait_until("the rewrite has run by itself", || {
-        (client.info("persistence", "aof_rewrite_scheduled") == "0").then_some(())
+        client.info("persistence", "aof_rewrite_scheduled") == "0"
     });
 }
 
 #[test]
-fn one_that_stalls_is_dropped_and_the_others_get_theirs() {
+fn a_stalled_replica_is_dropped_and_the_others_get_the_snapshot() {
     simulate!();
     let primary =
         primary("3600", &["--repl-timeout", "3", "--repl-diskless-sync-max-replicas", "2"]);
@@ -230,7 +228,7 @@ fn one_that_stalls_is_dropped_and_the_others_get_theirs() {
     let mut theirs = server.client();
     follow(&mut theirs, &primary);
     wait_until("the slow one is dropped", || {
-        primary.log().contains("Disconnecting timedout replica (full sync)").then_some(())
+        primary.log().contains("Disconnecting timedout replica (full sync)")
     });
     same(&mut client, &mut [&mut theirs]);
     assert_eq!(primary.log().matches("target: replicas sockets").count(), 1);
@@ -279,7 +277,7 @@ fn swap(is_same: bool, fails: bool) {
     client.cmd(&["DEL", "old"]);
     follow(&mut theirs, &primary);
     let field = if is_same { "async_loading" } else { "loading" };
-    wait_until("it loads", || (theirs.info("persistence", field) == "1").then_some(()));
+    wait_until("it loads", || theirs.info("persistence", field) == "1");
     let other = if is_same { "loading" } else { "async_loading" };
     assert_eq!(theirs.info("persistence", other), "0");
     let read = theirs.shown("GET old");
@@ -298,10 +296,8 @@ fn swap(is_same: bool, fails: bool) {
     if fails {
         client.cmd(&["REPLICAOF", "127.0.0.1", "1"]);
         client.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
-        wait_until("it has given up", || {
-            server.log().contains("Discarding temporary DB").then_some(())
-        });
-        wait_until("it loads no more", || (theirs.info("persistence", field) == "0").then_some(()));
+        wait_until("it has given up", || server.log().contains("Discarding temporary DB"));
+        wait_until("it loads no more", || theirs.info("persistence", field) == "0");
         assert_eq!(theirs.shown("GET old"), "\"1\"");
         assert_eq!(theirs.shown("GET fresh"), "(nil)");
         assert_eq!(theirs.shown("EXISTS own"), if is_same { "(int) 0" } else { "(int) 1" });
@@ -340,7 +336,7 @@ fn a_transfer_that_fails_leaves_the_old_data() {
 
 /// A replica whose saves fail keeps replicating and reports the error.
 #[test]
-fn a_replica_that_cannot_write_to_its_disk_goes_on() {
+fn a_replica_that_cannot_write_to_its_disk_keeps_replicating() {
     let primary = primary("0", &[]);
     let server = Server::ochre(&["--save", "3600 100000"]);
     let mut theirs = server.client();
@@ -351,10 +347,10 @@ fn a_replica_that_cannot_write_to_its_disk_goes_on() {
     std::fs::create_dir(server.dir().join("dump.rdb")).unwrap();
     theirs.cmd(&["BGSAVE"]);
     wait_until("the snapshot has failed", || {
-        (theirs.info("persistence", "rdb_last_bgsave_status") == "err").then_some(())
+        theirs.info("persistence", "rdb_last_bgsave_status") == "err"
     });
     primary.client().cmd(&["SET", "k", "v"]);
-    wait_until("it has it", || (theirs.shown("GET k") == "\"v\"").then_some(()));
+    wait_until("it has it", || theirs.shown("GET k") == "\"v\"");
     let text = "Replica is applying a command even though it is unable to write to disk.";
     assert!(server.log().contains(text), "{}", server.log());
     let shown = theirs.info("replication", "replica_disk_error");
@@ -379,7 +375,7 @@ fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
         let mut theirs = server.client();
         follow(&mut theirs, &primary);
         await_link(&mut theirs);
-        wait_until("it is on disk", || folder.join("dump.rdb").exists().then_some(()));
+        wait_until("it is on disk", || folder.join("dump.rdb").exists());
         server.kill();
         let server = folder.server(&options);
         assert_eq!(server.client().shown("GET k"), "\"v\"", "{mode}");
@@ -388,7 +384,7 @@ fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
 
 /// With `rdb-del-sync-files` and no persistence, the received snapshot is deleted.
 #[test]
-fn the_snapshot_of_a_synchronisation_is_removed_where_nothing_is_kept() {
+fn the_snapshot_of_a_sync_is_removed_if_persistence_is_off() {
     simulate!();
     let primary = primary("0", &[]);
     primary.client().cmd(&["SET", "k", "v"]);

@@ -37,7 +37,8 @@ fn start(announced: &'static str, head: &'static [u8]) -> u16 {
 }
 
 fn converse(stream: &mut TcpStream, announced: &str, head: &[u8]) -> std::io::Result<()> {
-    let (mut heard, mut answered) = (Vec::new(), 0);
+    let mut heard = Vec::new();
+    let mut answered = 0;
     loop {
         let mut block = [0; 1024];
         let count = stream.read(&mut block)?;
@@ -78,20 +79,19 @@ fn an_absurd_size_is_refused_at_once() {
     follow(&server, start("9999999999999999", LONG_STRING));
     wait_until("it is refused", || {
         let log = server.log();
-        (log.contains("does not fit on the disk") && log.contains("have to stay free"))
-            .then_some(())
+        log.contains("does not fit on the disk") && log.contains("have to stay free")
     });
-    wait_until("nothing is left", || (received(&folder) == 0).then_some(()));
+    wait_until("nothing is left", || received(&folder) == 0);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
 }
 
 /// The process is killed while a stream arrives: the next start removes what it had received.
 #[test]
-fn a_file_that_was_not_received_whole_goes_at_the_next_start() {
+fn a_partly_received_snapshot_is_removed_at_the_next_start() {
     let folder = Folder::new("endless");
     let mut server = folder.server(&[]);
     follow(&server, start(STREAM, LONG_STRING));
-    wait_until("some has arrived", || (received(&folder) == 1).then_some(()));
+    wait_until("some has arrived", || received(&folder) == 1);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
     server.kill();
     assert_eq!(received(&folder), 1);
@@ -105,7 +105,7 @@ fn bytes_that_are_no_snapshot_are_not_written() {
     for head in [&b""[..], b"REDIS0009"] {
         let server = Server::ochre(&[]);
         follow(&server, start(STREAM, head));
-        wait_until("it is refused", || server.log().contains("cannot be loaded").then_some(()));
+        wait_until("it is refused", || server.log().contains("cannot be loaded"));
         assert_eq!(server.client().shown("GET k"), "\"v\"");
     }
 }

@@ -66,27 +66,29 @@ fn is_tidy(servers: [&Server; 2], before: [u64; 2]) {
         wait_until("lost links are gone", || {
             let clients: u64 = client.info("clients", "connected_clients").parse().unwrap();
             let replicas: u64 = client.info("replication", "connected_slaves").parse().unwrap();
-            (clients <= 3 && replicas <= 1).then_some(())
+            clients <= 3 && replicas <= 1
         });
         wait_until("their buffers are gone", || {
-            (memory(&mut client, "mem_clients_slaves") < 4 << 20).then_some(())
+            memory(&mut client, "mem_clients_slaves") < 4 << 20
         });
         let left = std::fs::read_dir(server.dir()).unwrap().filter_map(Result::ok);
         let left: Vec<_> = left.map(|entry| entry.file_name()).collect();
         assert!(!left.iter().any(|name| name.to_string_lossy().starts_with("temp-")), "{left:?}");
         wait_until("memory is back to normal", || {
-            (memory(&mut client, "used_memory") < before + (8 << 20)).then_some(())
+            memory(&mut client, "used_memory") < before + (8 << 20)
         });
     }
 }
 
 #[test]
-fn every_cut_costs_a_partial_synchronisation_only() {
+fn every_disconnection_needs_only_a_partial_synchronisation() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let options = ["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb"];
-    let (primary, replica) = (ochre(&options), ochre(&options));
-    let (mut client, mut theirs) = (primary.client(), replica.client());
+    let primary = ochre(&options);
+    let replica = ochre(&options);
+    let mut client = primary.client();
+    let mut theirs = replica.client();
     let relay = Relay::start(primary.port());
     follow(&mut theirs, &relay);
     await_link(&mut theirs);
@@ -105,7 +107,7 @@ fn every_cut_costs_a_partial_synchronisation_only() {
                 relay.cut();
             }
             wait_until(&format!("it goes on after round {round}"), || {
-                (stat(&mut client, "sync_partial_ok") > partial).then_some(())
+                stat(&mut client, "sync_partial_ok") > partial
             });
             // A link that breaks right after connecting is retried only after a second.
             sleep(Duration::from_millis(100));
@@ -129,8 +131,10 @@ fn snapshots_that_are_cut_short_leave_nothing_behind() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let options = ["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "65536"];
-    let (primary, replica) = (ochre(&options), ochre(&options));
-    let (mut client, mut theirs) = (primary.client(), replica.client());
+    let primary = ochre(&options);
+    let replica = ochre(&options);
+    let mut client = primary.client();
+    let mut theirs = replica.client();
     let before = [&mut client, &mut theirs].map(|client| memory(client, "used_memory"));
     for n in 0..8000u64 {
         let value: String = (0..100).map(|i| format!("{:x}", (n * 977 + i) * 2_654_435)).collect();

@@ -105,11 +105,11 @@ fn follows(io_threads: &str) {
 }
 
 #[test]
-fn redis_follows_one_loop() {
+fn redis_replicates_from_a_primary_with_one_loop() {
     follows("1");
 }
 
 #[test]
-fn redis_follows_two_loops() {
+fn redis_replicates_from_a_primary_with_two_loops() {
     follows("2");
 }

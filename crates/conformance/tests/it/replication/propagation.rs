@@ -56,15 +56,13 @@ fn messages_of_a_transaction_are_replicated_in_it() {
 }
 
 #[test]
-fn listeners_of_a_replica_hear_its_primary() {
+fn subscribers_of_a_replica_get_the_messages_of_its_primary() {
     simulate!();
     let primary = debug_server(&[]);
     let port = primary.port().to_string();
     let replica = debug_server(&["--replicaof", &format!("127.0.0.1 {port}")]);
     let mut listener = replica.client();
-    wait_until("the link", || {
-        (listener.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link", || listener.info("replication", "master_link_status") == "up");
     listener.cmd(&["SUBSCRIBE", "c"]);
     let mut client = primary.client();
     for line in ["PUBLISH c one", "MULTI", "PUBLISH c two", "EXEC"] {
@@ -78,7 +76,7 @@ fn listeners_of_a_replica_hear_its_primary() {
 
 /// Expired keys that a scan finds are deleted one by one, without MULTI.
 #[test]
-fn a_walk_deletes_what_is_past_its_time() {
+fn a_scan_replicates_the_deletion_of_expired_keys() {
     let server = debug_server(&DISK_SYNC);
     let mut client = server.client();
     client.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]);
@@ -100,7 +98,7 @@ fn a_walk_deletes_what_is_past_its_time() {
                 break;
             }
         }
-        (found == 0).then_some(())
+        found == 0
     });
     assert_eq!(client.integer("DBSIZE"), 0);
     client.cmd(&["SET", "end", "v"]);
@@ -110,7 +108,7 @@ fn a_walk_deletes_what_is_past_its_time() {
 }
 
 #[test]
-fn debug_holds_writes_back_and_sends_anything() {
+fn debug_can_withhold_writes_and_replicate_any_command() {
     simulate!();
     let server = debug_server(&[&DISK_SYNC[..], &["--appendonly", "yes"]].concat());
     let mut client = server.client();

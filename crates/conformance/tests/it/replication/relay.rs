@@ -56,9 +56,8 @@ impl Relay {
                 if shared.over.load(Ordering::Relaxed) {
                     return;
                 }
-                let (Ok(replica), Ok(primary)) =
-                    (replica, TcpStream::connect(("127.0.0.1", primary)))
-                else {
+                let Ok(replica) = replica else { return };
+                let Ok(primary) = TcpStream::connect(("127.0.0.1", primary)) else {
                     return;
                 };
                 if shared.mode.load(Ordering::Relaxed) == CLOSED {
@@ -66,11 +65,12 @@ impl Relay {
                 }
                 let cuts = shared.cuts.load(Ordering::Relaxed);
                 for is_stream in [true, false] {
-                    let (from, to) = (primary.try_clone().unwrap(), replica.try_clone().unwrap());
+                    let from = primary.try_clone().unwrap();
+                    let to = replica.try_clone().unwrap();
                     let (from, to) = if is_stream { (from, to) } else { (to, from) };
                     let shared = Arc::clone(&shared);
                     spawn("pump", move || {
-                        pump(&shared, cuts, is_stream, (&from, &to));
+                        pump(&shared, cuts, is_stream, &from, &to);
                         // Close the other direction too; it may already be closed.
                         let _ = from.shutdown(Shutdown::Both);
                         let _ = to.shutdown(Shutdown::Both);
@@ -105,12 +105,7 @@ impl Drop for Relay {
 }
 
 /// Passes bytes on until the connection is cut, or one side closes it.
-fn pump(
-    control: &Control,
-    cuts: u64,
-    is_stream: bool,
-    (mut from, mut to): (&TcpStream, &TcpStream),
-) {
+fn pump(control: &Control, cuts: u64, is_stream: bool, mut from: &TcpStream, mut to: &TcpStream) {
     from.set_read_timeout(Some(LOOK)).unwrap();
     to.set_write_timeout(Some(Duration::from_secs(5))).unwrap();
     let mut block = vec![0; 256 << 10];

@@ -95,7 +95,7 @@ pub(crate) fn is_linked(replica: &mut Client) -> bool {
 }
 
 pub(crate) fn await_link(replica: &mut Client) {
-    wait_until("the link is up", || is_linked(replica).then_some(()));
+    wait_until("the link is up", || is_linked(replica));
 }
 
 /// Waits until all replicas reach the primary's current offset, and compares the data.
@@ -106,12 +106,12 @@ pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
     for replica in replicas {
         wait_until("the replica has caught up", || {
             let theirs = offset(primary);
-            (is_linked(replica) && offset(replica) >= theirs).then_some(())
+            is_linked(replica) && offset(replica) >= theirs
         });
         // The primary deletes expired keys asynchronously.
         wait_until("the data is the same", || {
             let ours = replica.cmd(&["DEBUG", "DIGEST"]);
-            (ours == primary.cmd(&["DEBUG", "DIGEST"])).then_some(())
+            ours == primary.cmd(&["DEBUG", "DIGEST"])
         });
     }
 }
@@ -157,7 +157,7 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
         "#!lua name=later\nredis.register_function('g',function() end)",
     ]);
     wait_until("a library comes with the stream", || {
-        follower.shown("FUNCTION LIST").contains("later").then_some(())
+        follower.shown("FUNCTION LIST").contains("later")
     });
     assert_eq!(follower.shown("GET mine"), "(nil)");
     assert_eq!(follower.shown("FCALL f 0"), "(int) 7");
@@ -168,9 +168,7 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
     same(&mut client, &mut [&mut follower]);
     follower.cmd(&["CLIENT", "KILL", "TYPE", "master"]);
     write(&mut client, seed ^ 3, 200);
-    wait_until("a second partial synchronisation", || {
-        (stat(&mut client, "sync_partial_ok") == 2).then_some(())
-    });
+    wait_until("a second partial synchronisation", || stat(&mut client, "sync_partial_ok") == 2);
     same(&mut client, &mut [&mut follower]);
     assert_eq!(stat(&mut client, "sync_full"), 1, "one full synchronisation only");
     // The primary knows the replica's offset.
@@ -179,46 +177,49 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
 }
 
 #[test]
-fn follows_redis_7_streamed() {
+fn ochre_replicates_from_redis_7_with_a_streamed_snapshot() {
     follows(&Program::Redis7, &[], &[]);
 }
 
 #[test]
-fn follows_redis_7_by_file() {
+fn ochre_replicates_from_redis_7_with_a_snapshot_file() {
     follows(&Program::Redis7, &["--repl-diskless-sync", "no"], &["--io-threads", "1"]);
 }
 
 #[test]
-fn follows_redis_7_loading_from_the_connection() {
+fn ochre_replicates_from_redis_7_with_diskless_load() {
     let file = ["--repl-diskless-sync", "no"];
     follows(&Program::Redis7, &[], &["--repl-diskless-load", "flush-before-load"]);
     follows(&Program::Redis7, &file, &["--repl-diskless-load", "flush-before-load"]);
 }
 
 #[test]
-fn follows_valkey_9() {
+fn ochre_replicates_from_valkey_9() {
     follows(&Program::Valkey9, &[], &[]);
 }
 
 #[test]
-fn follows_redis_8() {
+fn ochre_replicates_from_redis_8() {
     follows(&Program::Redis8, &[], &[]);
 }
 
 #[test]
-fn follows_ochre() {
+fn ochre_replicates_from_ochre() {
     simulate!();
     follows(&Program::Ochre, &[], &["--io-threads", "1"]);
     follows(&Program::Ochre, &["--appendonly", "yes"], &["--repl-diskless-load", "on-empty-db"]);
 }
 
 #[test]
-fn between_two_redises() {
+fn ochre_relays_the_stream_between_two_redis_servers() {
     let seed = seed();
     let _print = PrintSeed(seed);
-    let (first, second) = (debug(&Program::Redis7, &[]), ochre(&["--compat", "redis-7.0"]));
+    let first = debug(&Program::Redis7, &[]);
+    let second = ochre(&["--compat", "redis-7.0"]);
     let third = debug(&Program::Redis7, &[]);
-    let (mut a, mut b, mut c) = (first.client(), second.client(), third.client());
+    let mut a = first.client();
+    let mut b = second.client();
+    let mut c = third.client();
     write(&mut a, seed, 500);
     follow(&mut b, &first);
     await_link(&mut b);
@@ -246,13 +247,17 @@ fn between_two_redises() {
 }
 
 #[test]
-fn around_a_redis() {
+fn redis_relays_the_stream_between_two_ochre_servers() {
     let seed = seed();
     let _print = PrintSeed(seed);
-    let (first, second) = (ochre(&["--compat", "redis-7.0"]), debug(&Program::Redis7, &[]));
-    let (third, fourth) = (ochre(&["--compat", "redis-7.0"]), ochre(&[]));
-    let (mut a, mut b) = (first.client(), second.client());
-    let (mut c, mut d) = (third.client(), fourth.client());
+    let first = ochre(&["--compat", "redis-7.0"]);
+    let second = debug(&Program::Redis7, &[]);
+    let third = ochre(&["--compat", "redis-7.0"]);
+    let fourth = ochre(&[]);
+    let mut a = first.client();
+    let mut b = second.client();
+    let mut c = third.client();
+    let mut d = fourth.client();
     write(&mut a, seed, 500);
     follow(&mut b, &first);
     follow(&mut c, &second);
@@ -283,7 +288,8 @@ fn a_restart_needs_no_snapshot() {
     simulate!();
     let seed = seed();
     let _print = PrintSeed(seed);
-    let (mine, theirs) = (Folder::new("replica-restart"), Folder::new("primary-restart"));
+    let mine = Folder::new("replica-restart");
+    let theirs = Folder::new("primary-restart");
     let primary = in_folder(&theirs, &[]);
     let port = primary.port().to_string();
     let mut a = primary.client();
@@ -309,7 +315,7 @@ fn a_restart_needs_no_snapshot() {
     }
     same(&mut a, &mut [&mut b]);
     shut_down(primary);
-    wait_until("the link is down", || (!is_linked(&mut b)).then_some(()));
+    wait_until("the link is down", || !is_linked(&mut b));
     let primary = in_folder(&theirs, &[]);
     let mut a = primary.client();
     a.cmd(&["INCR", "n"]);
@@ -320,7 +326,7 @@ fn a_restart_needs_no_snapshot() {
 }
 
 #[test]
-fn the_append_only_file_of_a_replica() {
+fn the_append_only_file_of_a_replica_has_its_data() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let folder = Folder::new("replica-aof");
@@ -335,9 +341,8 @@ fn the_append_only_file_of_a_replica() {
     a.cmd(&["INCR", "n"]);
     // The AOF restarts while the stream has another database selected.
     wait_until("the file is on again", || {
-        (b.info("persistence", "aof_enabled") == "1"
-            && b.info("persistence", "aof_rewrite_in_progress") == "0")
-            .then_some(())
+        b.info("persistence", "aof_enabled") == "1"
+            && b.info("persistence", "aof_rewrite_in_progress") == "0"
     });
     a.cmd(&["INCR", "n"]);
     write(&mut a, seed ^ 1, 200);
@@ -347,7 +352,7 @@ fn the_append_only_file_of_a_replica() {
     let mut b = replica.client();
     // The primary got no writes meanwhile, but keys may still expire on both servers.
     wait_until("the data is what it was", || {
-        (b.cmd(&["DEBUG", "DIGEST"]) == a.cmd(&["DEBUG", "DIGEST"])).then_some(())
+        b.cmd(&["DEBUG", "DIGEST"]) == a.cmd(&["DEBUG", "DIGEST"])
     });
     follow(&mut b, &primary);
     write(&mut a, seed ^ 2, 50);
@@ -356,8 +361,10 @@ fn the_append_only_file_of_a_replica() {
 
 #[test]
 fn a_replica_refuses_writes() {
-    let (primary, replica) = (debug(&Program::Redis7, &[]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = debug(&Program::Redis7, &[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     await_link(&mut b);
     const TEXT: &str = "READONLY You can't write against a read only replica.";
@@ -371,24 +378,23 @@ fn a_replica_refuses_writes() {
     assert_eq!(b.cmd(&["SET", "own", "v"]), Value::Status(b"OK".to_vec()));
     // A replica's local writes are not propagated.
     a.cmd(&["SET", "k", "v"]);
-    wait_until("the key comes", || (b.shown("GET k") == "\"v\"").then_some(()));
+    wait_until("the key comes", || b.shown("GET k") == "\"v\"");
     assert_eq!(a.shown("GET own"), "(nil)");
     let ours = b.info("replication", "slave_repl_offset");
-    wait_until("offsets agree", || {
-        (a.info("replication", "master_repl_offset") >= ours).then_some(())
-    });
+    wait_until("offsets agree", || a.info("replication", "master_repl_offset") >= ours);
 }
 
 #[test]
-fn stale_data_is_served_or_not() {
+fn stale_data_is_served_only_if_configured() {
     let mut primary = debug(&Program::Redis7, &[]);
     let replica = ochre(&[]);
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let mut a = primary.client();
+    let mut b = replica.client();
     a.cmd(&["SET", "k", "v"]);
     follow(&mut b, &primary);
     same(&mut a, &mut [&mut b]);
     primary.kill();
-    wait_until("the link is down", || (!is_linked(&mut b)).then_some(()));
+    wait_until("the link is down", || !is_linked(&mut b));
     assert_eq!(b.shown("GET k"), "\"v\"");
     b.cmd(&["CONFIG", "SET", "replica-serve-stale-data", "no"]);
     let text = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
@@ -404,9 +410,11 @@ fn stale_data_is_served_or_not() {
 
 /// A replica hides expired keys but keeps them until the primary deletes them.
 #[test]
-fn keys_expire_by_the_primarys_word() {
-    let (primary, replica) = (debug(&Program::Redis7, &[]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+fn only_the_primary_deletes_expired_keys() {
+    let primary = debug(&Program::Redis7, &[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     await_link(&mut b);
     a.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]);
@@ -414,37 +422,37 @@ fn keys_expire_by_the_primarys_word() {
         a.cmd(&["SET", name, "v", "PX", "50"]);
     }
     a.cmd(&["SADD", "other", "m"]);
-    wait_until("they are here", || (b.integer("DBSIZE") == 4).then_some(()));
-    wait_until("they are past their time", || {
-        (b.integer("EXISTS one two three") == 0).then_some(())
-    });
+    wait_until("they are here", || b.integer("DBSIZE") == 4);
+    wait_until("they are past their time", || b.integer("EXISTS one two three") == 0);
     assert_eq!(b.shown("GET one"), "(nil)");
     assert_eq!(b.integer("TTL two"), -2);
     assert_eq!(b.shown("MGET one two"), "[(nil), (nil)]");
     // The keys remain until the primary expires them.
     assert_eq!(b.integer("DBSIZE"), 4);
     a.cmd(&["GET", "one"]);
-    wait_until("one of them goes", || (b.integer("DBSIZE") == 3).then_some(()));
+    wait_until("one of them goes", || b.integer("DBSIZE") == 3);
     // A command from the primary sees the key even if it has expired by the replica's clock.
     a.cmd(&["SET", "two", "again"]);
-    wait_until("it is back", || (b.shown("GET two") == "\"again\"").then_some(()));
+    wait_until("it is back", || b.shown("GET two") == "\"again\"");
     a.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "1"]);
-    wait_until("all is gone", || (b.integer("DBSIZE") == 2).then_some(()));
+    wait_until("all is gone", || b.integer("DBSIZE") == 2);
     same(&mut a, &mut [&mut b]);
     // A promoted replica expires keys itself.
     a.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]);
     a.cmd(&["SET", "late", "v", "PX", "30"]);
-    wait_until("it is here", || (b.integer("DBSIZE") == 3).then_some(()));
+    wait_until("it is here", || b.integer("DBSIZE") == 3);
     b.cmd(&["REPLICAOF", "NO", "ONE"]);
-    wait_until("it goes", || (b.integer("DBSIZE") == 2).then_some(()));
+    wait_until("it goes", || b.integer("DBSIZE") == 2);
 }
 
 #[test]
 fn wait_counts_replicas() {
     let primary = ochre(&["--appendonly", "yes"]);
-    let (first, second) =
-        (debug(&Program::Redis7, &["--repl-diskless-load", "disabled"]), ochre(&[]));
-    let (mut a, mut b, mut c) = (primary.client(), first.client(), second.client());
+    let first = debug(&Program::Redis7, &["--repl-diskless-load", "disabled"]);
+    let second = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = first.client();
+    let mut c = second.client();
     assert_eq!(a.integer("WAIT 0 0"), 0);
     a.cmd(&["CONFIG", "SET", "compat", "redis-7.0"]);
     follow(&mut b, &primary);
@@ -468,7 +476,7 @@ fn wait_counts_replicas() {
     assert_eq!(blocked.integer("WAIT 1 20000"), 1);
     let id = blocked.integer("CLIENT ID");
     blocked.send(&["WAIT", "5", "0"]);
-    wait_until("it waits", || (a.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("it waits", || a.info("clients", "blocked_clients") == "1");
     assert_eq!(a.integer(&format!("CLIENT UNBLOCK {id}")), 1);
     assert_eq!(blocked.reply(), Value::Integer(1));
     // WAITAOF needs an Ochre replica, because Redis 7.0 does not report its synced offset.
@@ -477,9 +485,8 @@ fn wait_counts_replicas() {
     follow(&mut d, &primary);
     await_link(&mut d);
     wait_until("its file is on", || {
-        (d.info("persistence", "aof_rewrite_in_progress") == "0"
-            && d.info("persistence", "aof_enabled") == "1")
-            .then_some(())
+        d.info("persistence", "aof_rewrite_in_progress") == "0"
+            && d.info("persistence", "aof_enabled") == "1"
     });
     a.cmd(&["INCR", "n"]);
     assert_eq!(a.shown("WAITAOF 1 1 20000"), "[(int) 1, (int) 1]");
@@ -489,10 +496,13 @@ fn wait_counts_replicas() {
 
 /// The names of INFO's fields are those of the peer, as a primary and as a replica.
 #[test]
-fn info_and_role_are_the_peers() {
-    let (primary, old) = (ochre(&["--compat", "redis-7.0"]), debug(&Program::Redis7, &[]));
-    let (ours, theirs) = (ochre(&["--compat", "redis-7.0"]), debug(&Program::Redis7, &[]));
-    let (mut b, mut c) = (ours.client(), theirs.client());
+fn info_and_role_match_redis() {
+    let primary = ochre(&["--compat", "redis-7.0"]);
+    let old = debug(&Program::Redis7, &[]);
+    let ours = ochre(&["--compat", "redis-7.0"]);
+    let theirs = debug(&Program::Redis7, &[]);
+    let mut b = ours.client();
+    let mut c = theirs.client();
     follow(&mut b, &old);
     follow(&mut c, &primary);
     await_link(&mut b);
@@ -524,7 +534,7 @@ fn info_and_role_are_the_peers() {
 }
 
 #[test]
-fn a_password_is_given() {
+fn a_replica_authenticates_to_its_primary() {
     for user in [None, Some("link")] {
         let primary = debug(&Program::Redis7, &NO_PASSWORD);
         let mut a = primary.client();
@@ -543,17 +553,20 @@ fn a_password_is_given() {
         // A replica with a wrong password keeps retrying.
         b.cmd(&["CONFIG", "SET", "masterauth", "wrong"]);
         a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
-        wait_until("the link is down", || (!is_linked(&mut b)).then_some(()));
+        wait_until("the link is down", || !is_linked(&mut b));
         b.cmd(&["CONFIG", "SET", "masterauth", "secret"]);
         await_link(&mut b);
     }
 }
 
 #[test]
-fn messages_reach_listeners_of_replicas() {
+fn messages_reach_subscribers_of_replicas() {
     for program in [Program::Redis7, Program::Ochre] {
-        let (primary, replica) = (debug(&program, &[]), ochre(&[]));
-        let (mut a, mut b, mut listener) = (primary.client(), replica.client(), replica.client());
+        let primary = debug(&program, &[]);
+        let replica = ochre(&[]);
+        let mut a = primary.client();
+        let mut b = replica.client();
+        let mut listener = replica.client();
         follow(&mut b, &primary);
         await_link(&mut b);
         listener.cmd(&["SUBSCRIBE", "news"]);
@@ -565,7 +578,7 @@ fn messages_reach_listeners_of_replicas() {
 }
 
 #[test]
-fn a_replica_comes_from_the_address_that_is_configured() {
+fn a_replica_connects_from_the_configured_source_address() {
     let primary = debug_server(&["--protected-mode", "no"]);
     let port = primary.port().to_string();
     let replica = debug_server(&[
@@ -575,22 +588,18 @@ fn a_replica_comes_from_the_address_that_is_configured() {
         &format!("127.0.0.1 {port}"),
     ]);
     let mut follower = replica.client();
-    wait_until("the link", || {
-        (follower.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link", || follower.info("replication", "master_link_status") == "up");
     let shown = primary.client().info("replication", "slave0");
     assert!(shown.contains("ip=127.0.0.2"), "{shown}");
 }
 
 #[test]
 fn killing_a_users_clients_spares_the_link_to_the_primary() {
-    let (primary, replica) =
-        (debug_server(&["--repl-diskless-sync-delay", "0"]), debug_server(&[]));
+    let primary = debug_server(&["--repl-diskless-sync-delay", "0"]);
+    let replica = debug_server(&[]);
     let mut client = replica.client();
     client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    wait_until("the link", || {
-        (client.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link", || client.info("replication", "master_link_status") == "up");
     assert_eq!(client.integer("CLIENT KILL USER default TYPE master"), 0);
     assert_eq!(client.integer("CLIENT KILL TYPE master"), 1);
 }

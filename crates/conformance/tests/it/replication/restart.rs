@@ -23,7 +23,8 @@ struct Primary {
 
 impl Primary {
     fn start(program: Program, more: &[&str]) -> Self {
-        let (folder, port) = (Folder::new("restart"), free_port().to_string());
+        let folder = Folder::new("restart");
+        let port = free_port().to_string();
         let options = [&FAST[..], &NO_PASSWORD, &["--port", &port], more].concat();
         let server = folder.run(&program, &options);
         Self { folder, program, options: options.into_iter().map(String::from).collect(), server }
@@ -50,7 +51,7 @@ impl Primary {
 /// Writes a key, and waits until the replicas have it.
 fn confirm(client: &mut Client, key: &str, replicas: i64) {
     assert_eq!(client.shown(&format!("SET {key} v")), "OK");
-    wait_until("the replicas have it", || (client.integer("WAIT 1 100") >= replicas).then_some(()));
+    wait_until("the replicas have it", || client.integer("WAIT 1 100") >= replicas);
 }
 
 /// Advances the replication offset without a write, as sentinels and the primary's PINGs do.
@@ -63,7 +64,7 @@ fn await_keys(server: &Server, count: i64) {
     let mut client = server.client();
     wait_until("the replica has synchronized", || {
         let is_up = client.info("replication", "master_link_status") == "up";
-        (is_up && client.line("DBSIZE").integer() == Some(count)).then_some(())
+        is_up && client.line("DBSIZE").integer() == Some(count)
     });
 }
 
@@ -136,7 +137,7 @@ fn a_primary_whose_slots_another_shard_has_taken_sets_its_data_aside() {
 }
 
 #[test]
-fn no_replica_goes_on_from_a_diverged_one_that_is_promoted() {
+fn no_replica_resyncs_partially_from_a_promoted_replica_that_has_diverged() {
     simulate!();
     let primary = Primary::start(Program::Ochre, &[]);
     let sound = primary.replica(&[]);
@@ -167,7 +168,7 @@ fn a_diverged_replica_gives_no_replica_a_snapshot() {
 }
 
 #[test]
-fn a_peer_that_restarts_is_followed_at_once() {
+fn replication_from_a_restarted_redis_resumes_at_once() {
     for (append_only, keys) in [("yes", 2), ("no", 1)] {
         let mut primary = Primary::start(Program::Redis7, &["--appendonly", append_only]);
         let replica = primary.replica(&[]);
@@ -213,7 +214,7 @@ fn a_primary_with_an_old_snapshot_refuses_writes_for_a_bounded_time() {
 }
 
 #[test]
-fn a_primary_gives_up_its_new_writes_only_for_more_old_ones() {
+fn a_restarted_primary_discards_new_writes_only_to_recover_more_lost_writes() {
     simulate!();
     for (new_writes, yields) in [(5, true), (500, false)] {
         let mut primary = Primary::start(Program::Ochre, &[]);
@@ -221,11 +222,15 @@ fn a_primary_gives_up_its_new_writes_only_for_more_old_ones() {
         let _sentinel = watch(&replica);
         // Messages move the offset, and weigh nothing.
         primary.server.client().cmd(&["PUBLISH", "channel", &"x".repeat(200_000)]);
-        (0..100).for_each(|key| primary.write(&format!("old:{key}"), 1));
+        for key in 0..100 {
+            primary.write(&format!("old:{key}"), 1);
+        }
         replica.signal("-STOP");
         primary.restart();
         let mut client = primary.server.client();
-        (0..new_writes).for_each(|key| drop(client.line(&format!("SET new:{key} v"))));
+        for key in 0..new_writes {
+            client.line(&format!("SET new:{key} v"));
+        }
         replica.signal("-CONT");
         sleep(Duration::from_secs(3));
         assert_eq!(client.line("SET k v").error().is_some(), yields, "{new_writes} writes");
@@ -255,7 +260,7 @@ fn a_former_primary_sets_its_data_aside_only_if_it_has_writes_of_its_own() {
 }
 
 #[test]
-fn both_roles_go_on_by_partial_synchronization_after_a_restart_on_the_aof() {
+fn primary_and_replica_resync_partially_after_a_restart_from_the_aof() {
     simulate!();
     let mut primary = Primary::start(Program::Ochre, &["--appendonly", "yes"]);
     let port = primary.server.port().to_string();
@@ -310,7 +315,7 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
 }
 
 #[test]
-fn a_larger_copy_does_not_destroy_the_one_before() {
+fn a_larger_copy_of_replaced_data_does_not_destroy_the_previous_copy() {
     simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
     let replica = primary.replica(&[]);
@@ -343,7 +348,8 @@ fn a_replay_with_a_failed_command_allows_no_partial_synchronization() {
 fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
     simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
-    let (folder, port) = (Folder::new("both"), primary.server.port().to_string());
+    let folder = Folder::new("both");
+    let port = primary.server.port().to_string();
     let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();
     let mut replica = folder.server(&options);
     await_link(&mut replica.client());
@@ -356,7 +362,7 @@ fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
 }
 
 #[test]
-fn a_primary_that_has_lost_nothing_is_followed_at_once() {
+fn replication_resumes_at_once_from_a_primary_that_has_lost_nothing() {
     simulate!();
     for (options, before_restart) in [
         (&["--appendonly", "yes"][..], "PING"),
@@ -398,9 +404,11 @@ fn a_replica_that_has_missed_two_restarts_is_known_to_be_behind() {
 
 #[test]
 fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_empty() {
-    let (ochre, redis) = (&Program::Ochre, &Program::Redis7);
+    let ochre = &Program::Ochre;
+    let redis = &Program::Redis7;
     for programs in [&[ochre, ochre][..], &[ochre, ochre, ochre, redis]] {
-        let (primaries, last) = (programs.len() - 1, programs.len() - 1);
+        let primaries = programs.len() - 1;
+        let last = programs.len() - 1;
         let mut cluster = Cluster::start_with(programs, primaries, "cluster-node-timeout 15000");
         let ids = cluster.ids();
         // The slot of this key is 3300.
@@ -431,10 +439,13 @@ fn in_a_cluster_a_primary_that_has_saved_all_writes_stays_the_primary() {
 #[test]
 fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
     simulate!();
-    let (folder, port) = (Folder::new("expiring"), free_port().to_string());
+    let folder = Folder::new("expiring");
+    let port = free_port().to_string();
     let options = ["--port", &port, "--save", "3600 1", "--repl-diskless-sync-delay", "0"];
-    let (mut primary, replica) = (folder.server(&options), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let mut primary = folder.server(&options);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     same(&mut a, &mut [&mut b]);
     for command in ["DEBUG SET-ACTIVE-EXPIRE 0", "SET lasting v", "SELECT 3", "SET brief v PX 1"] {
@@ -456,12 +467,14 @@ fn a_replica_that_is_loading_refuses_to_reload() {
     simulate!();
     let primary = Primary::start(Program::Ochre, &[]);
     let mut writer = primary.server.client();
-    (0..2000).for_each(|key| drop(writer.line(&format!("SET {key} v"))));
+    for key in 0..2000 {
+        writer.line(&format!("SET {key} v"));
+    }
     let options = ["--enable-debug-command", "yes", "--key-load-delay", "2000"];
     let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, &options].concat());
     let mut client = replica.client();
     follow(&mut client, &primary.server);
-    wait_until("it is loading", || (client.info("persistence", "loading") == "1").then_some(()));
+    wait_until("it is loading", || client.info("persistence", "loading") == "1");
     for command in ["DEBUG RELOAD NOSAVE", "DEBUG LOADAOF"] {
         let reply = client.shown(command);
         assert!(reply.contains("LOADING"), "{command}: {reply}");

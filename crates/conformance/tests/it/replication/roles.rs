@@ -20,10 +20,13 @@ fn promotion_needs_no_snapshot() {
     let _print = PrintSeed(seed);
     // A PING after the promotion would make the histories differ.
     let old = ochre(&["--compat", "redis-7.0", "--repl-ping-replica-period", "3600"]);
-    let (heir, sibling) = (ochre(&["--compat", "redis-7.0"]), ochre(&[]));
+    let heir = ochre(&["--compat", "redis-7.0"]);
+    let sibling = ochre(&[]);
     let redis = debug(&Program::Redis7, &[]);
-    let (mut a, mut b) = (old.client(), heir.client());
-    let (mut c, mut d) = (sibling.client(), redis.client());
+    let mut a = old.client();
+    let mut b = heir.client();
+    let mut c = sibling.client();
+    let mut d = redis.client();
     write(&mut a, seed, 300);
     for replica in [&mut b, &mut c, &mut d] {
         follow(replica, &old);
@@ -50,7 +53,7 @@ fn promotion_needs_no_snapshot() {
 
 /// FAILOVER between all server types. Writes paused during it are refused afterwards.
 #[test]
-fn a_primary_hands_over() {
+fn failover_swaps_primary_and_replica() {
     let kinds = [
         (Program::Ochre, Program::Ochre),
         (Program::Redis7, Program::Ochre),
@@ -61,15 +64,17 @@ fn a_primary_hands_over() {
             Program::Ochre => vec!["--compat", "redis-7.0"],
             _ => Vec::new(),
         };
-        let (primary, replica) = (debug(&old, &options(&old)), debug(&new, &options(&new)));
-        let (mut a, mut b) = (primary.client(), replica.client());
+        let primary = debug(&old, &options(&old));
+        let replica = debug(&new, &options(&new));
+        let mut a = primary.client();
+        let mut b = replica.client();
         assert_eq!(refusal(&a.cmd(&["FAILOVER"])), "ERR FAILOVER requires connected replicas.");
         assert_eq!(refusal(&a.cmd(&["FAILOVER", "ABORT"])), "ERR No failover in progress.");
         write(&mut a, 7, 100);
         follow(&mut b, &primary);
         same(&mut a, &mut [&mut b]);
         wait_until("the replica is online", || {
-            a.info("replication", "slave0").contains("state=online").then_some(())
+            a.info("replication", "slave0").contains("state=online")
         });
         let port = replica.port().to_string();
         let wrong = refusal(&a.cmd(&["FAILOVER", "TO", "127.0.0.1", "1"]));
@@ -79,12 +84,10 @@ fn a_primary_hands_over() {
         let mut held = primary.client();
         held.send(&["INCR", "n"]);
         assert!(refusal(&held.reply()).starts_with("READONLY"));
-        wait_until("the replica takes over", || {
-            (b.info("replication", "role") == "master").then_some(())
-        });
+        wait_until("the replica takes over", || b.info("replication", "role") == "master");
         b.cmd(&["INCR", "n"]);
         wait_until("the failover is over", || {
-            (a.info("replication", "master_failover_state") == "no-failover").then_some(())
+            a.info("replication", "master_failover_state") == "no-failover"
         });
         same(&mut b, &mut [&mut a]);
         assert_eq!((b.shown("GET n").as_str(), stat(&mut b, "sync_full")), ("\"2\"", 0));
@@ -94,10 +97,12 @@ fn a_primary_hands_over() {
 
 /// A replica that does not answer: the failover is aborted, and writes go on.
 #[test]
-fn a_failover_is_given_up() {
+fn a_failover_can_be_aborted() {
     let options = ["--io-threads", "1", "--busy-reply-threshold", "100"];
-    let (primary, replica) = (ochre(&[]), ochre(&options));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = ochre(&[]);
+    let replica = ochre(&options);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     a.cmd(&["SET", "k", "v"]);
     same(&mut a, &mut [&mut b]);
@@ -110,7 +115,7 @@ fn a_failover_is_given_up() {
         client.patience(Duration::from_secs(1));
         client.try_cmd(word).ok()
     };
-    wait_until("the script runs", || matches!(ask(&["PING"]), Some(Value::Error(_))).then_some(()));
+    wait_until("the script runs", || matches!(ask(&["PING"]), Some(Value::Error(_))));
     a.cmd(&["SET", "k", "w"]);
     assert_eq!(a.shown("FAILOVER TIMEOUT 300"), "OK");
     // The write is paused until the failover times out.
@@ -122,7 +127,7 @@ fn a_failover_is_given_up() {
     assert_eq!(a.shown("FAILOVER ABORT"), "OK");
     assert_eq!(a.cmd(&["SET", "k", "y"]), Value::Status(b"OK".to_vec()));
     wait_until("the script is ended", || {
-        matches!(ask(&["SCRIPT", "KILL"]), Some(Value::Status(_))).then_some(())
+        matches!(ask(&["SCRIPT", "KILL"]), Some(Value::Status(_)))
     });
     assert!(matches!(slow.reply(), Value::Error(_)));
     same(&mut a, &mut [&mut b]);
@@ -130,8 +135,11 @@ fn a_failover_is_given_up() {
 
 #[test]
 fn a_blocked_client_waits_through_a_failover_that_the_target_refuses() {
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
-    let (mut a, mut b, mut blocked) = (primary.client(), replica.client(), primary.client());
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
+    let mut blocked = primary.client();
     follow(&mut b, &primary);
     same(&mut a, &mut [&mut b]);
     let user = text_of(&b.line("ACL WHOAMI"));
@@ -149,9 +157,10 @@ fn a_blocked_client_waits_through_a_failover_that_the_target_refuses() {
 }
 
 #[test]
-fn waitaof_ends_with_the_aof() {
+fn waitaof_returns_when_the_aof_is_switched_off() {
     let server = ochre(&["--appendonly", "yes", "--appendfsync", "no"]);
-    let (mut client, mut waiting) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut waiting = server.client();
     waiting.line("SET k v");
     waiting.send(&["WAITAOF", "1", "0", "0"]);
     await_blocked(&mut client, 1);
@@ -161,9 +170,11 @@ fn waitaof_ends_with_the_aof() {
 
 /// An old primary with unreplicated writes needs a full synchronization.
 #[test]
-fn a_history_that_parted_is_not_gone_on_with() {
-    let (old, heir) = (ochre(&[]), ochre(&[]));
-    let (mut a, mut b) = (old.client(), heir.client());
+fn a_diverged_history_needs_a_full_synchronization() {
+    let old = ochre(&[]);
+    let heir = ochre(&[]);
+    let mut a = old.client();
+    let mut b = heir.client();
     follow(&mut b, &old);
     write(&mut a, 1, 50);
     same(&mut a, &mut [&mut b]);
@@ -177,11 +188,13 @@ fn a_history_that_parted_is_not_gone_on_with() {
 }
 
 #[test]
-fn clients_that_wait_are_told_of_the_new_role() {
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
-    let (mut b, mut waiting) = (replica.client(), replica.client());
+fn a_change_of_role_unblocks_waiting_clients() {
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
+    let mut b = replica.client();
+    let mut waiting = replica.client();
     waiting.send(&["BLPOP", "list", "0"]);
-    wait_until("it waits", || (b.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("it waits", || b.info("clients", "blocked_clients") == "1");
     follow(&mut b, &primary);
     assert!(refusal(&waiting.reply()).starts_with("UNBLOCKED force unblock"));
     await_link(&mut b);
@@ -191,8 +204,10 @@ fn clients_that_wait_are_told_of_the_new_role() {
 /// REPLICAOF in a transaction, as sentinels send it.
 #[test]
 fn sentinels_may_change_the_primary() {
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     a.cmd(&["SET", "k", "v"]);
     let port = primary.port().to_string();
     b.cmd(&["MULTI"]);
@@ -219,7 +234,8 @@ fn roles_change_under_load() {
         // The writers stop when this is dropped, also by a panic.
         let running = std::sync::Arc::new(());
         for (at, server) in servers.iter().enumerate() {
-            let (running, mut client) = (std::sync::Arc::downgrade(&running), server.client());
+            let running = std::sync::Arc::downgrade(&running);
+            let mut client = server.client();
             scope.spawn(move || {
                 let mut commands = Commands::new(WRITES, seed ^ at as u64);
                 while running.strong_count() > 0 {
@@ -242,7 +258,7 @@ fn roles_change_under_load() {
 
 /// A role may change in the middle of a transaction on keys; what comes after it sees the new one.
 #[test]
-fn replicaof_in_a_transaction_with_keys() {
+fn replicaof_works_in_a_transaction_with_keys() {
     let server = debug_server(&[]);
     let mut client = server.client();
     for line in ["MULTI", "SET k v", "REPLICAOF 127.0.0.1 1", "ROLE", "GET k"] {
@@ -267,7 +283,8 @@ fn replicaof_in_a_transaction_with_keys() {
 #[test]
 fn a_stale_replica_refuses_transactions_and_what_scripts_read() {
     let server = debug_server(&["--replica-serve-stale-data", "no"]);
-    let (mut client, mut other) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut other = server.client();
     let library = "#!lua name=l\nredis.register_function{function_name='f', \
                    callback=function(keys) return redis.call('get', keys[1]) end, \
                    flags={'no-writes', 'allow-stale'}}";
@@ -288,12 +305,11 @@ fn a_stale_replica_refuses_transactions_and_what_scripts_read() {
 #[test]
 fn a_blocked_client_that_follows_redirects_gets_one_at_a_demotion() {
     let server = debug_server(&[]);
-    let (mut admin, mut client) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut client = server.client();
     client.line("CLIENT CAPA redirect");
     client.send(&["BLPOP", "list", "0"]);
-    wait_until("the client waits", || {
-        (admin.info("clients", "blocked_clients") == "1").then_some(())
-    });
+    wait_until("the client waits", || admin.info("clients", "blocked_clients") == "1");
     admin.line("REPLICAOF 127.0.0.1 1");
     assert_eq!(text_of(&client.reply()), "REDIRECT 127.0.0.1:1");
     assert_eq!(client.shown("PING"), "PONG");
@@ -308,11 +324,12 @@ fn a_primary_that_is_demoted_while_keys_expire_goes_idle() {
     let fill = "for n = 1, 200000 do redis.call('SET', n, 'v', 'PX', 1) end";
     assert_eq!(client.cmd(&["EVAL", fill, "0"]).error(), None);
     client.line("DEBUG SET-ACTIVE-EXPIRE 1");
-    wait_until("keys expire", || (stat(&mut client, "expired_keys") > 0).then_some(()));
+    wait_until("keys expire", || stat(&mut client, "expired_keys") > 0);
     client.line("REPLICAOF 127.0.0.1 1");
     assert!(client.integer("DBSIZE") > 0, "all keys have expired before the demotion");
     // An idle loop makes ten iterations a second.
-    let (began, before) = (Instant::now(), stat(&mut client, "eventloop_cycles"));
+    let began = Instant::now();
+    let before = stat(&mut client, "eventloop_cycles");
     sleep(Duration::from_secs(1));
     let cycles = stat(&mut client, "eventloop_cycles") - before;
     assert!((cycles as f64) < 300.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");

@@ -30,7 +30,8 @@ fn lagging(primary: &Server) -> Client {
     link.cmd(&["REPLCONF", "capa", "psync2"]);
     link.send(&["PSYNC", "?", "-1"]);
     wait_until("it is a replica", || {
-        field(&mut client, "replication", "slave0")?.contains("state=online").then_some(())
+        field(&mut client, "replication", "slave0")
+            .is_some_and(|replica| replica.contains("state=online"))
     });
     client.cmd(&["SET", "k", "w"]);
     link
@@ -45,15 +46,16 @@ fn is_waiting(client: &mut Client) -> bool {
 }
 
 fn begin(primary: &Server) -> (Client, Client) {
-    let (mut client, mut asker) = (primary.client(), primary.client());
+    let mut client = primary.client();
+    let mut asker = primary.client();
     assert!(!is_waiting(&mut client));
     asker.send(&["SHUTDOWN"]);
-    wait_until("it waits", || is_waiting(&mut client).then_some(()));
+    wait_until("it waits", || is_waiting(&mut client));
     (client, asker)
 }
 
 #[test]
-fn it_waits_until_replicas_are_level_and_holds_writes_back() {
+fn shutdown_pauses_writes_until_replicas_have_caught_up() {
     simulate!();
     let mut primary = primary("3600");
     let mut link = lagging(&primary);
@@ -74,7 +76,7 @@ fn it_waits_until_replicas_are_level_and_holds_writes_back() {
 }
 
 #[test]
-fn it_waits_no_longer_than_it_may() {
+fn shutdown_waits_no_longer_than_its_timeout() {
     simulate!();
     let mut primary = primary("1");
     let _link = lagging(&primary);
@@ -88,7 +90,7 @@ fn it_waits_no_longer_than_it_may() {
 }
 
 #[test]
-fn a_wait_can_be_called_off() {
+fn shutdown_abort_ends_the_wait() {
     simulate!();
     let mut primary = primary("3600");
     let mut link = lagging(&primary);
@@ -106,9 +108,7 @@ fn a_wait_can_be_called_off() {
     let id = gone.integer("CLIENT ID");
     gone.send(&["SHUTDOWN"]);
     let mut await_blocked = |count: &str| {
-        wait_until("so many wait", || {
-            (client.info("clients", "blocked_clients") == count).then_some(())
-        });
+        wait_until("so many wait", || client.info("clients", "blocked_clients") == count);
     };
     // The two earlier SHUTDOWN clients and the writer are blocked too.
     await_blocked("4");
@@ -134,7 +134,7 @@ fn a_wait_can_be_called_off() {
 }
 
 #[test]
-fn signals_wait_too_and_say_when_not() {
+fn a_shutdown_by_signal_also_waits_for_replicas() {
     simulate!();
     for (flags, waits) in [("default", true), ("now", false)] {
         let mut primary = primary("2");
@@ -149,7 +149,7 @@ fn signals_wait_too_and_say_when_not() {
 }
 
 #[test]
-fn a_data_set_that_cannot_be_saved_keeps_the_server_after_the_wait() {
+fn a_failed_final_save_keeps_the_server_running() {
     simulate!();
     let mut primary = primary("1");
     let _link = lagging(&primary);
@@ -185,7 +185,7 @@ fn a_real_replica_has_every_acknowledged_write() {
 
 /// After the AOF is enabled, acknowledged writes are not on disk until its first files exist.
 #[test]
-fn the_first_append_only_file_comes_before_the_end() {
+fn the_server_does_not_exit_before_its_first_aof_is_written() {
     let mut server = ochre(&["--rdb-key-save-delay", "100000"]);
     let mut client = server.client();
     for n in 0..100 {
@@ -193,7 +193,7 @@ fn the_first_append_only_file_comes_before_the_end() {
     }
     assert_eq!(client.shown("CONFIG SET appendonly yes"), "OK");
     wait_until("the rewrite is under way", || {
-        (client.info("persistence", "aof_rewrite_in_progress") == "1").then_some(())
+        client.info("persistence", "aof_rewrite_in_progress") == "1"
     });
     assert_eq!(client.shown("SHUTDOWN"), "(err) ERR Errors trying to SHUTDOWN. Check logs.");
     assert_eq!(client.shown("PING"), "PONG");

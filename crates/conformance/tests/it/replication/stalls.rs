@@ -13,9 +13,11 @@ fn offset(client: &mut Client, field: &str) -> i64 {
 
 /// A paused replica receives and does not apply; it continues where it was.
 #[test]
-fn a_paused_replica_receives_only() {
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+fn a_paused_replica_receives_writes_and_applies_them_later() {
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     await_link(&mut b);
     a.line("SET before 1");
@@ -25,7 +27,7 @@ fn a_paused_replica_receives_only() {
     a.line("SET meanwhile 1");
     wait_until("it has received", || {
         let end = offset(&mut a, "master_repl_offset");
-        (offset(&mut b, "slave_read_repl_offset") >= end).then_some(())
+        offset(&mut b, "slave_read_repl_offset") >= end
     });
     // A PING of the primary may have come before the pause was seen; the write has not been applied.
     assert!(offset(&mut b, "slave_repl_offset") < offset(&mut a, "master_repl_offset"));
@@ -39,10 +41,12 @@ fn a_paused_replica_receives_only() {
 
 /// A stalled replica reconnects only after it resumes, and must then catch up.
 #[test]
-fn a_replica_that_stands_still_makes_no_link() {
+fn a_stalled_replica_does_not_connect_to_its_primary() {
     simulate!();
-    let (primary, replica) = (ochre(&["--repl-backlog-size", "16384"]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = ochre(&["--repl-backlog-size", "16384"]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     await_link(&mut b);
     let value = "v".repeat(1000);
@@ -50,7 +54,7 @@ fn a_replica_that_stands_still_makes_no_link() {
     b.line(&format!("CLIENT KILL 127.0.0.1:{}", primary.port()));
     b.line("DEBUG SLEEP 1.5");
     b.send(&["EXEC"]);
-    wait_until("it is gone", || (a.info("replication", "connected_slaves") == "0").then_some(()));
+    wait_until("it is gone", || a.info("replication", "connected_slaves") == "0");
     for n in 0..200 {
         a.cmd(&["SET", &format!("k{n}"), &value]);
     }
@@ -65,10 +69,12 @@ fn a_replica_that_stands_still_makes_no_link() {
 /// Lag within the backlog size does not disconnect a replica. Data retained for a replica is freed
 /// when it disconnects.
 #[test]
-fn what_is_kept_for_replicas() {
+fn the_backlog_keeps_the_bytes_that_replicas_need() {
     simulate!();
-    let (primary, replica) = (ochre(&["--repl-backlog-size", "100mb"]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = ochre(&["--repl-backlog-size", "100mb"]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     a.line("CONFIG SET client-output-buffer-limit 'replica 512k 0 0'");
     follow(&mut b, &primary);
     await_link(&mut b);
@@ -86,16 +92,18 @@ fn what_is_kept_for_replicas() {
     }
     same(&mut a, &mut [&mut b]);
     wait_until("little is kept", || {
-        let kept: i64 = a.info("memory", "mem_total_replication_buffers").parse().ok()?;
-        (kept < 128 << 10).then_some(())
+        let kept = a.info("memory", "mem_total_replication_buffers").parse::<i64>();
+        kept.is_ok_and(|kept| kept < 128 << 10)
     });
 }
 
 /// A writable replica expires locally written keys itself, but not replicated keys.
 #[test]
 fn a_writable_replica_expires_its_own_keys() {
-    let (primary, replica) = (ochre(&[]), ochre(&["--replica-read-only", "no"]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = ochre(&[]);
+    let replica = ochre(&["--replica-read-only", "no"]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     a.line("DEBUG SET-ACTIVE-EXPIRE 0");
     follow(&mut b, &primary);
     await_link(&mut b);
@@ -105,7 +113,7 @@ fn a_writable_replica_expires_its_own_keys() {
     b.line("SET kept 1 PX 50");
     b.line("PERSIST kept");
     a.line("SET primarys 1 PX 50");
-    wait_until("only what is to stay is there", || (b.integer("DBSIZE") == 2).then_some(()));
+    wait_until("only what is to stay is there", || b.integer("DBSIZE") == 2);
     assert_eq!(b.line("GET primarys"), Value::NullBulk);
     assert_eq!(b.line("GET kept"), Value::Bulk(b"1".to_vec()));
     // A write treats the expired key as missing.
@@ -121,29 +129,27 @@ fn a_handshake_without_answers_is_given_up() {
     let replica = ochre(&["--repl-timeout", "2"]);
     let mut b = replica.client();
     b.cmd(&["REPLICAOF", "127.0.0.1", &port]);
-    wait_until("it introduces itself", || b.shown("ROLE").contains("handshake").then_some(()));
-    wait_until("it gives up", || {
-        replica.log().contains("Timeout connecting to the MASTER").then_some(())
-    });
+    wait_until("it introduces itself", || b.shown("ROLE").contains("handshake"));
+    wait_until("it gives up", || replica.log().contains("Timeout connecting to the MASTER"));
 }
 
 /// `connected_clients` excludes replicas.
 #[test]
-fn replicas_are_counted_apart() {
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+fn replicas_are_counted_separately_from_clients() {
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     await_link(&mut b);
-    wait_until("one client is left", || {
-        (a.info("clients", "connected_clients") == "1").then_some(())
-    });
+    wait_until("one client is left", || a.info("clients", "connected_clients") == "1");
     assert_eq!(a.info("replication", "connected_slaves"), "1");
 }
 
 /// A replica whose command produces a reply is disconnected, because the reply would corrupt its
 /// stream.
 #[test]
-fn a_replica_gets_no_answers() {
+fn a_replica_whose_command_has_a_reply_is_disconnected() {
     let primary = ochre(&[]);
     let mut other = primary.client();
     let reply = other.line("PSYNC x offset");
@@ -161,8 +167,6 @@ fn a_replica_gets_no_answers() {
         client.send(&words);
         client.until_closed();
         assert!(primary.log().contains(said), "{line}");
-        wait_until("it is forgotten", || {
-            (other.info("replication", "connected_slaves") == "0").then_some(())
-        });
+        wait_until("it is forgotten", || other.info("replication", "connected_slaves") == "0");
     }
 }

@@ -1,4 +1,4 @@
-//! TLS for replication, MIGRATE and sentinels, between Ochre and other servers: R3.7, R5, R6.
+//! TLS for replication, MIGRATE and sentinels, between Ochre and other servers: R9.3, R5, R6.
 //!
 //! Servers are given only each other's TLS ports, so any working link must use TLS.
 
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use ochre_base::rng::Rng;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, free_port};
 
 use crate::clients::tls::setup::{Setup, TlsClient, TlsServer, move_tls_port};
@@ -64,7 +64,8 @@ fn follow(replica: &mut Client, port: u16) {
 
 /// Tests a full synchronization under writes, then a disconnect and a partial one.
 fn follows(primary: &TlsServer, replica: &TlsServer) {
-    let (mut a, mut b) = (primary.plain.client(), replica.plain.client());
+    let mut a = primary.plain.client();
+    let mut b = replica.plain.client();
     write(&mut a, 1, 500);
     a.cmd(&["SET", "big", &"x".repeat(3_000_000)]);
     follow(&mut b, primary.port);
@@ -74,11 +75,12 @@ fn follows(primary: &TlsServer, replica: &TlsServer) {
     // The replica announces its TLS port to the primary.
     let line = a.info("replication", "slave0");
     assert!(line.contains(&format!("port={},", replica.port)), "{line}");
-    let (full, partial) = (stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok"));
+    let full = stat(&mut a, "sync_full");
+    let partial = stat(&mut a, "sync_partial_ok");
     a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut a, 3, 300);
     wait_until("the link was made anew", || {
-        (stat(&mut a, "sync_partial_ok") > partial && is_linked(&mut b)).then_some(())
+        stat(&mut a, "sync_partial_ok") > partial && is_linked(&mut b)
     });
     same(&mut a, &mut [&mut b]);
     assert_eq!(stat(&mut a, "sync_full"), full);
@@ -86,7 +88,7 @@ fn follows(primary: &TlsServer, replica: &TlsServer) {
 
 /// Ochre replicates from Ochre with both TLS versions, using file-based and diskless transfers.
 #[test]
-fn ours_of_ours() {
+fn ochre_replicates_from_ochre_over_tls() {
     let setup = Setup::new("links");
     for (protocol, at_once, load) in [
         ("TLSv1.3", "yes", "swapdb"),
@@ -115,17 +117,17 @@ fn both_ways(program: &Program, compat: &str) {
 }
 
 #[test]
-fn with_redis7() {
+fn tls_replication_works_with_redis7() {
     both_ways(&Program::Redis7, "redis-7.0");
 }
 
 #[test]
-fn with_valkey9() {
+fn tls_replication_works_with_valkey9() {
     both_ways(&Program::Valkey9, "valkey-9");
 }
 
 #[test]
-fn with_redis8() {
+fn tls_replication_works_with_redis8() {
     both_ways(&Program::Redis8, "redis-8");
 }
 
@@ -140,7 +142,8 @@ fn cutting_relay(server: u16, limits: Vec<u64>) -> (u16, Arc<AtomicUsize>) {
         for limit in limits.into_iter().chain([u64::MAX]) {
             let (client, _) = listener.accept().unwrap();
             let server = TcpStream::connect(("127.0.0.1", server)).unwrap();
-            let (mut up, mut down) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            let mut up = server.try_clone().unwrap();
+            let mut down = client.try_clone().unwrap();
             let spawned = thread::Builder::new().spawn(move || {
                 // An error only means that the connection ended.
                 drop(io::copy(&mut &client, &mut up));
@@ -161,14 +164,15 @@ fn cutting_relay(server: u16, limits: Vec<u64>) -> (u16, Arc<AtomicUsize>) {
 
 /// The link breaks anywhere: in the handshake, in the snapshot, in the stream, in the middle of records.
 #[test]
-fn a_link_that_is_cut_anywhere() {
+fn a_link_that_is_cut_anywhere_recovers() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let mut rng = Rng::new(seed);
     let setup = Setup::new("cuts");
     let primary = ours(&setup, &["--rdbcompression", "no"]);
     let replica = ours(&setup, &[]);
-    let (mut a, mut b) = (primary.plain.client(), replica.plain.client());
+    let mut a = primary.plain.client();
+    let mut b = replica.plain.client();
     a.cmd(&["SET", "big", &"x".repeat(200_000)]);
     let mut limits = vec![rng.below(300), 300 + rng.below(1500), 1800 + rng.below(1500)];
     limits.extend([20_000 + rng.below(150_000), 20_000 + rng.below(150_000)]);
@@ -180,7 +184,7 @@ fn a_link_that_is_cut_anywhere() {
     follow(&mut b, port);
     wait_until("the link has been cut often", || {
         write(&mut a, rng.next_u64(), 100);
-        (cuts.load(Ordering::Relaxed) >= wanted).then_some(())
+        cuts.load(Ordering::Relaxed) >= wanted
     });
     await_link(&mut b);
     assert!(stat(&mut a, "sync_partial_ok") >= 1);
@@ -190,7 +194,7 @@ fn a_link_that_is_cut_anywhere() {
 
 /// After a failover, the old primary uses the new one's TLS port, and chained replicas continue.
 #[test]
-fn a_failover_goes_by_tls() {
+fn a_failover_uses_the_tls_port() {
     let setup = Setup::new("handover");
     let servers: Vec<TlsServer> = (0..3).map(|_| ours(&setup, &[])).collect();
     let mut clients: Vec<Client> = servers.iter().map(|one| one.plain.client()).collect();
@@ -201,10 +205,9 @@ fn a_failover_goes_by_tls() {
     await_link(&mut clients[2]);
     ok(&mut clients[0], &format!("FAILOVER TO 127.0.0.1 {}", servers[1].port));
     wait_until("the old primary follows", || {
-        let [old, new, _] = &mut clients[..] else { return None };
+        let [old, new, _] = &mut clients[..] else { return false };
         let is_over = new.info("replication", "role") == "master" && is_linked(old);
-        (is_over && old.info("replication", "master_port") == servers[1].port.to_string())
-            .then_some(())
+        is_over && old.info("replication", "master_port") == servers[1].port.to_string()
     });
     write(&mut clients[1], 2, 200);
     let (first, rest) = clients.split_at_mut(1);
@@ -215,20 +218,20 @@ fn a_failover_goes_by_tls() {
 /// An untrusted peer is refused on each attempt, and the reason is logged. The replica connects by
 /// itself once the files are correct.
 #[test]
-fn a_wrong_authority() {
-    let (setup, strange) = (Setup::new("right"), Setup::new("wrong"));
+fn an_untrusted_peer_is_refused_and_logged() {
+    let setup = Setup::new("right");
+    let strange = Setup::new("wrong");
     let primary = ours(&setup, &[]);
     let replica = ours(&setup, &["--tls-auto-reload-interval", "1"]);
-    let (mut a, mut b) = (primary.plain.client(), replica.plain.client());
+    let mut a = primary.plain.client();
+    let mut b = replica.plain.client();
     write(&mut a, 1, 100);
     let believed = setup.folder().join("believed.crt");
     fs::copy(strange.folder().join("ca.crt"), &believed).unwrap();
     ok(&mut b, &setup.set("tls-ca-cert-file", "believed.crt"));
     follow(&mut b, primary.port);
     let line = "MASTER sync: Error condition on socket for SYNC: TLS: invalid peer certificate: UnknownIssuer";
-    wait_until("it has tried twice", || {
-        (replica.plain.log().matches(line).count() >= 2).then_some(())
-    });
+    wait_until("it has tried twice", || replica.plain.log().matches(line).count() >= 2);
     assert!(!is_linked(&mut b));
     assert_eq!(b.info("replication", "master_link_status"), "down");
     fs::write(&believed, fs::read(setup.folder().join("ca.crt")).unwrap()).unwrap();
@@ -244,27 +247,26 @@ fn a_link_verifies_the_host_on_request() {
     let replica = ours(&setup, &["--tls-verify-host", "yes"]);
     let mut client = replica.plain.client();
     follow(&mut client, primary.port);
-    wait_until("it refuses", || replica.plain.log().contains("not valid for name").then_some(()));
+    wait_until("it refuses", || replica.plain.log().contains("not valid for name"));
     ok(&mut client, &format!("REPLICAOF localhost {}", primary.port));
     await_link(&mut client);
 }
 
 /// A replica presents its client certificate if configured, and otherwise its server certificate.
 #[test]
-fn certificates_of_replicas() {
+fn a_replica_presents_its_client_certificate_if_it_has_one() {
     let setup = Setup::new("shown");
     let primary = ours(&setup, &["--tls-auth-clients", "yes"]);
     let ca = setup.folder().join("ca.crt").display().to_string();
     // This replica has no TLS port and no certificate.
     let options = [&COMMON[..], &["--tls-replication", "yes", "--tls-ca-cert-file", &ca]].concat();
     let replica = Server::ochre(&options);
-    let (mut a, mut b) = (primary.plain.client(), replica.client());
+    let mut a = primary.plain.client();
+    let mut b = replica.client();
     follow(&mut b, primary.port);
-    wait_until("it has been refused", || {
-        replica.log().contains("CertificateRequired").then_some(())
-    });
+    wait_until("it has been refused", || replica.log().contains("CertificateRequired"));
     wait_until("the primary says why", || {
-        primary.plain.log().contains("peer sent no certificates").then_some(())
+        primary.plain.log().contains("peer sent no certificates")
     });
     setup.write(&setup.issue("link"));
     let path = |file: &str| setup.folder().join(file).display().to_string();
@@ -294,7 +296,7 @@ fn certificates_of_replicas() {
     let refusals = || replica.log().matches("MASTER sync: received fatal alert").count();
     let before = refusals();
     a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
-    wait_until("it has been refused", || (refusals() > before).then_some(()));
+    wait_until("it has been refused", || refusals() > before);
     assert!(!is_linked(&mut b));
     ok(&mut a, "CONFIG SET tls-auth-clients no");
     await_link(&mut b);
@@ -302,13 +304,13 @@ fn certificates_of_replicas() {
 
 /// Tests plaintext and silent primaries, and changing `tls-replication` at run time.
 #[test]
-fn who_does_not_speak_tls() {
+fn a_tls_link_to_a_plaintext_or_silent_primary_fails() {
     let setup = Setup::new("mute");
     let primary = ours(&setup, &[]);
     let replica = ours(&setup, &["--repl-timeout", "1"]);
     let mut b = replica.plain.client();
     follow(&mut b, primary.plain.port());
-    let said = |line: &str| wait_until(line, || replica.plain.log().contains(line).then_some(()));
+    let said = |line: &str| wait_until(line, || replica.plain.log().contains(line));
     said("MASTER sync: Error condition on socket for SYNC: TLS: ");
     let mute = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     follow(&mut b, mute.local_addr().unwrap().port());
@@ -328,7 +330,7 @@ fn who_does_not_speak_tls() {
 
 /// MIGRATE uses TLS as `tls-cluster` says, from ours to ours and to a real server, and back.
 #[test]
-fn migrate_by_tls() {
+fn migrate_uses_tls_if_tls_cluster_is_on() {
     let setup = Setup::new("moves");
     let options = [&NO_PASSWORD[..], &["--tls-cluster", "yes"]].concat();
     let source = ours(&setup, &options);
@@ -428,12 +430,12 @@ fn fail_over(kinds: [Kind; 3]) {
 }
 
 #[test]
-fn our_sentinels() {
+fn our_sentinels_work_over_tls() {
     fail_over([Kind::Ochre; 3]);
 }
 
 #[test]
-fn mixed_sentinels() {
+fn mixed_sentinels_work_over_tls() {
     fail_over([Kind::Ochre, Kind::Redis7, Kind::Ochre]);
 }
 
@@ -451,10 +453,12 @@ impl Drop for Ends {
 /// A TLS-only sentinel logs an untrusted peer once, times out handshakes, and reloads changed
 /// files.
 #[test]
-fn a_sentinel_by_tls_only() {
-    let (setup, strange) = (Setup::new("only"), Setup::new("only-strange"));
+fn a_tls_sentinel_times_out_handshakes_and_reloads_certificates() {
+    let setup = Setup::new("only");
+    let strange = Setup::new("only-strange");
     let options = [&NO_PASSWORD[..], &["--tls-auth-clients", "no"]].concat();
-    let (primary, port) = (ours(&strange, &options), free_port());
+    let primary = ours(&strange, &options);
+    let port = free_port();
     let folder = setup.folder();
     let authorities = |setup: &Setup| fs::read_to_string(setup.folder().join("ca.crt")).unwrap();
     let own = authorities(&setup);
@@ -474,10 +478,10 @@ fn a_sentinel_by_tls_only() {
     command.arg(&path).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
     let child = Ends(command.stderr(Stdio::null()).spawn().unwrap());
     let config = setup.client_config(Some(&setup.issue("client")));
-    let mut client = wait_until("it answers", || TlsClient::connect(port, &config).ok());
+    let mut client = wait_for("it answers", || TlsClient::connect(port, &config).ok());
     client.talk(b"PING\r\n", b"+PONG\r\n");
     let log = || fs::read_to_string(folder.join("sentinel.log")).unwrap_or_default();
-    wait_until("the primary is taken for down", || log().contains("+sdown master m").then_some(()));
+    wait_until("the primary is taken for down", || log().contains("+sdown master m"));
     let line = format!(
         "Closing link to 127.0.0.1:{}: invalid peer certificate: UnknownIssuer (TLS handshake)",
         primary.port
@@ -486,9 +490,9 @@ fn a_sentinel_by_tls_only() {
     let told = log().matches(&line).count();
     assert!((1..=2).contains(&told), "{}", log());
     fs::write(folder.join("ca.crt"), own + &authorities(&strange)).unwrap();
-    wait_until("it is believed", || log().contains("-sdown master m").then_some(()));
+    wait_until("it is believed", || log().contains("-sdown master m"));
     client.talk(b"PING\r\n", b"+PONG\r\n");
     let line = format!("Closing link to 127.0.0.1:{mute_port}: timed out (TLS handshake)");
-    wait_until("the silent one is given up", || log().contains(&line).then_some(()));
+    wait_until("the silent one is given up", || log().contains(&line));
     drop(child);
 }

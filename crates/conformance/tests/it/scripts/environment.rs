@@ -12,7 +12,7 @@ fn an_error_has_no_line_feed() {
 }
 
 #[test]
-fn the_sandbox() {
+fn the_sandbox_matches_redis() {
     check_scripts(&[
         "error('boo')",
         "error('x',2)",
@@ -83,7 +83,7 @@ fn the_sandbox() {
 }
 
 #[test]
-fn json() {
+fn cjson_matches_redis() {
     check_scripts(&[
         "return cjson.encode({1,2,{a=1},'x/\"\\127\\1',1.5,0.1,1e20,12345678901234567})",
         "return cjson.encode({[1]=1,[20]=2})",
@@ -142,7 +142,7 @@ fn json() {
 }
 
 #[test]
-fn packed_formats() {
+fn packed_formats_match_redis() {
     check_scripts(&[
         "return cmsgpack.pack()",
         "return cmsgpack.pack({1,2,{a=1}},'x',1.5,0.1,true,nil,-1,-33,-129,-40000,128,256,70000,5000000000)",

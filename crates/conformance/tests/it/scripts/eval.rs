@@ -47,7 +47,7 @@ pub(super) fn check_scripts(scripts: &[&str]) {
 }
 
 #[test]
-fn conversions() {
+fn conversions_between_lua_and_resp_match_redis() {
     check_scripts(&[
         "return {1.9,-1.9,2^53,2^63,-2^63,2^70,0/0,'a',true,false,nil,3}",
         "return {double=3.5}",
@@ -131,7 +131,7 @@ fn conversions() {
 }
 
 #[test]
-fn commands_from_scripts() {
+fn commands_from_scripts_match_redis() {
     check_scripts(&[
         "return redis.call('set','a')",
         "return redis.call('foo','a')",
@@ -226,7 +226,7 @@ fn commands_from_scripts() {
 }
 
 #[test]
-fn the_commands_themselves() {
+fn eval_evalsha_and_script_match_redis() {
     let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
@@ -296,7 +296,7 @@ fn the_commands_themselves() {
 
 /// Scripts that change blocked clients' lists serve them when they end, as EXEC does.
 #[test]
-fn waiting_clients_are_served_at_the_end() {
+fn blocked_clients_are_served_after_the_script() {
     let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "");
     pair.script(
@@ -318,7 +318,7 @@ fn waiting_clients_are_served_at_the_end() {
 
 /// Redisson's lock: the scripts that most clients of locks run.
 #[test]
-fn locks_of_client_libraries() {
+fn the_lock_scripts_of_redisson_run_unchanged() {
     const LOCK: &str = "if ((redis.call('exists', KEYS[1]) == 0) or \
         (redis.call('hexists', KEYS[1], ARGV[2]) == 1)) then \
         redis.call('hincrby', KEYS[1], ARGV[2], 1); redis.call('pexpire', KEYS[1], ARGV[1]); \
@@ -347,7 +347,7 @@ fn locks_of_client_libraries() {
 /// Scripts with undeclared keys run on four event loops alongside other commands, atomically and
 /// without deadlock.
 #[test]
-fn undeclared_keys_on_several_loops() {
+fn scripts_with_undeclared_keys_are_atomic_on_several_loops() {
     const ACCOUNTS: usize = 16;
     let server = Server::ochre(&["--io-threads", "4"]);
     let mut client = server.client();
@@ -392,7 +392,8 @@ fn undeclared_keys_on_several_loops() {
 #[test]
 fn monitors_see_scripts() {
     let server = Server::ochre(&NO_PASSWORD);
-    let (mut monitor, mut client) = (server.client(), server.client());
+    let mut monitor = server.client();
+    let mut client = server.client();
     monitor.cmd(&["MONITOR"]);
     client.cmd(&["EVAL", "return redis.call('get', KEYS[1])", "1", "k"]);
     // Client libraries' tests expect MONITOR to show a failed EVALSHA too.
@@ -408,9 +409,10 @@ fn monitors_see_scripts() {
 
 /// CLIENT PAUSE WRITE holds scripts back that may write, and lets the others run.
 #[test]
-fn a_pause_of_writes_holds_scripts() {
+fn a_pause_of_writes_delays_scripts() {
     let server = Server::ochre(&[]);
-    let (mut control, mut client) = (server.client(), server.client());
+    let mut control = server.client();
+    let mut client = server.client();
     control.cmd(&["CLIENT", "PAUSE", "60000", "WRITE"]);
     let reads = "#!lua flags=no-writes\nreturn 1";
     assert_eq!(client.cmd(&["EVAL", reads, "0"]), Value::Integer(1));

@@ -30,7 +30,7 @@ redis.register_function{function_name='ro', callback=function(k,a) return redis.
 ";
 
 #[test]
-fn libraries_and_calls() {
+fn function_and_fcall_match_redis() {
     let mut pair = redis_pair(&[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "");
@@ -139,7 +139,7 @@ fn libraries_and_calls() {
 
 /// A payload of either server is read by the other.
 #[test]
-fn payloads_are_exchanged() {
+fn payloads_are_exchanged_with_redis() {
     let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "");
     let large = format!("{MANY}-- {}\n", "a comment that compresses well ".repeat(3000));
@@ -147,11 +147,8 @@ fn payloads_are_exchanged() {
     let other = load(FUNCTIONS);
     pair.run(&["FUNCTION", "LOAD", &other], &[]);
     let (ours, theirs) = pair.client("a");
-    let (Value::Bulk(from_us), Value::Bulk(from_them)) =
-        (ours.cmd(&["FUNCTION", "DUMP"]), theirs.cmd(&["FUNCTION", "DUMP"]))
-    else {
-        panic!("payloads");
-    };
+    let Value::Bulk(from_us) = ours.cmd(&["FUNCTION", "DUMP"]) else { panic!("no payload") };
+    let Value::Bulk(from_them) = theirs.cmd(&["FUNCTION", "DUMP"]) else { panic!("no payload") };
     let done = Value::Status(b"OK".to_vec());
     for (client, payload) in [(ours, &from_them), (theirs, &from_us)] {
         for policy in [&b"FLUSH"[..], b"REPLACE"] {
@@ -182,8 +179,10 @@ fn all_loops_have_the_library() {
 
 #[test]
 fn wait_covers_a_change_of_the_libraries() {
-    let (primary, replica) = (ochre(&[]), ochre(&[]));
-    let (mut a, mut b) = (primary.client(), replica.client());
+    let primary = ochre(&[]);
+    let replica = ochre(&[]);
+    let mut a = primary.client();
+    let mut b = replica.client();
     follow(&mut b, &primary);
     a.line("SET k v");
     same(&mut a, &mut [&mut b]);
@@ -200,7 +199,8 @@ fn wait_covers_a_change_of_the_libraries() {
 #[test]
 fn a_slow_load_does_not_end_during_a_pause() {
     let server = ochre(&["--io-threads", "2"]);
-    let (mut loader, mut admin) = (server.client(), server.client());
+    let mut loader = server.client();
+    let mut admin = server.client();
     let code = load(&format!("for i = 1, 2000000 do end {FUNCTIONS}"));
     for delay in 0..6 {
         loader.send(&["FUNCTION", "LOAD", &code]);

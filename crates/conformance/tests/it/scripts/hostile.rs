@@ -18,7 +18,8 @@ fn text(value: Value) -> String {
 #[test]
 fn scripts_of_others_cannot_be_changed() {
     let server = Server::ochre(&[]);
-    let (mut admin, mut low) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut low = server.client();
     admin.cmd(&["SET", "secret", "x"]);
     admin.cmd(&["ACL", "SETUSER", "low", "on", ">pw", "~low:*", "+eval", "+set"]);
     low.cmd(&["AUTH", "low", "pw"]);
@@ -37,7 +38,7 @@ fn scripts_of_others_cannot_be_changed() {
 
 /// SCRIPT KILL and shutdown stop loops inside `pcall` and similar functions.
 #[test]
-fn loops_end_everywhere() {
+fn script_kill_stops_a_loop_inside_pcall() {
     const LOOPS: [&str; 4] = [
         "xpcall(function() error('x') end, function() while true do end end)",
         "while true do pcall(function() while true do end end) end",
@@ -45,7 +46,8 @@ fn loops_end_everywhere() {
         "while true do redis.call('GET', 'x') end",
     ];
     let mut server = Server::ochre(&["--busy-reply-threshold", "20"]);
-    let (mut runner, mut other) = (server.client(), server.client());
+    let mut runner = server.client();
+    let mut other = server.client();
     for script in LOOPS {
         runner.send(&["EVAL", script, "0"]);
         sleep(Duration::from_millis(200));
@@ -61,7 +63,7 @@ fn loops_end_everywhere() {
 }
 
 #[test]
-fn thousands_of_scripts_leave_room() {
+fn thousands_of_scripts_do_not_exhaust_the_interpreter() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for n in 0..9000 {
@@ -80,7 +82,7 @@ fn thousands_of_scripts_leave_room() {
 
 /// One script's use of memory is not charged to the next.
 #[test]
-fn memory_comes_back() {
+fn the_memory_of_one_script_is_not_charged_to_the_next() {
     let server = Server::ochre(&["--script-memory-limit", "16mb"]);
     let mut client = server.client();
     let library = "#!lua name=l\nlocal kept = {}
@@ -118,7 +120,7 @@ fn a_script_to_debug_does_not_run() {
 
 /// Time advances within a script only under `compat redis-7.0`.
 #[test]
-fn time_goes_on_as_in_redis_7() {
+fn time_advances_as_in_redis_7() {
     let script = "local a = redis.call('TIME') for i = 1, 1e6 do end local b = redis.call('TIME')
                   return a[1] == b[1] and a[2] == b[2] and 'stands' or 'goes on'";
     for (compat, expected) in [("redis-7.0", "goes on"), ("redis-7.2", "stands")] {

@@ -7,7 +7,7 @@ use ochre_testkit::{Server, Value};
 
 /// During an endless script, clients of another event loop get BUSY and can kill it.
 #[test]
-fn a_script_that_does_not_end() {
+fn an_endless_script_causes_busy_and_can_be_killed() {
     let server = Server::ochre(&["--io-threads", "2", "--busy-reply-threshold", "100"]);
     let mut busy = Vec::new();
     // Connections are spread over the loops: one of the others is on the other loop.
@@ -36,7 +36,7 @@ fn a_script_that_does_not_end() {
 /// Commands that arrive together with an endless script are served, although their sockets produce
 /// no new readiness event.
 #[test]
-fn who_came_with_a_script_that_does_not_end() {
+fn clients_that_arrive_with_an_endless_script_get_an_answer() {
     let server = Server::ochre(&[
         "--io-threads",
         "1",
@@ -95,7 +95,7 @@ fn scripts_are_evicted() {
 
 /// Ochre's script memory and instruction limits are enforced.
 #[test]
-fn budgets() {
+fn memory_and_instruction_limits_are_enforced() {
     let server =
         Server::ochre(&["--script-memory-limit", "16mb", "--script-instruction-limit", "3000000"]);
     let mut client = server.client();

@@ -80,25 +80,34 @@ const SAME: &[&str] = &[
     "PUNSUBSCRIBE",
 ];
 
-fn pair() -> (Server, Watcher, Watcher) {
+/// A primary with one Ochre sentinel and one Redis sentinel.
+struct Monitored {
+    server: Server,
+    ours: Watcher,
+    theirs: Watcher,
+}
+
+fn pair() -> Monitored {
     let server = Server::start(&Program::Redis7, &[]);
     // Both sentinels monitor the same primary.
     let theirs = watch(Kind::Redis7, server.port(), 1);
     let ours = Watcher::new(Kind::Ochre, server.port(), 1, &["compat redis-7.0"]);
-    (server, ours, theirs)
+    Monitored { server, ours, theirs }
 }
 
 #[test]
-fn replies_as_the_peer_gives_them() {
-    let (server, ours, theirs) = pair();
+fn replies_match_redis_sentinel() {
+    let Monitored { server, ours, theirs } = pair();
     // They find one another; each then has the other one as its sentinel.
     for watcher in [&ours, &theirs] {
         eventually("they know one another", || watcher.field("num-other-sentinels") == "1");
     }
-    let (mut a, mut b) = (ours.client(), theirs.client());
+    let mut a = ours.client();
+    let mut b = theirs.client();
     let mut differences = Vec::new();
     for command in SAME {
-        let (mine, other) = (a.shown(command), b.shown(command));
+        let mine = a.shown(command);
+        let other = b.shown(command);
         if mine != other {
             differences.push(format!("{command}\n  ours   {mine}\n  theirs {other}"));
         }
@@ -116,8 +125,8 @@ fn names(value: &Value) -> Vec<String> {
 
 /// The fields and their order match redis-sentinel's.
 #[test]
-fn fields_as_the_peer_shows_them() {
-    let (server, ours, theirs) = pair();
+fn fields_match_redis_sentinel() {
+    let Monitored { server, ours, theirs } = pair();
     let replica = Server::start(&Program::Redis7, &[]);
     replica.client().cmd(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
     for watcher in [&ours, &theirs] {
@@ -125,21 +134,24 @@ fn fields_as_the_peer_shows_them() {
             watcher.field("num-other-sentinels") == "1" && watcher.field("num-slaves") == "1"
         });
     }
-    let (mut a, mut b) = (ours.client(), theirs.client());
+    let mut a = ours.client();
+    let mut b = theirs.client();
     assert_eq!(names(&a.line("SENTINEL MASTER m")), names(&b.line("SENTINEL MASTER m")));
     for list in ["SENTINEL REPLICAS m", "SENTINEL SENTINELS m"] {
-        let (mine, other) = (a.line(list), b.line(list));
+        let mine = a.line(list);
+        let other = b.line(list);
         assert_eq!(names(&mine.items().unwrap()[0]), names(&other.items().unwrap()[0]), "{list}");
     }
     let fields = |text: String| -> BTreeSet<String> {
         text.split("\\r\\n").filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect()
     };
-    let (mine, other) = (fields(a.shown("INFO sentinel")), fields(b.shown("INFO sentinel")));
+    let mine = fields(a.shown("INFO sentinel"));
+    let other = fields(b.shown("INFO sentinel"));
     assert_eq!(mine, other);
 }
 
 #[test]
-fn every_command_and_subcommand_of_the_peers_sentinels_is_there() {
+fn every_sentinel_command_of_redis_and_valkey_exists() {
     let commands = |kind: Kind| -> BTreeSet<String> {
         let reply = watch(kind, 1, 1).client().line("COMMAND LIST");
         reply.items().unwrap().iter().map(ochre_testkit::line::show).collect()
@@ -222,7 +234,7 @@ fn options_are_set_and_written() {
 
 /// Host names replace IP addresses when configured.
 #[test]
-fn host_names() {
+fn host_names_replace_addresses_if_configured() {
     let server = Server::ochre(&[]);
     let lines = ["sentinel resolve-hostnames yes", "sentinel announce-hostnames yes"];
     let watcher = Watcher::new(Kind::Ochre, server.port(), 1, &lines);

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value, login_options};
 
@@ -176,7 +176,7 @@ impl Again {
         command.current_dir(folder);
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
         let again = Self(child);
-        wait_until("it answers", || {
+        wait_for("it answers", || {
             Client::try_connect(port).ok()?.try_cmd(&["PING"]).ok().map(drop)
         });
         again
@@ -200,14 +200,13 @@ fn killed() -> Duration {
     let mut again = None;
     let outage = std::thread::scope(|scope| {
         for writer in 0..WRITERS {
-            let (traffic, sentinels) = (&traffic, &sentinels);
+            let traffic = &traffic;
+            let sentinels = &sentinels;
             scope.spawn(move || traffic.write(writer, sentinels));
         }
         // Whatever happens, the writers must end, or this would wait forever.
         let body = || {
-            wait_until("writes are confirmed", || {
-                (traffic.confirmed.lock().unwrap().len() > 500).then_some(())
-            });
+            wait_until("writes are confirmed", || traffic.confirmed.lock().unwrap().len() > 500);
             let killed_at = Instant::now();
             servers[0].kill();
             eventually("another takes writes", || traffic.first_at(|port| port != old).is_some());
@@ -243,7 +242,7 @@ fn check_end(servers: &[Server], watchers: &[Watcher], old: u16, confirmed: &[St
 }
 
 #[test]
-fn no_confirmed_write_is_lost_when_the_primary_dies() {
+fn no_acknowledged_write_is_lost_when_the_primary_dies() {
     let mut outages: Vec<Duration> = (0..rounds()).map(|_| killed()).collect();
     outages.sort();
     println!("without writes, down-after {DOWN_AFTER:?}: {outages:?}");
@@ -287,7 +286,8 @@ fn split() {
     let (servers, watchers) =
         set_up(&["--min-replicas-to-write", "1", "--min-replicas-max-lag", &lag]);
     let old = servers[0].port();
-    let (mut stopped_at, mut resumed_at) = (Instant::now(), Instant::now());
+    let mut stopped_at = Instant::now();
+    let mut resumed_at = Instant::now();
     let seen: Vec<Loyal> = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..WRITERS)
             .map(|writer| {
@@ -296,7 +296,7 @@ fn split() {
             })
             .collect();
         let mut reader = servers[1].client();
-        wait_until("replicas get writes", || (reader.integer("DBSIZE") > 500).then_some(()));
+        wait_until("replicas get writes", || reader.integer("DBSIZE") > 500);
         stopped_at = Instant::now();
         signal(&servers[0], "-STOP");
         let body = || {
@@ -338,7 +338,7 @@ fn split() {
 }
 
 #[test]
-fn split_brain() {
+fn the_loss_in_a_split_brain_is_bounded() {
     for _ in 0..rounds() {
         split();
     }
@@ -354,11 +354,11 @@ fn hand_over(old: &Server, new: &Server, ask: impl FnOnce(), is_over: impl Fn() 
                 scope.spawn(move || write_loyally(client, writer))
             })
             .collect();
-        wait_until("the replica gets writes", || (reader.integer("DBSIZE") > 200).then_some(()));
+        wait_until("the replica gets writes", || reader.integer("DBSIZE") > 200);
         ask();
         clients.into_iter().map(|client| client.join().unwrap()).collect()
     });
-    wait_until("the replica has taken over", || standing(new.port()).is_primary.then_some(()));
+    wait_until("the replica has taken over", || standing(new.port()).is_primary);
     eventually("nobody closes connections any more", is_over);
     for loyal in seen {
         // Sentinels close the connections of clients when all is done.

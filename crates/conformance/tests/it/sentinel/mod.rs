@@ -105,42 +105,42 @@ fn check(program: &Program, kinds: &[Kind]) {
 }
 
 #[test]
-fn ours_over_ours() {
+fn ochre_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Ochre; 3]);
 }
 
 #[test]
-fn ours_over_redis7() {
+fn ochre_sentinels_fail_over_redis7() {
     check(&Program::Redis7, &[Kind::Ochre; 3]);
 }
 
 #[test]
-fn ours_over_valkey9() {
+fn ochre_sentinels_fail_over_valkey9() {
     check(&Program::Valkey9, &[Kind::Ochre; 3]);
 }
 
 #[test]
-fn ours_over_redis8() {
+fn ochre_sentinels_fail_over_redis8() {
     check(&Program::Redis8, &[Kind::Ochre; 3]);
 }
 
 #[test]
-fn redis7_over_ours() {
+fn redis7_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Redis7; 3]);
 }
 
 #[test]
-fn valkey9_over_ours() {
+fn valkey9_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Valkey9; 3]);
 }
 
 #[test]
-fn redis8_over_ours() {
+fn redis8_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Redis8; 3]);
 }
 
 #[test]
-fn mixed_sets_agree() {
+fn sentinels_of_different_kinds_agree() {
     check(&Program::Ochre, &[Kind::Ochre, Kind::Redis7, Kind::Valkey9]);
     check(&Program::Redis7, &[Kind::Ochre, Kind::Ochre, Kind::Redis8]);
 }
@@ -148,7 +148,7 @@ fn mixed_sets_agree() {
 /// One of two sentinels cannot fail over until the other returns. The old primary comes back as a
 /// replica.
 #[test]
-fn a_majority_is_needed() {
+fn a_failover_needs_a_majority() {
     simulate!();
     let mut servers = three(&Program::Ochre);
     // A single sentinel meets the quorum but is not a majority.
@@ -178,7 +178,7 @@ fn a_majority_is_needed() {
 
 /// A returning primary and a misconfigured replica are pointed at the current primary.
 #[test]
-fn servers_are_corrected() {
+fn misconfigured_servers_are_pointed_at_the_primary() {
     simulate!();
     let servers = three(&Program::Ochre);
     let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
@@ -195,7 +195,7 @@ fn servers_are_corrected() {
 
 /// FAILOVER of a live primary: forced, and coordinated, in which no write is lost.
 #[test]
-fn operators_fail_over() {
+fn an_operator_can_fail_over_a_live_primary() {
     simulate!();
     let servers = three(&Program::Ochre);
     let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
@@ -246,7 +246,7 @@ fn a_writer_sees_no_error_in_a_coordinated_failover() {
 
 /// A restarted sentinel restores its state from the file, before it receives any message.
 #[test]
-fn a_restart_keeps_what_was_known() {
+fn a_restarted_sentinel_keeps_its_state() {
     simulate!();
     let mut servers = three(&Program::Ochre);
     let mut watchers: Vec<Watcher> =
@@ -254,7 +254,8 @@ fn a_restart_keeps_what_was_known() {
     settled(&watchers);
     fail_over(&mut servers, &watchers);
     let before = watchers[0].file();
-    let (port, id) = (watchers[0].primary_port(), watchers[0].client().shown("SENTINEL MYID"));
+    let port = watchers[0].primary_port();
+    let id = watchers[0].client().shown("SENTINEL MYID");
     for line in ["sentinel myid", "sentinel config-epoch m 1", "sentinel leader-epoch m 1"] {
         assert!(before.contains(line), "{line}: {before}");
     }
@@ -274,7 +275,7 @@ fn a_restart_keeps_what_was_known() {
 
 /// Notification and client reconfiguration scripts are run.
 #[test]
-fn scripts_are_told() {
+fn notification_and_reconfiguration_scripts_are_run() {
     simulate!();
     let mut servers = three(&Program::Ochre);
     let folder = servers[1].dir().to_owned();
@@ -304,7 +305,7 @@ fn scripts_are_told() {
 
 /// Sentinels authenticate to servers and to each other.
 #[test]
-fn passwords() {
+fn sentinels_authenticate_to_servers_and_to_each_other() {
     simulate!();
     let options = ["--requirepass", "s3cret", "--masterauth", "s3cret"];
     let servers: Vec<Server> = (0..3).map(|_| Server::ochre(&options)).collect();

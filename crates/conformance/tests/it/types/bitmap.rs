@@ -58,17 +58,17 @@ pub(crate) fn walk(names: &[&str]) {
 }
 
 #[test]
-fn facts() {
+fn command_info_matches_redis() {
     facts_agree(&["setbit", "getbit", "bitcount", "bitpos", "bitop", "bitfield", "bitfield_ro"]);
 }
 
 #[test]
-fn walk_over_the_family() {
+fn any_arguments_get_the_replies_of_redis() {
     walk(&["setbit", "getbit", "bitop", "bitfield", "bitfield_ro"]);
 }
 
 #[test]
-fn single_bits() {
+fn setbit_and_getbit_match_redis() {
     check(
         r#"
         SETBIT k 7 1
@@ -120,7 +120,7 @@ fn single_bits() {
 }
 
 #[test]
-fn counts_and_positions() {
+fn bitcount_and_bitpos_match_redis() {
     check(
         r#"
         SET k foobar
@@ -220,7 +220,7 @@ fn arguments_are_checked_first() {
 }
 
 #[test]
-fn combinations() {
+fn bitop_matches_redis() {
     check(
         r#"
         MSET a abcd b ab n 12 e "" long <xyz*4000>
@@ -267,7 +267,7 @@ fn combinations() {
 }
 
 #[test]
-fn fields() {
+fn bitfield_matches_redis() {
     check(
         r#"
         BITFIELD k
@@ -324,7 +324,7 @@ fn fields() {
 }
 
 #[test]
-fn combinations_of_redis_8_2() {
+fn bitop_has_the_operations_of_redis_8_2() {
     // No reference server supports these yet, so the expected replies come from the documentation.
     check(
         r#"

@@ -7,7 +7,7 @@ use ochre_testkit::Program;
 use ochre_testkit::oracle::{Norm, Resp};
 
 #[test]
-fn facts() {
+fn command_info_matches_redis() {
     facts_agree(&[
         "geoadd",
         "geodist",
@@ -23,13 +23,13 @@ fn facts() {
 }
 
 #[test]
-fn walk_over_the_family() {
+fn any_arguments_get_the_replies_of_redis() {
     walk(&["geoadd", "geodist", "geohash", "geopos", "georadius", "georadiusbymember"]);
     walk(&["georadius_ro", "georadiusbymember_ro", "geosearch", "geosearchstore"]);
 }
 
 #[test]
-fn members() {
+fn geoadd_geopos_and_geohash_match_redis() {
     check_encodings(
         r#"
         GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania
@@ -91,7 +91,7 @@ fn members() {
 }
 
 #[test]
-fn searches() {
+fn searches_match_redis() {
     check_encodings(
         r#"
         GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 2.3 48.8 Paris
@@ -148,7 +148,7 @@ fn searches() {
 }
 
 #[test]
-fn refusals() {
+fn errors_match_redis() {
     check_encodings(
         r#"
         GEOADD g 13.361389 38.115556 Palermo
@@ -203,7 +203,7 @@ fn refusals() {
 
 /// Compares random searches: their members, unsorted order and exact digits.
 #[test]
-fn random_places() {
+fn random_searches_match_redis() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut rng = Rng::new(seed);
@@ -262,7 +262,8 @@ fn random_places() {
             };
             // Redis prints a few coordinates with one more digit than the same number needs.
             pair.run(&[&head, shape, tail].concat(), &[Norm::Float]);
-            let (a, b) = (format!("m{i}"), format!("m{}", i * 7 % 400));
+            let a = format!("m{i}");
+            let b = format!("m{}", i * 7 % 400);
             pair.run(&["GEODIST", "g", &a, &b, unit], &[]);
             pair.run(&["GEOPOS", "g", &a], &[Norm::Float]);
             pair.run(&["GEOHASH", "g", &a], &[]);
@@ -276,7 +277,7 @@ fn random_places() {
 }
 
 #[test]
-fn polygons() {
+fn searches_in_polygons_match_valkey() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -307,7 +308,7 @@ fn polygons() {
 }
 
 #[test]
-fn random_polygons() {
+fn searches_in_random_polygons_match_valkey() {
     let program = Program::Valkey9;
     if !program.is_available() {
         return;
@@ -321,7 +322,8 @@ fn random_polygons() {
         (low + (high - low) * (rng.below(1 << 40) as f64 / (1u64 << 40) as f64)).to_string()
     };
     for n in 0..400 {
-        let (longitude, latitude) = (pick(-30.0, 30.0), pick(20.0, 60.0));
+        let longitude = pick(-30.0, 30.0);
+        let latitude = pick(20.0, 60.0);
         pair.run(&["GEOADD", "g", &longitude, &latitude, &format!("m{n}")], &[]);
     }
     for corners in (3..40).cycle().take(150) {

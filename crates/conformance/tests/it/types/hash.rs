@@ -3,7 +3,7 @@
 use crate::{check, check_encodings};
 
 #[test]
-fn set_and_get_fields() {
+fn hset_and_hget_match_redis() {
     check_encodings(
         r#"
         HSET h a 1
@@ -79,7 +79,7 @@ fn set_and_get_fields() {
 }
 
 #[test]
-fn counters() {
+fn increments_match_redis() {
     check_encodings(
         r#"
         HINCRBY h n 1
@@ -123,7 +123,7 @@ fn counters() {
 }
 
 #[test]
-fn random_fields() {
+fn hrandfield_matches_redis() {
     check_encodings(
         r#"
         HRANDFIELD none

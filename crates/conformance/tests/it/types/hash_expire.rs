@@ -125,17 +125,17 @@ const SHARED: &str = r#"
 "#;
 
 #[test]
-fn as_redis_8_does() {
+fn field_expiry_matches_redis_8() {
     check_with(&Program::Redis8, SHARED);
 }
 
 #[test]
-fn as_valkey_9_does() {
+fn field_expiry_matches_valkey_9() {
     check_with(&Program::Valkey9, SHARED);
 }
 
 #[test]
-fn expired_fields_go_without_being_read() {
+fn expired_fields_are_deleted_without_being_read() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for i in 0..500 {
@@ -143,9 +143,9 @@ fn expired_fields_go_without_being_read() {
         client.cmd(&["HPEXPIRE", "h", "30", "FIELDS", "1", &format!("f{i}")]);
     }
     client.line("HSET h stays v");
-    wait_until("one field is left", || (client.integer("HLEN h") == 1).then_some(()));
+    wait_until("one field is left", || client.integer("HLEN h") == 1);
     client.line("HPEXPIRE h 1 FIELDS 1 stays");
-    wait_until("the key is gone", || (client.integer("DBSIZE") == 0).then_some(()));
+    wait_until("the key is gone", || client.integer("DBSIZE") == 0);
 }
 
 #[test]

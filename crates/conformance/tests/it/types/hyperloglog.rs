@@ -6,17 +6,17 @@ use ochre_base::rng::Rng;
 use ochre_testkit::oracle::{Norm, Resp};
 
 #[test]
-fn facts() {
+fn command_info_matches_redis() {
     facts_agree(&["pfadd", "pfcount", "pfmerge", "pfdebug", "pfselftest"]);
 }
 
 #[test]
-fn walk_over_the_family() {
+fn any_arguments_get_the_replies_of_redis() {
     walk(&["pfadd", "pfcount", "pfmerge", "pfdebug"]);
 }
 
 #[test]
-fn adding_counting_merging() {
+fn pfadd_pfcount_and_pfmerge_match_redis() {
     check(
         r#"
         PFADD h
@@ -78,7 +78,7 @@ fn adding_counting_merging() {
 }
 
 #[test]
-fn what_is_no_sketch() {
+fn a_value_that_is_no_hyperloglog_is_refused() {
     check(
         r#"
         SET s foo
@@ -130,7 +130,7 @@ fn what_is_no_sketch() {
 
 /// Equal elements give equal bytes, in the sparse and the dense encoding.
 #[test]
-fn bytes_are_equal() {
+fn equal_elements_give_the_bytes_of_redis() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut rng = Rng::new(seed);
@@ -170,7 +170,7 @@ fn bytes_are_equal() {
 
 /// Each server can extend the other's sketch.
 #[test]
-fn bytes_are_taken_by_the_other_server() {
+fn ochre_and_redis_read_each_others_bytes() {
     let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "exchange");
     for count in [0, 1, 50, 300, 900, 5000] {
@@ -181,7 +181,8 @@ fn bytes_are_taken_by_the_other_server() {
             args.extend(elements.iter().map(String::as_str));
             client.cmd(&args);
         }
-        let (from_us, from_them) = (ours.cmd(&["GET", "h"]), theirs.cmd(&["GET", "h"]));
+        let from_us = ours.cmd(&["GET", "h"]);
+        let from_them = theirs.cmd(&["GET", "h"]);
         ours.cmd(&[b"SET", &b"t"[..], from_them.bytes().unwrap()]);
         theirs.cmd(&[b"SET", &b"t"[..], from_us.bytes().unwrap()]);
         for line in

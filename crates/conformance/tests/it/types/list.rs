@@ -7,7 +7,7 @@ use crate::support::debug_server;
 use crate::{check, check_encodings, check_pinned, check_with};
 
 #[test]
-fn push_pop_and_range() {
+fn push_pop_and_range_match_redis() {
     check_encodings(
         r#"
         RPUSH l a b c
@@ -75,7 +75,7 @@ fn push_pop_and_range() {
 }
 
 #[test]
-fn index_set_insert_remove_trim() {
+fn lindex_lset_linsert_lrem_and_ltrim_match_redis() {
     check_encodings(
         r#"
         RPUSH l a b c d e a b c d e
@@ -140,7 +140,7 @@ fn index_set_insert_remove_trim() {
 }
 
 #[test]
-fn positions() {
+fn lpos_matches_redis() {
     check_encodings(
         r#"
         RPUSH l a b c 1 2 3 c c
@@ -178,7 +178,7 @@ fn positions() {
 }
 
 #[test]
-fn moves() {
+fn lmove_and_rpoplpush_match_redis() {
     check_encodings(
         r#"
         RPUSH src a b c d
@@ -289,7 +289,7 @@ fn encodings_follow_the_thresholds() {
 }
 
 #[test]
-fn several_elements_from_list_to_list() {
+fn several_elements_move_from_list_to_list() {
     check_pinned(
         Resp::Two,
         r#"

@@ -6,7 +6,7 @@ use ochre_testkit::oracle::Resp;
 use crate::{check, check_encodings, check_pinned, check_with};
 
 #[test]
-fn members() {
+fn membership_commands_match_redis() {
     check_encodings(
         r#"
         SADD s 1 2 3
@@ -77,7 +77,7 @@ fn members() {
 }
 
 #[test]
-fn algebra() {
+fn unions_intersections_and_differences_match_redis() {
     check_encodings(
         r#"
         SADD a 1 2 3 4 x
@@ -155,7 +155,7 @@ fn algebra() {
 }
 
 #[test]
-fn random_members() {
+fn spop_and_srandmember_match_redis() {
     check_encodings(
         r#"
         SPOP none
@@ -203,7 +203,7 @@ fn random_members() {
 }
 
 #[test]
-fn encodings_of_integers() {
+fn encodings_of_integers_match_redis() {
     check(
         r#"
         CONFIG SET set-max-intset-entries 4
@@ -268,7 +268,7 @@ fn encodings_follow_the_thresholds() {
 }
 
 #[test]
-fn sizes_of_unions_and_differences() {
+fn sunioncard_and_sdiffcard_count_the_result() {
     check_pinned(
         Resp::Two,
         r#"

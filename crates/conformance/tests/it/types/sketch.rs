@@ -17,7 +17,7 @@ fn pinned(resp: Resp, script: &str) {
 }
 
 #[test]
-fn replies_in_resp2() {
+fn replies_in_resp2_have_the_documented_shapes() {
     pinned(
         Resp::Two,
         r#"
@@ -68,7 +68,7 @@ fn replies_in_resp2() {
 }
 
 #[test]
-fn replies_in_resp3() {
+fn replies_in_resp3_have_the_documented_shapes() {
     pinned(
         Resp::Three,
         r#"
@@ -143,7 +143,7 @@ fn dumps_keep_every_sketch() {
 }
 
 #[test]
-fn categories_of_the_sketches() {
+fn sketch_commands_have_their_acl_categories() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     let all = strings_of(&client.line("ACL CAT"));

@@ -4,7 +4,7 @@ use crate::{check, check_with, redis_pair};
 use ochre_testkit::oracle::Resp;
 
 #[test]
-fn adding_and_reading() {
+fn adding_and_reading_match_redis() {
     check(
         r#"
         XADD s 1-1 a 1
@@ -83,7 +83,7 @@ fn adding_and_reading() {
 }
 
 #[test]
-fn deleting_and_trimming() {
+fn deleting_and_trimming_match_redis() {
     check(
         r#"
         CONFIG SET stream-node-max-entries 3
@@ -154,7 +154,7 @@ fn deleting_and_trimming() {
 
 /// Block boundaries match Redis and Valkey, so approximate trims keep the same entries.
 #[test]
-fn blocks_are_the_peers() {
+fn block_boundaries_match_redis() {
     let mut pair = redis_pair(&[]);
     pair.restart(Resp::Two, "blocks");
     for (entries, bytes) in [("7", "0"), ("0", "300"), ("100", "4096"), ("9", "200")] {
@@ -162,7 +162,8 @@ fn blocks_are_the_peers() {
         pair.run(&["CONFIG", "SET", "stream-node-max-entries", entries], &[]);
         pair.run(&["CONFIG", "SET", "stream-node-max-bytes", bytes], &[]);
         for n in 1..=400_u64 {
-            let (id, long) = (n.to_string(), "v".repeat((n * 7 % 90) as usize));
+            let id = n.to_string();
+            let long = "v".repeat((n * 7 % 90) as usize);
             let number = (n * n * 40_503).to_string();
             let field = if n % 13 == 0 { "other" } else { "field" };
             pair.run(&["XADD", "s", &id, field, &long, "n", &number], &[]);
@@ -182,7 +183,7 @@ fn blocks_are_the_peers() {
 }
 
 #[test]
-fn counters() {
+fn counters_match_redis() {
     check(
         r#"
         XSETID none 1-1
@@ -240,7 +241,7 @@ fn counters() {
 }
 
 #[test]
-fn reading_several() {
+fn xread_of_several_streams_matches_redis() {
     check(
         r#"
         XADD s 1 a 1
@@ -283,7 +284,7 @@ fn reading_several() {
 }
 
 #[test]
-fn waiting_for_entries() {
+fn a_blocked_xread_gets_new_entries() {
     check(
         r#"
         b> XREAD BLOCK 0 STREAMS s $
@@ -324,7 +325,7 @@ fn waiting_for_entries() {
 }
 
 #[test]
-fn reading_the_last_entry() {
+fn xread_with_a_plus_returns_the_last_entry() {
     check_with(
         &crate::REDIS,
         r#"

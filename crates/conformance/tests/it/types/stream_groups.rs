@@ -6,7 +6,7 @@ use crate::support::debug_server;
 use crate::{check, check_with};
 
 #[test]
-fn groups_and_consumers() {
+fn groups_and_consumers_match_redis() {
     check(
         r#"
         XGROUP CREATE none g 0
@@ -72,7 +72,7 @@ fn groups_and_consumers() {
 }
 
 #[test]
-fn reading_acknowledging_and_claiming() {
+fn reading_acknowledging_and_claiming_match_redis() {
     check(
         r#"
         XADD s 1 a 1
@@ -139,7 +139,7 @@ fn reading_acknowledging_and_claiming() {
 }
 
 #[test]
-fn claiming_by_age() {
+fn xautoclaim_matches_redis() {
     check(
         r#"
         XADD s 1 a 1
@@ -176,7 +176,7 @@ fn claiming_by_age() {
 }
 
 #[test]
-fn errors() {
+fn errors_match_redis() {
     check(
         r#"
         XADD s 1 a 1
@@ -230,7 +230,7 @@ fn errors() {
 /// The count of entries read and the lag, through deletions, trims and moves of the group. Redis 7.0
 /// miscounts past a deleted entry.
 #[test]
-fn lag() {
+fn the_lag_follows_deletions_trims_and_setid() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -271,7 +271,7 @@ fn lag() {
 }
 
 #[test]
-fn waiting_in_a_group() {
+fn a_blocked_xreadgroup_gets_new_entries() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -334,7 +334,7 @@ fn waiting_in_a_group() {
 /// here: what its documentation says is pinned in `families/stream/tests.rs`. This holds the newer
 /// texts.
 #[test]
-fn newer_counters() {
+fn newer_group_counters_have_the_expected_values() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -360,7 +360,7 @@ fn newer_counters() {
 
 /// Redis 7.2 creates a consumer on an empty read; 7.0 waits for its first entry.
 #[test]
-fn a_consumer_without_anything_to_read() {
+fn an_empty_read_treats_its_consumer_as_redis_and_valkey_do() {
     for (compat, made) in [("redis-7.0", 0), ("redis-7.2", 1)] {
         let server = debug_server(&["--compat", compat]);
         let mut client = server.client();
@@ -377,7 +377,9 @@ fn a_consumer_without_anything_to_read() {
 fn the_lag_counts_no_trimmed_entry() {
     let server = ochre_testkit::Server::ochre(&[]);
     let mut client = server.client();
-    (1..=5).for_each(|id| drop(client.line(&format!("XADD s {id} f v"))));
+    for id in 1..=5 {
+        client.line(&format!("XADD s {id} f v"));
+    }
     client.line("XGROUP CREATE s g 0");
     client.line("XREADGROUP GROUP g c COUNT 1 STREAMS s >");
     for left in [1, 0] {

@@ -26,7 +26,9 @@ fn fill(client: &mut Client) -> Vec<String> {
     for n in 1..=LARGE {
         client.send(&["XADD", "large", &format!("{n}-0"), "f", "v"]);
     }
-    (1..=LARGE).for_each(|_| drop(client.reply()));
+    for _ in 1..=LARGE {
+        client.reply();
+    }
     client.shown("XCFGSET large IDMP-DURATION 86400");
     client.shown("XADD large IDMP p one * f v");
     known(client)
@@ -66,7 +68,7 @@ fn stop(mut server: Server) {
 }
 
 #[test]
-fn a_snapshot_has_it() {
+fn a_snapshot_keeps_the_idempotency_state() {
     let folder = Folder::new("idmp-rdb");
     let server = folder.server(&[]);
     let mut client = server.client();
@@ -79,9 +81,7 @@ fn a_snapshot_has_it() {
     // Save the stream incrementally while it changes.
     assert_eq!(client.shown("BGSAVE"), "Background saving started");
     client.shown("XADD large IDMP p two * f v");
-    wait_until("it is saved", || {
-        (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
-    });
+    wait_until("it is saved", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
     assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
     stop(server);
     let server = folder.server(&[]);
@@ -89,7 +89,7 @@ fn a_snapshot_has_it() {
 }
 
 #[test]
-fn the_append_only_file_has_it() {
+fn the_aof_keeps_the_idempotency_state() {
     let folder = Folder::new("idmp-aof");
     let options = ["--appendonly", "yes"];
     let server = folder.server(&options);
@@ -102,7 +102,7 @@ fn the_append_only_file_has_it() {
     wait_until("it is rewritten", || {
         let under_way = client.info("persistence", "aof_rewrite_in_progress");
         let waits = client.info("persistence", "aof_rewrite_scheduled");
-        (under_way == "0" && waits == "0").then_some(())
+        under_way == "0" && waits == "0"
     });
     assert_eq!(client.info("persistence", "aof_last_bgrewrite_status"), "ok");
     stop(server);
@@ -111,16 +111,15 @@ fn the_append_only_file_has_it() {
 }
 
 #[test]
-fn a_replica_has_it() {
+fn a_replica_gets_the_idempotency_state() {
     let quick = ["--repl-diskless-sync-delay", "0"];
-    let (primary, replica) = (Server::ochre(&quick), Server::ochre(&quick));
+    let primary = Server::ochre(&quick);
+    let replica = Server::ochre(&quick);
     let mut client = primary.client();
     let before = fill(&mut client);
     let mut behind = replica.client();
     behind.shown(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    wait_until("the link is up", || {
-        (behind.info("replication", "master_link_status") == "up").then_some(())
-    });
+    wait_until("the link is up", || behind.info("replication", "master_link_status") == "up");
     // One message arrives by full synchronization, and one by the replication stream.
     let id = client.shown("XADD s IDMP p three * f v");
     assert_eq!(client.shown("WAIT 1 30000"), "(int) 1");
@@ -131,7 +130,7 @@ fn a_replica_has_it() {
 
 /// Servers without IDMP support can load the file.
 #[test]
-fn others_pass_over_it() {
+fn servers_without_idmp_can_load_the_file() {
     for (compat, program) in [
         ("redis-7.0", Program::Redis7),
         ("redis-8", Program::Redis8),

@@ -3,7 +3,7 @@
 use crate::check;
 
 #[test]
-fn set_and_get() {
+fn set_and_get_match_redis() {
     check(
         r#"
         GET k
@@ -80,7 +80,7 @@ fn set_and_get() {
 }
 
 #[test]
-fn setnx_setex_getset() {
+fn setnx_setex_and_getset_match_redis() {
     check(
         r#"
         SETNX k 1
@@ -141,7 +141,7 @@ fn setnx_setex_getset() {
 }
 
 #[test]
-fn counters() {
+fn increments_match_redis() {
     check(
         r#"
         INCR n
@@ -222,7 +222,7 @@ fn counters() {
 }
 
 #[test]
-fn ranges_and_append() {
+fn ranges_and_append_match_redis() {
     check(
         r#"
         APPEND k Hello
@@ -289,7 +289,7 @@ fn ranges_and_append() {
 }
 
 #[test]
-fn several_keys() {
+fn mset_and_mget_match_redis() {
     check(
         r#"
         MSET a 1 b 2 c 3
@@ -319,7 +319,7 @@ fn several_keys() {
 }
 
 #[test]
-fn longest_common_subsequence() {
+fn lcs_matches_redis() {
     check(
         r#"
         MSET x ohmytext y mynewtext
@@ -352,7 +352,7 @@ fn longest_common_subsequence() {
 }
 
 #[test]
-fn encodings() {
+fn encodings_match_redis() {
     check(
         r#"
         SET k 1

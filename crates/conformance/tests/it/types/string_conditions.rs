@@ -9,7 +9,7 @@ use ochre_testkit::oracle::Resp;
 use crate::{check_pinned, check_with};
 
 #[test]
-fn conditional_set_and_delete() {
+fn set_ifeq_and_delifeq_act_only_on_an_equal_value() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -45,7 +45,7 @@ fn conditional_set_and_delete() {
 }
 
 #[test]
-fn several_keys_with_a_deadline() {
+fn msetex_sets_several_keys_with_one_ttl() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -77,7 +77,7 @@ fn several_keys_with_a_deadline() {
 }
 
 #[test]
-fn comparisons_of_redis_8_4() {
+fn set_has_the_comparisons_of_redis_8_4() {
     check_pinned(
         Resp::Two,
         r#"
@@ -108,7 +108,7 @@ fn comparisons_of_redis_8_4() {
 }
 
 #[test]
-fn conditional_deletes_of_redis_8_4() {
+fn delex_deletes_only_if_its_condition_holds() {
     check_pinned(
         Resp::Two,
         r#"
@@ -134,7 +134,7 @@ fn conditional_deletes_of_redis_8_4() {
 }
 
 #[test]
-fn counting_within_bounds() {
+fn increx_counts_within_its_bounds() {
     check_pinned(
         Resp::Two,
         r#"

@@ -5,7 +5,7 @@ use ochre_testkit::oracle::Resp;
 use crate::check_pinned;
 
 #[test]
-fn throttling() {
+fn cl_throttle_answers_as_redis_cell_documents() {
     // One token per 1000 seconds, so none is refilled during the script.
     check_pinned(
         Resp::Two,

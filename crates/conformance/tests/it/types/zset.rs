@@ -6,7 +6,7 @@ use crate::support::strings_of;
 use crate::{check, check_encodings, check_with};
 
 #[test]
-fn add_and_scores() {
+fn zadd_and_zscore_match_redis() {
     check_encodings(
         r#"
         ZADD z 1 a 2 b 3 c
@@ -90,7 +90,7 @@ fn add_and_scores() {
 }
 
 #[test]
-fn ranks() {
+fn ranks_match_redis() {
     check_encodings(
         r#"
         ZADD z 1 a 2 b 2 c 3 d -5 e inf f
@@ -115,7 +115,7 @@ fn ranks() {
 }
 
 #[test]
-fn pops() {
+fn pops_match_redis() {
     check_encodings(
         r#"
         ZPOPMIN none
@@ -155,7 +155,7 @@ fn pops() {
 }
 
 #[test]
-fn random_members() {
+fn zrandmember_matches_redis() {
     check_encodings(
         r#"
         ZRANDMEMBER none
@@ -185,7 +185,7 @@ fn random_members() {
 }
 
 #[test]
-fn algebra() {
+fn unions_intersections_and_differences_match_redis() {
     check_encodings(
         r#"
         ZADD a 1 x 2 y 3 z
@@ -308,7 +308,7 @@ fn encodings_follow_the_thresholds() {
 }
 
 #[test]
-fn rank_with_score() {
+fn zrank_can_return_the_score() {
     check_with(
         &Program::Valkey9,
         r#"
@@ -325,7 +325,7 @@ fn rank_with_score() {
 }
 
 #[test]
-fn scores_that_count_the_inputs() {
+fn aggregate_count_scores_a_member_by_its_inputs() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
     client.line("ZADD a 10 x 20 y");
@@ -342,7 +342,7 @@ fn scores_that_count_the_inputs() {
 }
 
 #[test]
-fn aggregate_words_as_redis_8() {
+fn aggregate_options_match_redis_8() {
     check_with(
         &crate::REDIS,
         r#"

@@ -3,7 +3,7 @@
 use crate::check_encodings;
 
 #[test]
-fn by_rank() {
+fn ranges_by_rank_match_redis() {
     check_encodings(
         r#"
         ZADD z 1 a 2 b 3 c 4 d 5 e
@@ -61,7 +61,7 @@ fn by_rank() {
 }
 
 #[test]
-fn by_score() {
+fn ranges_by_score_match_redis() {
     check_encodings(
         r#"
         ZADD z 1 a 2 b 2 c 3 d inf e -inf f 2.5 g
@@ -123,7 +123,7 @@ fn by_score() {
 }
 
 #[test]
-fn by_text() {
+fn lexical_ranges_match_redis() {
     check_encodings(
         r#"
         ZADD z 0 a 0 b 0 c 0 d 0 e 0 "" 0 aa 0 <b*40>

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use crate::device::Metadata;
 
-/// Fields that are added at the end and taken from the front.
+/// A request or reply of the remote test disk. Fields are appended at the end and read from the
+/// front.
 #[derive(Debug, Default)]
 pub(super) struct Message(Cursor<Vec<u8>>);
 

@@ -85,8 +85,10 @@ fn refusal(view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
     if mine == 0 {
         return Some(ReplyError::fixed("ERR Slots are not served by this node."));
     }
-    (mine < slots().count())
-        .then_some(ReplyError::fixed("ERR Requested slots span multiple shards"))
+    if mine < slots().count() {
+        return Some(ReplyError::fixed("ERR Requested slots span multiple shards"));
+    }
+    None
 }
 
 pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
@@ -127,19 +129,22 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
         jobs.push((ranges, target));
         rest = after;
     }
-    let (engine, now_s) = (cx.engine, cx.worker.now.steady_ms / 1000);
+    let engine = cx.engine;
+    let now_s = cx.worker.now.steady_ms / 1000;
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     let flushes = count_flushes(cx);
     let new = |(ranges, target)| {
         let name = NodeId::random(&mut cx.worker.work.rng);
-        Arc::new(Move::new(flushes, name, Side::Export, ranges, (view.me().id, target), now_s))
+        Arc::new(Move::new(flushes, name, Side::Export, ranges, view.me().id, target, now_s))
     };
     let jobs: Vec<Arc<Move>> = jobs.into_iter().map(new).collect();
     let begun = engine.cluster.begin_moves(&jobs, remembered);
     begun.map_err(|slot| ReplyError::new(format!("ERR I am already migrating slot {slot}.")))?;
     for (at, job) in jobs.iter().enumerate() {
         if let Err(error) = engine.host.export_slots(engine, Arc::clone(job)) {
-            jobs[at..].iter().for_each(|job| job.fail(&error.to_string(), now_s));
+            for job in &jobs[at..] {
+                job.fail(&error.to_string(), now_s);
+            }
             return Err(ReplyError::new(format!("ERR The migration could not begin: {error}")));
         }
     }
@@ -158,16 +163,21 @@ pub(super) fn cancel(cx: &mut Context<'_>) -> Result {
     if running.is_empty() {
         return Err(ReplyError::fixed("ERR No migrations ongoing"));
     }
-    running.iter().for_each(|job| job.cancel(cx.worker.now.steady_ms / 1000));
+    for job in &running {
+        job.cancel(cx.worker.now.steady_ms / 1000);
+    }
     cx.reply().ok();
     Ok(())
 }
 
 pub(super) fn list(cx: &mut Context<'_>) {
     let moves = cx.engine.cluster.known_moves(cx.worker.runtime.settings.cluster.moves_remembered);
-    let (now, mut reply) = (cx.worker.now, cx.reply());
+    let now = cx.worker.now;
+    let mut reply = cx.reply();
     reply.array(moves.len());
-    moves.iter().rev().for_each(|job| job.write(now, &mut reply));
+    for job in moves.iter().rev() {
+        job.write(now, &mut reply);
+    }
 }
 
 /// Handles SYNCSLOTS from the source of an import.
@@ -195,10 +205,39 @@ pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View)
         abort(cx.engine, &import, &why.replace(['\r', '\n'], " "), now_s);
         cx.session.close_after_reply = true;
     } else if let Err(why) = advance(cx, row, &import, &word, view) {
-        refuse(cx, &import, why);
+        refuse(cx, &import, &why.to_string());
     }
     Ok(())
 }
+
+/// The reason why a message of the source ends an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ImportError {
+    /// This node has become a replica.
+    Demoted,
+    /// The source has lost one of the slots.
+    OwnerChanged,
+    /// A database of this node was flushed or swapped.
+    Flushed,
+    /// The source may be accepting writes again.
+    TimedOut,
+    /// The message does not fit the import's state.
+    OutOfOrder,
+}
+
+impl std::fmt::Display for ImportError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Demoted => DEMOTED,
+            Self::OwnerChanged => "Slots are no longer owned by source node",
+            Self::Flushed => FLUSHED,
+            Self::TimedOut => "The hand-over took longer than cluster-manual-failover-timeout",
+            Self::OutOfOrder => "The source sent SYNCSLOTS out of order",
+        })
+    }
+}
+
+impl std::error::Error for ImportError {}
 
 /// Handles a message of the source. An error ends the import.
 fn advance(
@@ -207,24 +246,25 @@ fn advance(
     import: &Arc<Move>,
     word: &str,
     view: &View,
-) -> std::result::Result<(), &'static str> {
-    let (state, now_s) = (import.state(), cx.worker.now.steady_ms / 1000);
+) -> std::result::Result<(), ImportError> {
+    let state = import.state();
+    let now_s = cx.worker.now.steady_ms / 1000;
     if matches!(state, State::Claiming | State::Success) {
         return Ok(());
     }
     if view.me().is_replica {
-        return Err(DEMOTED);
+        return Err(ImportError::Demoted);
     }
     if !import.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == import.source)) {
-        return Err("Slots are no longer owned by source node");
+        return Err(ImportError::OwnerChanged);
     }
     if import.was_flushed(&cx.engine.shards) {
-        return Err(FLUSHED);
+        return Err(ImportError::Flushed);
     }
     // The source accepts writes again after twice this time. A later claim would lose them.
     let limit_s = (cx.worker.runtime.settings.cluster.manual_failover_timeout_ms / 1000).max(1);
     if matches!(state, State::Requested | State::Granted) && now_s - import.changed_s() > limit_s {
-        return Err("The hand-over took longer than cluster-manual-failover-timeout");
+        return Err(ImportError::TimedOut);
     }
     match (word, state) {
         ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
@@ -246,7 +286,7 @@ fn advance(
             replicate::request_failover(cx, row, limit_s * 1000);
         }
         ("FAILOVER-GRANTED", State::Requested) => import.set(State::Granted, now_s),
-        _ => return Err("The source sent SYNCSLOTS out of order"),
+        _ => return Err(ImportError::OutOfOrder),
     }
     let is_prevented = cx.engine.cluster.prevents_failover.load(Ordering::Relaxed);
     if import.state() == State::Granted && !is_prevented {
@@ -259,7 +299,9 @@ fn advance(
 fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
     let Some(handle) = cx.engine.cluster.handle() else { return };
     let order = import.order("TAKESLOTS");
-    let (engine, import, now_s) = (cx.engine, Arc::clone(import), cx.worker.now.steady_ms / 1000);
+    let engine = cx.engine;
+    let import = Arc::clone(import);
+    let now_s = cx.worker.now.steady_ms / 1000;
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
             engine.host.log(&format!(
@@ -274,25 +316,30 @@ fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
 }
 
 fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
-    let (mut source, mut name, mut ranges) = (None, None, Vec::new());
+    let mut source = None;
+    let mut name = None;
+    let mut ranges = Vec::new();
     let mut rest = words;
     while let [word, value, after @ ..] = rest {
         rest = after;
-        match () {
-            () if is(word, "source") && source.is_none() => source = NodeId::parse(value),
-            () if is(word, "name") && name.is_none() => name = NodeId::parse(value),
-            () if is(word, "slotsrange") && ranges.is_empty() => {
-                let (parsed, count) = parse_ranges(&words[words.len() - after.len() - 1..])?;
-                ranges = parsed;
-                rest = &after[count - 1..];
-            }
-            () => return Err(SYNTAX),
+        if is(word, "source") && source.is_none() {
+            source = NodeId::parse(value);
+        } else if is(word, "name") && name.is_none() {
+            name = NodeId::parse(value);
+        } else if is(word, "slotsrange") && ranges.is_empty() {
+            // The ranges begin with `value`, one word before `after`.
+            let (parsed, count) = parse_ranges(&words[words.len() - after.len() - 1..])?;
+            ranges = parsed;
+            rest = &after[count - 1..];
+        } else {
+            return Err(SYNTAX);
         }
     }
-    let (Some(source), Some(name), false) = (source, name, ranges.is_empty() || !rest.is_empty())
-    else {
+    let source = source.ok_or(SYNTAX)?;
+    let name = name.ok_or(SYNTAX)?;
+    if ranges.is_empty() || !rest.is_empty() {
         return Err(SYNTAX);
-    };
+    }
     let me = view.me();
     check_node(view)?;
     if source == me.id {
@@ -307,9 +354,10 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
             "ERR Target node does not agree about current slot ownership",
         ));
     }
-    let (engine, now_s) = (cx.engine, cx.worker.now.steady_ms / 1000);
+    let engine = cx.engine;
+    let now_s = cx.worker.now.steady_ms / 1000;
     let job =
-        Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, (source, me.id), now_s));
+        Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, source, me.id, now_s));
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(
@@ -318,7 +366,9 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     }
     // Keys of an earlier migration may be left, which the source has deleted since.
     engine.cluster.leaving().retain(|slot| !job.has(*slot));
-    job.slots().for_each(|slot| purge(cx, slot));
+    for slot in job.slots() {
+        purge(cx, slot);
+    }
     engine.host.log(&format!("Slot migration {name} has started: importing from node {source}"));
     cx.session.import = Some(job);
     cx.session.info.set_flag(FLAG_SLOT_IMPORT, true);

@@ -22,9 +22,10 @@ use ochre_command::{ReplyError, Result};
 use ochre_resp::Reply;
 use ochre_resp::parse::Value;
 
-use super::stats::METRICS;
+use super::stats::{BAD_METRIC, METRICS};
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::host::AskError;
 use crate::request::blocking;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
@@ -87,7 +88,7 @@ impl Options {
     }
 }
 
-/// A transfer between nodes, and its owner's refusal if there was one.
+/// A planned slot transfer, with the source node's error if it refused.
 struct Planned {
     source: NodeId,
     target: NodeId,
@@ -106,7 +107,9 @@ pub(super) fn rebalance(
         return Err(ReplyError::fixed("CLUSTERDOWN The cluster is down"));
     }
     let waiter = blocking::waiter(cx);
-    let (engine, protocol, answered) = (cx.engine, cx.session.protocol, Arc::clone(&waiter));
+    let engine = cx.engine;
+    let protocol = cx.session.protocol;
+    let answered = Arc::clone(&waiter);
     let work = move || {
         let outcome = carry_out(engine, &view, &options);
         if answered.claim() {
@@ -122,52 +125,62 @@ pub(super) fn rebalance(
     Ok(())
 }
 
-/// Collects the statistics, plans, and starts the moves if requested. The error is the reply's
-/// text.
-fn carry_out(
-    engine: &'static Engine,
-    view: &View,
-    options: &Options,
-) -> std::result::Result<Vec<Planned>, String> {
+/// Collects the statistics, plans, and starts the moves if requested.
+fn carry_out(engine: &'static Engine, view: &View, options: &Options) -> Result<Vec<Planned>> {
     let is_asked = |index: &usize| {
         let node = &view.nodes[*index];
         !node.is_replica && !node.in_handshake && node.health != Health::Failed
     };
     let primaries: Vec<usize> = (0..view.nodes.len()).filter(is_asked).collect();
-    let owned = primaries.iter().map(|index| match options.metric {
-        BY_SLOTS => {
-            let is_theirs = |slot: &u16| usize::from(view.owners[usize::from(*slot)]) == *index;
-            Ok((0..SLOTS as u16).filter(is_theirs).map(|slot| (slot, 1)).collect())
-        }
-        metric => {
-            let node = &view.nodes[*index].id;
-            let limit = SLOTS.to_string();
-            let words = ["CLUSTER", "SLOT-STATS", "ORDERBY", metric, "LIMIT", &limit];
-            let answer = engine.host.ask_node(engine, node, &words);
-            let numbers = answer.and_then(|answer| {
-                numbers_of(&answer, metric).ok_or_else(|| "The answer is not understood".into())
-            });
-            numbers.map_err(|why| {
-                let is_unknown = why.contains("Unrecognized sort metric");
-                let hint = if is_unknown { " Is cluster-slot-stats-enabled on there?" } else { "" };
-                format!("ERR Node {}: {why}{hint}", node.as_str())
-            })
-        }
-    });
-    let owned: Vec<Vec<(u16, u64)>> = owned.collect::<std::result::Result<_, String>>()?;
+    let mut owned = Vec::new();
+    for &index in &primaries {
+        owned.push(slot_weights(engine, view, index, options.metric)?);
+    }
     let id = |index: usize| view.nodes[primaries[index]].id;
     let weight =
         |index| options.weights.iter().rfind(|(node, _)| *node == id(index)).map_or(1, |it| it.1);
     let weights = Vec::from_iter((0..primaries.len()).map(weight));
     if weights.iter().all(|weight| *weight == 0) {
-        return Err("ERR At least one primary needs a weight above 0".into());
+        return Err(ReplyError::fixed("ERR At least one primary needs a weight above 0"));
     }
-    let planned = plan(&owned, &weights, options.tolerance).into_iter().map(|transfer| {
-        let (source, target) = (id(transfer.from), id(transfer.to));
-        let refusal = options.runs.then(|| begin(engine, &source, &target, &transfer).err());
-        Planned { source, target, transfer, refusal: refusal.flatten() }
-    });
-    Ok(planned.collect())
+    let mut planned = Vec::new();
+    for transfer in plan(&owned, &weights, options.tolerance) {
+        let source = id(transfer.from);
+        let target = id(transfer.to);
+        // One owner's refusal does not stop the other transfers.
+        let mut refusal = None;
+        if options.runs
+            && let Err(error) = begin(engine, &source, &target, &transfer)
+        {
+            refusal = Some(error.to_string());
+        }
+        planned.push(Planned { source, target, transfer, refusal });
+    }
+    Ok(planned)
+}
+
+/// The slots of the primary at `index` in the view, each with its value of `metric`.
+fn slot_weights(
+    engine: &Engine,
+    view: &View,
+    index: usize,
+    metric: &str,
+) -> Result<Vec<(u16, u64)>> {
+    if metric == BY_SLOTS {
+        let is_owned = |slot: &u16| usize::from(view.owners[usize::from(*slot)]) == index;
+        return Ok((0..SLOTS as u16).filter(is_owned).map(|slot| (slot, 1)).collect());
+    }
+    let node = &view.nodes[index].id;
+    let limit = SLOTS.to_string();
+    let words = ["CLUSTER", "SLOT-STATS", "ORDERBY", metric, "LIMIT", &limit];
+    let answer = engine.host.ask_node(engine, node, &words).map_err(|error| {
+        // A node refuses a metric that is switched off as if it were unknown.
+        let is_off = matches!(&error, AskError::Refused(reply) if *reply == BAD_METRIC);
+        let hint = if is_off { " Is cluster-slot-stats-enabled on there?" } else { "" };
+        ReplyError::new(format!("ERR Node {node}: {error}{hint}"))
+    })?;
+    numbers_of(&answer, metric)
+        .ok_or_else(|| ReplyError::new(format!("ERR Node {node}: The answer is not understood")))
 }
 
 /// Asks the owner to start migrating the slots of a transfer.
@@ -176,7 +189,7 @@ fn begin(
     source: &NodeId,
     target: &NodeId,
     transfer: &Transfer,
-) -> std::result::Result<Value, String> {
+) -> std::result::Result<Value, AskError> {
     let ranges = transfer.slots.ranges();
     let numbers: Vec<String> =
         ranges.iter().flat_map(|(first, last)| [first, last]).map(u16::to_string).collect();
@@ -200,14 +213,10 @@ fn numbers_of(answer: &Value, metric: &str) -> Option<Vec<(u16, u64)>> {
     answer.items()?.iter().map(slot).collect()
 }
 
-fn write(
-    outcome: &std::result::Result<Vec<Planned>, String>,
-    options: &Options,
-    reply: &mut Reply<'_>,
-) {
+fn write(outcome: &Result<Vec<Planned>>, options: &Options, reply: &mut Reply<'_>) {
     let planned = match outcome {
         Ok(planned) => planned,
-        Err(why) => return reply.error(why),
+        Err(error) => return reply.error(error.0.as_bytes()),
     };
     reply.array(planned.len());
     for Planned { source, target, transfer, refusal } in planned {

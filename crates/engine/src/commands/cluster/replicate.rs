@@ -32,7 +32,8 @@ use crate::worker::Source;
 
 const REPLICAS_LAG: &str = "A replica of the target did not acknowledge the keys in time";
 
-/// Maximum time that an import stops reading while its source still accepts writes, in milliseconds.
+/// Maximum time that a slot import stops reading to wait for its replicas, in milliseconds. The
+/// source still accepts writes meanwhile.
 const SHORT_WAIT: Millis = 20;
 
 /// A step of a slot migration that waits until the replicas have caught up.
@@ -52,7 +53,7 @@ fn with_code(text: impl std::fmt::Display) -> ReplyError {
     ReplyError::new(format!("ERR {text}"))
 }
 
-/// A client's CLUSTER SETSLOT.
+/// Handles a CLUSTER SETSLOT from a client.
 pub(super) fn set_slot(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let (step, timeout) = SetSlot::parse(&args[2..]).map_err(with_code)?;
     check(cx, step)?;
@@ -80,6 +81,7 @@ pub(super) fn report_empty(cx: &mut Context<'_>, row: &Row) {
     }
 }
 
+/// Requires an acknowledgement from as many replicas as are online now.
 /// The number is fixed before the wait, because a replica that disconnects has not acknowledged.
 fn all_online(engine: &Engine) -> Required {
     let replicas = engine.replicas.all();
@@ -111,7 +113,7 @@ fn run(cx: &mut Context<'_>, row: &Row, step: SetSlot) -> Result {
     })
 }
 
-/// Appends a step to the replication log. Returns false if all replicas would reject it.
+/// Appends a CLUSTER SETSLOT to the replication log. Returns false if all replicas would reject it.
 fn replicate(engine: &Engine, step: SetSlot) -> bool {
     let replicas = &engine.replicas;
     // Without replicas the step is logged too, for one that resumes later.

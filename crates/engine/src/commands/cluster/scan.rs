@@ -45,28 +45,25 @@ impl<'a> Query<'a> {
         let mut options = Cursor::new(args, 2);
         while let Some(word) = options.take_next() {
             let value = options.need()?;
-            match () {
-                () if is(word, "match") => query.pattern = Some(bounded_pattern(value)?),
-                () if is(word, "count") => {
-                    let count = int(value)?;
-                    query.count = usize::try_from(count).ok().filter(|n| *n > 0).ok_or(SYNTAX)?;
+            if is(word, "match") {
+                query.pattern = Some(bounded_pattern(value)?);
+            } else if is(word, "count") {
+                let count = int(value)?;
+                query.count = usize::try_from(count).ok().filter(|n| *n > 0).ok_or(SYNTAX)?;
+            } else if is(word, "type") {
+                if !is_type(value) {
+                    let name = String::from_utf8_lossy(value);
+                    return Err(ReplyError::new(format!("ERR unknown type name '{name}'")));
                 }
-                () if is(word, "type") => {
-                    if !is_type(value) {
-                        let name = String::from_utf8_lossy(value);
-                        return Err(ReplyError::new(format!("ERR unknown type name '{name}'")));
-                    }
-                    query.kind = Some(value);
-                }
-                () if is(word, "slot") && query.slot.is_some() => {
-                    return Err(ReplyError::fixed("ERR SLOT option can only be specified once"));
-                }
-                () if is(word, "slot") => {
-                    let slot = parse_slot(value);
-                    let bad = ReplyError::fixed("ERR Invalid or out of range slot");
-                    query.slot = Some(slot.ok_or(bad)?);
-                }
-                () => return Err(SYNTAX),
+                query.kind = Some(value);
+            } else if is(word, "slot") && query.slot.is_some() {
+                return Err(ReplyError::fixed("ERR SLOT option can only be specified once"));
+            } else if is(word, "slot") {
+                let slot = parse_slot(value);
+                let bad = ReplyError::fixed("ERR Invalid or out of range slot");
+                query.slot = Some(slot.ok_or(bad)?);
+            } else {
+                return Err(SYNTAX);
             }
         }
         Ok(query)
@@ -193,7 +190,8 @@ fn step(
 ) -> Option<u32> {
     let now = cx.worker.now.unix_ms;
     let stretch = stretch(slot)?;
-    let (start, end) = (*stretch.prefixes.start(), *stretch.prefixes.end());
+    let start = *stretch.prefixes.start();
+    let end = *stretch.prefixes.end();
     let mut after = None;
     visit_slot(cx, slot, |db| {
         let len = db.slot_len(slot) as u64;
@@ -222,7 +220,9 @@ fn answer(cx: &mut Context<'_>, cursor: &str, names: &[Vec<u8>]) {
     reply.array(2);
     reply.bulk(cursor);
     reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name));
+    for name in names {
+        reply.bulk(name);
+    }
 }
 
 #[cfg(test)]
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn cursors_go_back_to_their_place() {
+    fn a_cursor_parses_to_its_slot_and_position() {
         let cursor = format!("abcdef-{{{}}}-{}", tag(866), 77 << SLOT_BITS | 866);
         assert_eq!(parse(cursor.as_bytes(), "abcdef"), Some((866, 77)));
         assert_eq!(parse(cursor.as_bytes(), "other1"), Some((866, 0)), "of another process");
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn some_patterns_have_one_slot() {
+    fn a_pattern_with_a_fixed_hash_tag_has_one_slot() {
         assert_eq!(slot_of_pattern(b"{abc}*"), Some(slot_of(b"abc")));
         assert_eq!(slot_of_pattern(b"a{k}b"), Some(slot_of(b"k")));
         assert_eq!(slot_of_pattern(b"key"), Some(slot_of(b"key")));

@@ -15,7 +15,8 @@ use ochre_command::{ReplyError, Result};
 use super::{BAD_SLOT, count_all, parse_slot, sum_over};
 use crate::context::Context;
 
-const BAD_METRIC: ReplyError = ReplyError::fixed("ERR Unrecognized sort metric for ORDERBY.");
+pub(super) const BAD_METRIC: ReplyError =
+    ReplyError::fixed("ERR Unrecognized sort metric for ORDERBY.");
 
 /// Names of the per-slot metrics, in reply order.
 pub(super) const METRICS: [&str; 5] =
@@ -25,10 +26,8 @@ pub(super) const METRICS: [&str; 5] =
 const MEMORY: usize = 4;
 
 pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
-    let mut columns: Vec<usize> = match cx.worker.runtime.settings.cluster.slot_stats {
-        true => (0..MEMORY).collect(),
-        false => vec![0],
-    };
+    let mut columns: Vec<usize> =
+        if cx.worker.runtime.settings.cluster.slot_stats { (0..MEMORY).collect() } else { vec![0] };
     let is_ours = |slot: &u16| view.is_mine(*slot) || view.is_my_primarys(*slot);
     let (range, order) = match args[2..] {
         [word, first, last] if is(word, "slotsrange") => {
@@ -64,9 +63,10 @@ pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> R
     };
     let mut slots: Vec<(u16, [u64; METRICS.len()])> = range.filter(is_ours).map(of_slot).collect();
     if let Some((column, order)) = order {
-        match order.ascending {
-            true => slots.sort_by_key(|(slot, numbers)| (numbers[column], *slot)),
-            false => slots.sort_by_key(|(slot, numbers)| (Reverse(numbers[column]), *slot)),
+        if order.ascending {
+            slots.sort_by_key(|(slot, numbers)| (numbers[column], *slot));
+        } else {
+            slots.sort_by_key(|(slot, numbers)| (Reverse(numbers[column]), *slot));
         }
         slots.truncate(order.limit);
     }
@@ -102,7 +102,8 @@ impl Order {
         const LIMIT: ReplyError = ReplyError::fixed(
             "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",
         );
-        let (mut limit, mut ascending) = (None, None);
+        let mut limit = None;
+        let mut ascending = None;
         loop {
             match *options {
                 [] => break,

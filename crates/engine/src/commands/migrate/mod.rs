@@ -93,8 +93,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
      [AUTH password | AUTH2 username password] [KEYS key [key ...]]",
 )];
 
-/// The keys are the third argument or, if that is empty, those after KEYS. A password spelled "KEYS"
-/// is not the keyword.
+/// Finds the keys of MIGRATE: the third argument or, if that is empty, the arguments after KEYS. A
+/// password spelled "KEYS" is not the keyword.
 fn keys_to_migrate(args: &[&[u8]]) -> FoundKeys {
     let mut at = 6;
     while args[3].is_empty() && at < args.len() {
@@ -117,7 +117,9 @@ struct Request<'a> {
 
 impl<'a> Request<'a> {
     fn parse(args: &'a [&'a [u8]]) -> Result<Self> {
-        let (mut copy, mut replace, mut login) = (false, false, None);
+        let mut copy = false;
+        let mut replace = false;
+        let mut login = None;
         let mut keys = &args[3..4];
         let mut cursor = Cursor::new(args, 6);
         while cursor.left() > 0 {
@@ -176,9 +178,10 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         .filter(|name| known.insert(**name))
         .map(|name| Pending { name: name.to_vec(), again: false })
         .collect();
-    let held = match request.copy {
-        true => Vec::new(),
-        false => left.iter().map(|pending| pending.name.clone().into_boxed_slice()).collect(),
+    let held = if request.copy {
+        Vec::new()
+    } else {
+        left.iter().map(|pending| pending.name.clone().into_boxed_slice()).collect()
     };
     let Some(hold) = engine.migrations.begin(held, cx.worker.now.steady_ms) else {
         return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way"));

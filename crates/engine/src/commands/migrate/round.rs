@@ -28,7 +28,7 @@ use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
 use crate::state::mailbox::Message;
-use crate::state::migrate_round::{Item, Migration, Pending, Put, Round};
+use crate::state::migrate_round::{Item, Migration, Pending, Put, Round, TargetError};
 use crate::state::pause::Pause;
 use crate::worker::{Caller, Worker};
 
@@ -39,11 +39,11 @@ const FOLLOWS: &str = "READONLY this server has become a replica while keys were
 
 const STOPS: &str = "ERR the server is shutting down";
 
-/// Seconds between two looks at a pause that keeps moved keys from being deleted.
+/// Polling interval, in seconds, while a write pause delays the deletion of migrated keys.
 const PAUSE_STEP_S: f64 = 0.01;
 
 impl Migration {
-    /// Releases the held keys.
+    /// Allows writes to the migration's keys again.
     pub(super) fn end(mut self, engine: &Engine) {
         engine.migrations.end(&mut self.hold);
         engine.send_to_all(|| Message::Wake);
@@ -173,7 +173,7 @@ fn settle(
     worker: &mut Worker,
     migration: &mut Migration,
     items: Vec<Item>,
-    answers: Vec<Result<(), String>>,
+    answers: Vec<Result<(), TargetError>>,
 ) {
     let keys: Vec<Key<'_>> = items.iter().map(|item| Key::new(&item.name)).collect();
     let is_unpaused = |worker: &Worker| engine.pause(worker.now.steady_ms) == Pause::Off;
@@ -185,7 +185,8 @@ fn settle(
         }
     };
     let mut moved: Vec<Vec<u8>> = Vec::new();
-    let (mut changed, mut is_foreign) = (false, false);
+    let mut changed = false;
+    let mut is_foreign = false;
     let mut answers = answers.into_iter();
     for item in items {
         let is_same = end_watch(&mut locked, migration.db, &item)
@@ -201,12 +202,14 @@ fn settle(
             }
             Some(Ok(())) if item.put.is_some() => moved.push(item.name),
             Some(Ok(())) => {}
-            Some(Err(text)) if text.contains("payload version") && migration.form == Form::Own => {
+            Some(Err(TargetError::Format(_))) if migration.form == Form::Own => {
                 is_foreign = true;
                 let again = item.put.is_some_and(|put| put.replace && !migration.replace);
                 migration.left.push_back(Pending { name: item.name, again });
             }
-            Some(Err(text)) => note_error(migration, Some(replied(&text))),
+            Some(Err(TargetError::Format(text) | TargetError::Other(text))) => {
+                note_error(migration, Some(replied(&text)));
+            }
         }
     }
     if is_foreign {
@@ -233,7 +236,8 @@ fn end_watch(locked: &mut Locked<'static>, db: DbIndex, item: &Item) -> bool {
     !flag.load(Ordering::Acquire)
 }
 
-/// Whether an item is a stream that differs from its payload. A watch misses changes to its groups.
+/// Whether the key is a stream that has changed since it was serialized. A key watch misses changes
+/// to consumer groups.
 fn has_changed_stream(
     locked: &Locked<'_>,
     env: &Env<'_>,
@@ -242,9 +246,11 @@ fn has_changed_stream(
 ) -> bool {
     let key = Key::new(&item.name);
     let db = locked.db(migration.db, key);
-    let (Some(slot), Some(put), false) = (db.find(key), &item.put, migration.copy) else {
+    if migration.copy {
         return false;
-    };
+    }
+    let Some(put) = &item.put else { return false };
+    let Some(slot) = db.find(key) else { return false };
     let stored = db.stored(&db.entry(slot));
     matches!(stored, Stored::Object(Value::Stream(_)))
         && payload(&stored, env, migration.form) != put.payload

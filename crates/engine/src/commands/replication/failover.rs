@@ -34,7 +34,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         cx.reply().ok();
         return Ok(());
     }
-    let wish = parse(cx, args)?;
+    let request = parse(cx, args)?;
     let role = engine.failover.change_role();
     if engine.failover.is_on() {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
@@ -45,12 +45,12 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     if engine.replicas.count() == 0 {
         return Err(ReplyError::fixed("ERR FAILOVER requires connected replicas."));
     }
-    if wish.force && (wish.deadline_ms.is_none() || wish.target.is_none()) {
+    if request.force && (request.deadline_ms.is_none() || request.target.is_none()) {
         return Err(ReplyError::fixed(
             "ERR FAILOVER with force option requires both a timeout and target HOST and IP.",
         ));
     }
-    if let Some(target) = &wish.target {
+    if let Some(target) = &request.target {
         let all = engine.replicas.all();
         let is_it = |port: u16, ip: &str| port == target.port && ip == target.host;
         let found = all.iter().find(|r| is_it(r.port.load(Ordering::Relaxed), &r.ip));
@@ -61,7 +61,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         }
     }
     engine.host.log("FAILOVER requested");
-    if !failover::begin(engine, &role, wish) {
+    if !failover::begin(engine, &role, request) {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }
     cx.reply().ok();
@@ -69,28 +69,28 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
 }
 
 fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<FailoverRequest> {
-    let mut wish = FailoverRequest::default();
+    let mut request = FailoverRequest::default();
     let mut at = 1;
     while let Some(word) = args.get(at) {
-        if is(word, "timeout") && wish.deadline_ms.is_none() && at + 1 < args.len() {
+        if is(word, "timeout") && request.deadline_ms.is_none() && at + 1 < args.len() {
             let ms = parse_i64(args[at + 1]).ok_or(NOT_INTEGER)?;
             if ms <= 0 {
                 return Err(ReplyError::fixed("ERR FAILOVER timeout must be greater than 0"));
             }
-            wish.deadline_ms = Some(cx.worker.now.steady_ms.saturating_add(ms));
+            request.deadline_ms = Some(cx.worker.now.steady_ms.saturating_add(ms));
             at += 2;
-        } else if is(word, "to") && wish.target.is_none() && at + 2 < args.len() {
+        } else if is(word, "to") && request.target.is_none() && at + 2 < args.len() {
             let port = parse_i64(args[at + 2]).and_then(|port| u16::try_from(port).ok());
             let port = port.ok_or(NOT_INTEGER)?;
             let host = String::from_utf8_lossy(args[at + 1]).into_owned();
-            wish.target = Some(Primary { host, port });
+            request.target = Some(Primary { host, port });
             at += 3;
-        } else if is(word, "force") && !wish.force {
-            wish.force = true;
+        } else if is(word, "force") && !request.force {
+            request.force = true;
             at += 1;
         } else {
             return Err(SYNTAX);
         }
     }
-    Ok(wish)
+    Ok(request)
 }

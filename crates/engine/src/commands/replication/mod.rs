@@ -27,7 +27,9 @@ const fn row(
     arity: i32,
     flags: Flags,
     run: SessionFn,
-    (since, summary, syntax): (&'static str, &'static str, &'static str),
+    since: &'static str,
+    summary: &'static str,
+    syntax: &'static str,
 ) -> SessionRow {
     SessionRow::new(name, arity, flags, Group::Server, run).docs(since, summary, "O(1)", syntax)
 }
@@ -36,7 +38,9 @@ const fn waits(
     name: &'static str,
     arity: i32,
     run: SessionFn,
-    (since, summary, syntax): (&'static str, &'static str, &'static str),
+    since: &'static str,
+    summary: &'static str,
+    syntax: &'static str,
 ) -> SessionRow {
     SessionRow::new(name, arity, Flags::BLOCKING, Group::Generic, run)
         .docs(since, summary, "O(1)", syntax)
@@ -50,7 +54,9 @@ pub const COMMANDS: &[SessionRow] = &[
         1,
         SYNCS,
         primary::sync,
-        ("1.0.0", "Asks for a snapshot and then for every change, as a replica.", ""),
+        "1.0.0",
+        "Asks for a snapshot and then for every change, as a replica.",
+        "",
     )
     .with(Flags::SPEAKS_TO_REPLICA),
     row(
@@ -58,7 +64,9 @@ pub const COMMANDS: &[SessionRow] = &[
         -3,
         SYNCS,
         primary::psync,
-        ("2.8.0", "Goes on with a stream of changes, or begins one.", "replicationid offset"),
+        "2.8.0",
+        "Goes on with a stream of changes, or begins one.",
+        "replicationid offset",
     )
     .with(Flags::SPEAKS_TO_REPLICA),
     row(
@@ -66,29 +74,27 @@ pub const COMMANDS: &[SessionRow] = &[
         -1,
         ADMIN.union(ANYWHERE).union(Flags::ALLOW_BUSY),
         primary::replconf,
-        ("3.0.0", "Tells a primary about a replica.", ""),
+        "3.0.0",
+        "Tells a primary about a replica.",
+        "",
     )
     .with(Flags::IN_STREAM),
     waits(
         "wait",
         3,
         primary::wait,
-        (
-            "3.0.0",
-            "Waits until so many replicas have the client's last write.",
-            "numreplicas timeout",
-        ),
+        "3.0.0",
+        "Waits until so many replicas have the client's last write.",
+        "numreplicas timeout",
     )
     .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
     waits(
         "waitaof",
         4,
         primary::waitaof,
-        (
-            "7.2.0",
-            "Waits until the client's last write is on the disks of so many servers.",
-            "numlocal numreplicas timeout",
-        ),
+        "7.2.0",
+        "Waits until the client's last write is on the disks of so many servers.",
+        "numlocal numreplicas timeout",
     )
     .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
     row(
@@ -96,7 +102,9 @@ pub const COMMANDS: &[SessionRow] = &[
         3,
         FOLLOWS,
         replica::replicaof,
-        ("5.0.0", "Makes the server a replica of another, or a primary.", "host port | NO ONE"),
+        "5.0.0",
+        "Makes the server a replica of another, or a primary.",
+        "host port | NO ONE",
     )
     .cluster_error("ERR REPLICAOF not allowed in cluster mode."),
     row(
@@ -104,7 +112,9 @@ pub const COMMANDS: &[SessionRow] = &[
         3,
         FOLLOWS,
         replica::replicaof,
-        ("1.0.0", "Makes the server a replica of another, or a primary.", "host port | NO ONE"),
+        "1.0.0",
+        "Makes the server a replica of another, or a primary.",
+        "host port | NO ONE",
     )
     .cluster_error("ERR REPLICAOF not allowed in cluster mode.")
     .deprecated("5.0.0", "`REPLICAOF`"),
@@ -113,11 +123,9 @@ pub const COMMANDS: &[SessionRow] = &[
         -1,
         ADMIN.union(Flags::STALE).union(Flags::RECORDED),
         failover::failover,
-        (
-            "6.2.0",
-            "Hands the part of the primary over to a replica.",
-            "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
-        ),
+        "6.2.0",
+        "Hands the part of the primary over to a replica.",
+        "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
     )
     .cluster_error(
         "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
@@ -127,7 +135,10 @@ pub const COMMANDS: &[SessionRow] = &[
         1,
         ANYWHERE.union(Flags::FAST).union(Flags::NOSCRIPT),
         replica::role,
-        ("2.8.12", "Gives the server's part in replication.", ""),
+        "2.8.12",
+        "Gives the server's part in replication.",
+        "",
     )
+    .with(Flags::INSPECTS)
     .also(Categories::ADMIN.union(Categories::DANGEROUS)),
 ];

@@ -40,6 +40,8 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     if args.get(3).is_some_and(|word| is(word, "failover")) {
         take_over(cx, args[1])?;
     }
+    // A replica asks for the byte after its offset. The outer `None` means that the argument
+    // is no number, the inner one that it is no offset, such as -1.
     let from = parse_i64(args[2]).map(|asked| u64::try_from(asked.checked_sub(1)?).ok());
     // A cluster node that is still cut off learns from this, too.
     compare(cx, args[1], from.flatten())?;
@@ -58,17 +60,21 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         engine.host.log(&line);
         return Err(NOT_INTEGER);
     };
-    let from = from.filter(|from| lineage.passes(args[1], *from));
-    if let Some(from) = from.filter(|from| engine.log.pin_if_held(cx.session.id(), *from)) {
+    if let Some(from) = from
+        && lineage.passes(args[1], from)
+        && engine.log.pin_if_held(cx.session.id(), from)
+    {
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
         become_replica(cx, Some(from), true, epoch)?;
-        let line = match cx.session.replica_says.psync2 {
-            true => format!("CONTINUE {}", lineage.current.id),
-            false => "CONTINUE".to_owned(),
+        let line = if cx.session.replica_says.psync2 {
+            format!("CONTINUE {}", lineage.current.id)
+        } else {
+            "CONTINUE".to_owned()
         };
         cx.reply().status(line);
         return Ok(());
     }
+    // The ID `?` asks for a full synchronization, so nothing was refused.
     if args[1] != b"?" {
         engine.replicas.refused.fetch_add(1, Ordering::Relaxed);
     }
@@ -125,7 +131,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     Ok(())
 }
 
-/// Whether this server's data may be about to be replaced, so that no replica should take it.
+/// Whether this server must not synchronize replicas, because its own data may soon be replaced.
 fn is_cut_off(cx: &Context<'_>) -> bool {
     let link = &cx.engine.primary_link;
     link.is_on() && !link.is_linked()
@@ -208,16 +214,19 @@ fn become_replica(
     Ok(())
 }
 
-/// The most bytes of a host name.
+/// Maximum length of a host name, in bytes.
 const HOST_MAX: usize = 255;
 
 pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len().is_multiple_of(2) {
         return Err(SYNTAX);
     }
-    let (mut is_silent, mut acknowledged, mut synced) = (false, None, None);
+    let mut is_silent = false;
+    let mut acknowledged = None;
+    let mut synced = None;
     for pair in args[1..].chunks_exact(2) {
-        let (word, value) = (pair[0], pair[1]);
+        let word = pair[0];
+        let value = pair[1];
         let number = parse_i64(value).and_then(|n| u64::try_from(n).ok());
         let says = &mut cx.session.replica_says;
         if is(word, "listening-port") {
@@ -245,7 +254,8 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             }
         } else if is(word, "ack") {
             // Not a request: it gets no reply.
-            (is_silent, acknowledged) = (true, number);
+            is_silent = true;
+            acknowledged = number;
         } else if is(word, "fack") {
             synced = number;
         } else if is(word, "getack") {
@@ -325,7 +335,7 @@ pub(super) fn wait(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     }
     // A negative replica count is always satisfied.
     let replicas = parse_i64(args[1]).ok_or(NOT_INTEGER)?;
-    wait_for(cx, row, (None, u64::try_from(replicas).unwrap_or(0)), args[2])
+    wait_for(cx, row, None, u64::try_from(replicas).unwrap_or(0), args[2])
 }
 
 pub(super) fn waitaof(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
@@ -339,7 +349,7 @@ pub(super) fn waitaof(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result
     if local > 0 && !cx.runtime().settings.append_only {
         return Err(ReplyError::fixed(crate::actions::replication::NO_AOF));
     }
-    wait_for(cx, row, (Some(local.unsigned_abs()), replicas), args[3])
+    wait_for(cx, row, Some(local.unsigned_abs()), replicas, args[3])
 }
 
 /// Parses a required number of acknowledgements.
@@ -352,7 +362,8 @@ fn number(arg: &[u8]) -> Result<u64> {
 fn wait_for(
     cx: &mut Context<'_>,
     row: &Row,
-    (local, replicas): (Option<u64>, u64),
+    local: Option<u64>,
+    replicas: u64,
     timeout: &[u8],
 ) -> Result {
     let ms = parse_i64(timeout)
@@ -368,6 +379,7 @@ fn wait_for(
     let engine = cx.engine;
     let wait =
         AckWait { offset: cx.session.written_to, local, replicas: Required::Confirmed(replicas) };
+    // A transaction or script cannot block, and gets the present counts.
     if wait.is_met(engine) || cx.held.is_some() {
         wait.write(engine, &mut cx.reply());
         return Ok(());

@@ -62,7 +62,7 @@ pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
     }
 }
 
-/// Refuses a malformed command. Valkey tells nothing about its commands before the login.
+/// Refuses a malformed command. Valkey reveals nothing about its commands before authentication.
 fn malformed(cx: &Context<'_>, error: ReplyError) -> Stop {
     let is_secret =
         !cx.session.access.authenticated && cx.worker.runtime.settings.compat == Compat::Valkey9;
@@ -102,11 +102,15 @@ fn has_unread_output(cx: &Context<'_>) -> bool {
 
 pub(super) fn arity(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
-    match row.spec.accepts(request.args.len()) {
-        true => Ok(()),
-        false if row.spec.flags.contains(Flags::NO_AUTH) => Err(wrong_arity(&row.full_name).into()),
-        false => Err(malformed(cx, wrong_arity(&row.full_name))),
+    if row.spec.accepts(request.args.len()) {
+        return Ok(());
     }
+    let error = wrong_arity(&row.full_name);
+    // A command that needs no login shows its arity error before the login too.
+    if row.spec.flags.contains(Flags::NO_AUTH) {
+        return Err(error.into());
+    }
+    Err(malformed(cx, error))
 }
 
 pub(super) fn not_replicable(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -129,7 +133,7 @@ pub(super) fn no_auth(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     refuse_if(!request.row.spec.flags.contains(Flags::NO_AUTH), NO_AUTH)
 }
 
-/// Refuses an unknown subcommand. A known one has its own row, without subcommands.
+/// Refuses an unknown subcommand. A known subcommand resolves to its own command spec.
 pub(super) fn subcommand(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
     if row.subcommands.is_empty() || args.len() < 2 {
@@ -151,9 +155,10 @@ pub(super) fn protected(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
 /// Applies `enable-debug-command` and `enable-module-command`.
 fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
     let settings = &cx.worker.runtime.settings;
-    let (name, option, guard) = match row.spec.flags.contains(Flags::MANAGES_MODULES) {
-        true => ("MODULE", "enable-module-command", settings.module_command),
-        false => ("DEBUG", "enable-debug-command", settings.debug_command),
+    let (name, option, guard) = if row.spec.flags.contains(Flags::MANAGES_MODULES) {
+        ("MODULE", "enable-module-command", settings.module_command)
+    } else {
+        ("DEBUG", "enable-debug-command", settings.debug_command)
     };
     if guard.allows(cx.session.info.is_local) {
         return Ok(());
@@ -189,7 +194,9 @@ pub(super) fn queued_permission(cx: &mut Context<'_>, request: &Request<'_>) -> 
 
 pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
-    route::refusal(cx, row, args).map_or(Ok(()), Err)?;
+    if let Some(stop) = route::refusal(cx, row, args) {
+        return Err(stop);
+    }
     // After a failover, the slot map changes a moment before the role. Writes wait for both.
     let waits = cx.worker.follows && route::awaits_role(cx) && may_write(cx, row, args);
     if waits { Err(Stop::Pause) } else { Ok(()) }
@@ -206,8 +213,8 @@ pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdic
     }
 }
 
-/// Whether a script is busy, and this command may be needed to end it. No state of the server then
-/// refuses or delays the command, because that state may be waiting for the script.
+/// Whether this command may be needed to stop a busy script. No server state refuses or delays such
+/// a command, because the state may last until the script ends.
 fn is_rescue(cx: &Context<'_>, request: &Request<'_>) -> bool {
     cx.engine.scripts.is_busy()
         && request.script.is_none()
@@ -215,7 +222,8 @@ fn is_rescue(cx: &Context<'_>, request: &Request<'_>) -> bool {
         && !any_lacks(cx, request, Flags::ALLOW_BUSY)
 }
 
-/// Keeps an administrative command behind a slow script. After its effect it could not get BUSY.
+/// Makes an administrative command wait for a slow script. Once the command has taken effect, it
+/// could no longer fail with BUSY.
 pub(super) fn behind_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if !any_has(cx, request, Flags::BARRIER) || !any_lacks(cx, request, Flags::ALLOW_BUSY) {
         return Ok(());
@@ -223,8 +231,8 @@ pub(super) fn behind_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     cx.engine.scripts.first_not_busy().map_or(Ok(()), |script| Err(Stop::Behind(script)))
 }
 
-/// Evicts keys if necessary, and gives the verdict on memory. If that is bad, refuses commands that
-/// can allocate.
+/// Evicts keys if necessary. If memory is still full, records that and refuses commands that can
+/// allocate.
 pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     // No key is evicted from a data set that is still loading.
     let room =
@@ -233,6 +241,7 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     match room {
         Ok(Room::Enough | Room::Evicting) => Ok(()),
         Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
+        // Eviction met keys that are in use. Only a command that may allocate waits for them.
         Err(refusal) if any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => {
             Err(Stop::PutBack(refusal))
         }
@@ -278,8 +287,9 @@ pub(super) fn disk_failure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdi
     let is_probe = request.row.spec.flags.contains(Flags::HEALTH_CHECK)
         && request.script.is_none()
         && !cx.worker.follows;
-    if is_probe || starts_writing(cx, request) {
-        disk_error(cx.engine, &cx.runtime().settings).map_or(Ok(()), Err)?;
+    let needs_disk = is_probe || starts_writing(cx, request);
+    if needs_disk && let Some(error) = disk_error(cx.engine, &cx.runtime().settings) {
+        return Err(error.into());
     }
     Ok(())
 }
@@ -318,10 +328,8 @@ pub(super) fn sent_by_replica(cx: &mut Context<'_>, request: &Request<'_>) -> Ve
 /// Sends a client that has announced CLIENT CAPA REDIRECT to the primary.
 pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let info = &cx.session.info;
-    let for_primary = match info.has_flag(FLAG_READONLY) {
-        true => Flags::WRITE,
-        false => Flags::WRITE | Flags::READONLY,
-    };
+    let for_primary =
+        if info.has_flag(FLAG_READONLY) { Flags::WRITE } else { Flags::WRITE | Flags::READONLY };
     if info.has_flag(FLAG_CAPA_REDIRECT)
         && any_has(cx, request, for_primary)
         && let Some(primary) = cx.engine.primary_link.primary()
@@ -344,7 +352,7 @@ pub(super) fn read_only(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
     if (may_lead || is_held) && request.script.is_none() {
         Err(Stop::Pause)
     } else {
-        refuse_if(true, READ_ONLY)
+        Err(ReplyError::fixed(READ_ONLY).into())
     }
 }
 
@@ -377,9 +385,8 @@ pub(super) fn loading(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         return Ok(());
     }
     let loading = &cx.engine.loading;
-    if loading.is_on() && any_command(cx, request.row, request.args, needs_data)
-        || loading.is_aside() && any_has(cx, request, Flags::NO_ASYNC_LOADING)
-    {
+    let lacks_data = loading.is_on() && any_command(cx, request.row, request.args, needs_data);
+    if lacks_data || (loading.is_aside() && any_has(cx, request, Flags::NO_ASYNC_LOADING)) {
         return Err(loading_error(cx.worker.runtime.settings.compat).into());
     }
     Ok(())
@@ -411,7 +418,8 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     })
 }
 
-/// The stream has selected a database that this server does not have.
+/// Refuses data commands while the primary or a replayed file has selected a database that this
+/// server lacks.
 pub(super) fn no_database(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let uses_data = request.row.spec.flags.intersects(Flags::WRITE | Flags::RUNS_SCRIPT)
         || matches!(request.row.run, Run::Data);

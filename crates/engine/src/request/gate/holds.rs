@@ -32,15 +32,15 @@ impl Engine {
     /// Holds back writes to these slots. On return, no such write is in progress.
     pub fn hold_slots(&self, slots: impl Iterator<Item = u16>) {
         let mut held = self.migrations.held();
-        slots.for_each(|slot| {
+        for slot in slots {
             held.slots.insert(slot);
-        });
+        }
         drop(held);
         self.migrations.holding.fetch_add(1, Ordering::AcqRel);
         self.shards.barrier();
     }
 
-    /// Holds back reads of held slots too.
+    /// Makes reads of these migrating slots wait, in addition to writes.
     pub fn hold_reads(&self, slots: impl Iterator<Item = u16>) {
         let mut held = self.migrations.held();
         for slot in slots {
@@ -53,18 +53,18 @@ impl Engine {
         // A command routed by the old map may find the hold gone. It must pass the gate again.
         self.shards.raise_version();
         let mut held = self.migrations.held();
-        slots.for_each(|slot| {
+        for slot in slots {
             held.slots.remove(slot);
             held.granted.remove(slot);
-        });
+        }
         drop(held);
         self.migrations.holding.fetch_sub(1, Ordering::AcqRel);
         self.send_to_all(|| Message::Wake);
     }
 }
 
-/// Keeps a writer from following a moved key until the key's deletion is durable. After a power cut,
-/// the old value would otherwise return and hide that write.
+/// Withholds a write's ASK redirect until the local deletion of the migrated key is durable.
+/// Otherwise, a power failure could restore the old value and hide that write.
 pub(crate) fn before_ask(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result<(), Stop> {
     let engine = cx.engine;
     let settings = &cx.worker.runtime.settings;
@@ -80,17 +80,17 @@ pub(crate) fn before_ask(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result<
     }
 }
 
-/// Whether a command may write a held key or slot, and so must wait.
+/// Whether a command must wait because it may write a key or slot that a migration has paused.
 #[cold]
 pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     let writes = may_write(cx, row, args);
     if !writes && !cx.engine.cluster.is_on() {
         return false;
     }
-    let (held, now_ms) = (cx.engine.migrations.held(), cx.worker.now.steady_ms);
-    let waits = |row: &Row, args: &[&[u8]]| match writes {
-        true => names_held(&held, now_ms, row, args),
-        false => names_granted(&held, row, args),
+    let held = cx.engine.migrations.held();
+    let now_ms = cx.worker.now.steady_ms;
+    let waits = |row: &Row, args: &[&[u8]]| {
+        if writes { names_held(&held, now_ms, row, args) } else { names_granted(&held, row, args) }
     };
     if !row.spec.flags.contains(Flags::RUNS_QUEUE) {
         return waits(row, args);

@@ -162,8 +162,8 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// The gate for the commands that a session sends. The worker enters under the current version
-    /// before any condition is read, so admission notices every later change.
+    /// Selects the rules for a session's commands. Records the gate's version before it reads any
+    /// condition, so that admission detects every later change.
     pub(crate) fn of_session(cx: &mut Context<'_>) -> Self {
         cx.worker.enter(cx.engine);
         cx.worker.is_out_of_memory = false;
@@ -199,11 +199,12 @@ impl Gate {
         gate
     }
 
-    /// Checks a command against the armed rules, in order.
+    /// Checks a command against the rules that can fire, in order.
     #[inline]
     pub(crate) fn check(self, cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         let is_plain = request.row.is_plain && request.row.spec.accepts(request.args.len());
         let mut rules = self.state_rules | if is_plain { 0 } else { self.form_rules };
+        // Each round runs the rule of the lowest bit and clears it, which is the order of `RULES`.
         while rules != 0 {
             (RULES[rules.trailing_zeros() as usize].check)(cx, request)?;
             rules &= rules - 1;

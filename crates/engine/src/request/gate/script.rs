@@ -52,7 +52,8 @@ pub(super) fn malformed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 
 pub(super) fn forbidden(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-    let (name, flags) = (request.row.spec.name, request.row.spec.flags);
+    let name = request.row.spec.name;
+    let flags = request.row.spec.flags;
     // A command that is refused in transactions cannot run under locks, whatever DEBUG allows.
     let is_excused =
         cx.engine.scripts_run_all.load(Ordering::Relaxed) && !flags.contains(Flags::NO_MULTI);
@@ -79,7 +80,9 @@ pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict
 /// Checks that the keys are on this node. A script with flags must also stay within one slot.
 pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, script } = *request;
-    route::refusal_in_script(cx, row, args).map_or(Ok(()), Err)?;
+    if let Some(error) = route::refusal_in_script(cx, row, args) {
+        return Err(error.into());
+    }
     let mut crosses = false;
     if let Some(script) = script
         && script.flags.is_some()

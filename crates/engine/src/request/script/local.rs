@@ -28,7 +28,8 @@ use crate::engine::Engine;
 use crate::request::script::running::Running;
 use crate::version;
 
-/// Bytes of a script from which its arrival drops the compiled code of evicted ones.
+/// Source size in bytes above which adding a script first frees the compiled code of evicted
+/// scripts.
 const LARGE_SOURCE: usize = 16 << 10;
 
 /// A hasher for script SHA1s, whose leading bytes are already uniformly distributed.
@@ -75,7 +76,7 @@ pub(crate) struct Local {
     /// The library epoch at which `functions` was loaded; `None` before the first load.
     library_epoch: Option<u64>,
     limits: Limits,
-    /// The monotonic time at which the interpreter's growth is limited anew, in microseconds.
+    /// Time of the next update of the interpreter's memory growth limit, in monotonic microseconds.
     growth_due_us: u64,
     size: Uncounted,
 }

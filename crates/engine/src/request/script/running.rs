@@ -31,7 +31,7 @@ use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_resp::{Output, Protocol, Reply};
-use ochre_script::vm::{Done, Entry};
+use ochre_script::vm::{Callee, Done, Entry};
 use ochre_script::{Function, shebang};
 use smallvec::SmallVec;
 
@@ -55,7 +55,7 @@ use crate::worker::Worker;
 /// Maximum arguments of the calling command that FUNCTION STATS shows.
 const SHOWN_WORDS: usize = 32;
 const SHOWN_BYTES: usize = 1024;
-/// Most bytes of a buffer, and most keys, that the state may have held if it is to be reused.
+/// Maximum buffer size, in bytes, at which a script's state is still reused for the next script.
 const KEPT_BYTES: usize = 16 << 10;
 const KEPT_KEYS: usize = 256;
 
@@ -108,13 +108,14 @@ pub(crate) struct Running {
     command: Vec<Vec<u8>>,
     /// Time of the first command or interrupt. Setting it lazily saves a clock read.
     started_ns: Option<u64>,
-    /// Created once the script is slow, or calls a command that may be.
+    /// Monitors the script's run time. Created once the script is slow, or calls a command that may
+    /// be slow.
     watch: Option<Arc<ScriptWatch>>,
-    /// The declared keys, concatenated, and their end offsets.
-    declared: (Vec<u8>, Vec<usize>),
+    declared: DeclaredKeys,
     /// The script has run for long enough to count as a slow command.
     is_long: bool,
-    /// The declared keys before the first write of a confined script.
+    /// The state of the declared keys before the script's first write. Only for a script that is
+    /// confined to these keys.
     before: Before,
     /// Set while the keys are detached; `locked` is then the private shard.
     detached: Option<DetachedKeys<'static>>,
@@ -155,13 +156,7 @@ impl Running {
         if cx.engine.cluster.is_on() {
             self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
         }
-        let (names, ends) = &mut self.declared;
-        names.clear();
-        ends.clear();
-        for name in call.keys {
-            names.extend_from_slice(name);
-            ends.push(names.len());
-        }
+        self.declared.replace(call.keys);
         self.name.clear();
         self.name.extend_from_slice(call.name);
         self.command.clear();
@@ -171,9 +166,10 @@ impl Running {
         }
     }
 
-    /// Whether the state may wait for the next script. Its buffers count towards `maxmemory` then.
+    /// Whether this state is small enough to keep for the next script. Kept buffers count towards
+    /// `maxmemory`.
     fn is_small(&self) -> bool {
-        let (names, ends) = &self.declared;
+        let DeclaredKeys { names, ends } = &self.declared;
         let largest = self.scratch.capacity().max(names.len()).max(self.name.len());
         largest <= KEPT_BYTES && ends.len() <= KEPT_KEYS
     }
@@ -189,16 +185,18 @@ impl Running {
 pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Call<'_>) {
     let engine = cx.engine;
     let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
-    let scope = match call.confined {
-        true => Scope::of(&keys, !call.script.is_read_only()),
-        false => Scope::Exclusive,
+    let scope = if call.confined {
+        Scope::of(&keys, !call.script.is_read_only())
+    } else {
+        Scope::Exclusive
     };
     let in_transaction = cx.held.is_some();
     let Some(locked) = cx.held.take().or_else(|| admit::sequence(cx, scope)) else { return };
     let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(cx)));
     state.begin(cx, call);
     state.locked = locked;
-    let (db, protocol) = (cx.session.db, cx.session.protocol);
+    let db = cx.session.db;
+    let protocol = cx.session.protocol;
     state.swap(cx);
     // `cx` holds the spare state now, and the client's own output.
     let reply_max = run::reply_max(&state.worker, &state.session);
@@ -207,8 +205,14 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         Kind::Script => Entry::Script,
         Kind::Function => Entry::Function,
     };
-    let (state, done) =
-        local.vm.run(state, call.function, (entry, call.name), call.keys, call.args, &mut reply);
+    let (state, done) = local.vm.run(
+        state,
+        call.function,
+        Callee { entry, name: call.name },
+        call.keys,
+        call.args,
+        &mut reply,
+    );
     // The interpreter returns the state, whatever the script did.
     let Some(mut state) = state else { return };
     state.session.protocol = protocol;
@@ -219,10 +223,13 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
     let mut locked = std::mem::replace(&mut state.locked, engine.shards.lock_none());
     // In Redis 7.0, a script that has read anything has read all its declared keys.
     if state.read && cx.runtime().settings.compat == Compat::Redis70 {
-        keys.iter().for_each(|key| _ = locked.widen(key.hash));
+        for key in &keys {
+            locked.widen(key.hash);
+        }
         tracking::remember(engine, cx.session, &mut locked, &keys);
     }
     if cx.worker.is_abandoned {
+        // The half-done changes cannot be undone, so no later command may see them.
         engine.shards.close();
         cx.worker.work.discard();
         cx.session.close_after_reply = true;
@@ -234,9 +241,11 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         watch.end();
     }
     local.spare = state.is_small().then_some(state);
-    match in_transaction {
-        true => cx.held = Some(locked),
-        false => commit(engine, cx.worker, &mut { locked }, db),
+    if in_transaction {
+        cx.held = Some(locked);
+    } else {
+        commit(engine, cx.worker, &mut locked, db);
+        drop(locked);
     }
     if let Done::Failed { text, counted } = done {
         cx.reply().error(&text);
@@ -270,6 +279,7 @@ impl Running {
 
     /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
     fn may_be_elsewhere(&self, key: Key<'_>) -> bool {
+        debug_assert!(self.locked.holds(key.hash));
         self.worker.cluster_view.as_ref().is_some_and(|view| {
             let slot = slot_of(key.name);
             (view.migrating.contains_key(&slot) || view.importing.contains_key(&slot))
@@ -279,19 +289,16 @@ impl Running {
     }
 
     fn has_declared(&self, key: Key<'_>) -> bool {
-        self.declared_keys().any(|name| name == key.name)
-    }
-
-    fn declared_keys(&self) -> impl Iterator<Item = &[u8]> {
-        split(&self.declared)
+        self.declared.iter().any(|name| name == key.name)
     }
 
     /// Announces that the script is slow, and detaches its keys if it is confined to them.
     #[cold]
     fn become_long(&mut self) {
         self.is_long = true;
-        let names: Vec<Vec<u8>> = self.declared_keys().map(<[u8]>::to_vec).collect();
-        let (keys, writes) = (admit::with_names(&[], &names), !self.script.is_read_only());
+        let names: Vec<Vec<u8>> = self.declared.iter().map(<[u8]>::to_vec).collect();
+        let keys = admit::with_names(&[], &names);
+        let writes = !self.script.is_read_only();
         let before = self.script.has_written.then_some(&self.before);
         self.detached =
             detach::begin(self.engine, &self.worker, &mut self.locked, &keys, writes, before);
@@ -305,9 +312,13 @@ impl Running {
         }
         if self.locked.is_exclusive() && !self.locked.holds_all() {
             if handler::goes_beyond(row, keys) {
-                self.engine.shards.ids().for_each(|id| self.take_shard(id));
+                for id in self.engine.shards.ids() {
+                    self.take_shard(id);
+                }
             }
-            keys.iter().for_each(|key| self.take_shard(self.engine.shards.of(key.hash)));
+            for key in keys {
+                self.take_shard(self.engine.shards.of(key.hash));
+            }
         }
         handler::reach(&mut self.locked, row, keys)
     }
@@ -340,10 +351,11 @@ impl Running {
         let is_watched = request::watch::may_take_long(row) && !self.worker.must_obey();
         let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
         let Self { engine, worker, session, locked, .. } = self;
+        // The script has turned replication off, so this command's effects are dropped.
         let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
         let call = handler::Call { row, args, keys: &keys, may_block: false };
         let reply = Reply::new(out, protocol);
-        let result = handler::run_data(engine, (worker, session), locked, call, reply);
+        let result = handler::run_data(engine, worker, session, locked, call, reply);
         if let Some(kept) = kept {
             worker.work.effects = kept;
         }
@@ -443,7 +455,8 @@ impl Running {
         }
         self.script.has_written = true;
         if !self.is_long && !self.locked.is_exclusive() {
-            self.before.note(&self.locked, split(&self.declared).map(Key::new));
+            // If the script turns out slow, other clients see its keys as they are now.
+            self.before.note(&self.locked, self.declared.iter().map(Key::new));
             survey::renew_held(self.engine, &self.worker, &self.locked, self.locked.ids());
         }
         Ok(())
@@ -484,8 +497,27 @@ fn with_blobs(reply: &[u8], blobs: &[(usize, Arc<Vec<u8>>)]) -> Vec<u8> {
     whole
 }
 
-/// Splits concatenated names at their end offsets.
-fn split((names, ends): &(Vec<u8>, Vec<usize>)) -> impl Iterator<Item = &[u8]> {
-    let starts = std::iter::once(0).chain(ends.iter().copied());
-    starts.zip(ends).map(|(from, &to)| &names[from..to])
+/// Copies of a script's declared keys, in buffers that the next script reuses.
+#[derive(Debug, Default)]
+struct DeclaredKeys {
+    /// The names, concatenated.
+    names: Vec<u8>,
+    /// The end of each name in `names`.
+    ends: Vec<usize>,
+}
+
+impl DeclaredKeys {
+    fn replace(&mut self, keys: &[&[u8]]) {
+        self.names.clear();
+        self.ends.clear();
+        for name in keys {
+            self.names.extend_from_slice(name);
+            self.ends.push(self.names.len());
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = std::iter::once(0).chain(self.ends.iter().copied());
+        starts.zip(&self.ends).map(|(from, &to)| &self.names[from..to])
+    }
 }

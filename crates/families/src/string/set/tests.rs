@@ -22,7 +22,7 @@ fn set_overwrites_any_type_and_expiry() {
 }
 
 #[test]
-fn conditions() {
+fn set_obeys_nx_xx_and_ifeq() {
     let mut bench = Bench::new();
     assert_eq!(bench.run("SET k v XX"), NULL);
     assert_eq!(bench.run("SET k v NX"), "+OK|");
@@ -38,7 +38,7 @@ fn conditions() {
 }
 
 #[test]
-fn the_old_value_as_the_reply() {
+fn set_with_get_replies_with_the_old_value() {
     let mut bench = Bench::new();
     assert_eq!(bench.run("SET k a GET"), NULL);
     assert_eq!(bench.run("SET k b GET"), "$1|a|");
@@ -63,7 +63,7 @@ fn the_old_value_as_the_reply() {
 }
 
 #[test]
-fn expiries() {
+fn set_applies_each_expiry_option() {
     let mut bench = Bench::new();
     bench.now_ms = 5_000_000;
     for (options, ttl) in [
@@ -97,7 +97,7 @@ fn expiries() {
 }
 
 #[test]
-fn a_key_past_its_time_is_gone() {
+fn an_expired_key_is_absent() {
     let mut bench = Bench::new();
     bench.run("SET k v PX 10");
     bench.now_ms += 10;
@@ -111,7 +111,7 @@ fn a_key_past_its_time_is_gone() {
 }
 
 #[test]
-fn the_older_forms() {
+fn setnx_setex_and_getset_act_like_set_with_options() {
     let mut bench = Bench::new();
     assert_eq!(bench.run("SETNX k a"), ":1|");
     assert_eq!(bench.run("SETNX k b"), ":0|");
@@ -133,7 +133,7 @@ fn the_older_forms() {
 }
 
 #[test]
-fn delifeq_compares_first() {
+fn delifeq_deletes_only_an_equal_value() {
     let mut bench = Bench::new();
     bench.run("MSET k 5 l abc");
     assert_eq!(bench.run("DELIFEQ k 6"), ":0|");
@@ -149,7 +149,7 @@ fn delifeq_compares_first() {
 const DIGEST: &str = "b6acb9d84a38ff74";
 
 #[test]
-fn comparisons_of_set() {
+fn set_can_compare_the_old_value_or_its_digest() {
     let mut bench = Bench::new();
     bench.run("SET k 5");
     assert_eq!(bench.run("SET k 6 IFNE 5"), NULL);
@@ -180,7 +180,7 @@ fn comparisons_of_set() {
 }
 
 #[test]
-fn delex_compares_or_not() {
+fn delex_deletes_unless_its_condition_fails() {
     let mut bench = Bench::new();
     bench.run("MSET a 1 b 2 c 3");
     bench.run_args(&[b"SET", b"h", b"Hello world"]);

@@ -12,7 +12,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn unions() {
+fn zunion_weights_and_aggregates_scores() {
     for entries in [128, 0] {
         let mut bench = Bench::new();
         bench.limits.zset_max_listpack_entries = entries;
@@ -43,7 +43,7 @@ fn unions() {
 }
 
 #[test]
-fn intersections_and_differences() {
+fn zinter_keeps_common_members_and_zdiff_removes_them() {
     let mut bench = bench();
     assert_eq!(bench.run("ZINTER 2 a b WITHSCORES"), "*4|$1|y|$2|12|$1|z|$2|23|");
     assert_eq!(
@@ -62,7 +62,7 @@ fn intersections_and_differences() {
 }
 
 #[test]
-fn a_score_of_minus_zero_beside_a_long_member() {
+fn minus_zero_keeps_its_sign_in_a_union_with_a_long_member() {
     let mut bench = Bench::new();
     let long = "L".repeat(70);
     bench.run("ZADD a 0 e");
@@ -72,7 +72,7 @@ fn a_score_of_minus_zero_beside_a_long_member() {
 }
 
 #[test]
-fn stored_results() {
+fn results_are_stored_in_the_destination() {
     let mut bench = bench();
     assert_eq!(bench.run("ZUNIONSTORE d 2 a b"), ":4|");
     assert_eq!(bench.run("OBJECT ENCODING d"), "$8|listpack|");
@@ -91,7 +91,7 @@ fn stored_results() {
 }
 
 #[test]
-fn infinities() {
+fn undefined_arithmetic_on_infinities_gives_zero() {
     let mut bench = Bench::new();
     bench.run("ZADD p inf x");
     bench.run("ZADD n -inf x");
@@ -103,7 +103,7 @@ fn infinities() {
 }
 
 #[test]
-fn errors_in_the_order_of_upstream() {
+fn errors_have_the_same_precedence_as_in_redis() {
     let mut bench = bench();
     bench.run("SET s v");
     for (line, error) in [
@@ -133,7 +133,7 @@ fn errors_in_the_order_of_upstream() {
 
 /// Plain sets are valid inputs, and both difference algorithms give the same result.
 #[test]
-fn plain_sets_count_one_each() {
+fn members_of_plain_sets_have_score_one() {
     use ochre_types::limits::Limits;
     use ochre_types::set::Set;
 
@@ -145,7 +145,8 @@ fn plain_sets_count_one_each() {
         }
         set
     };
-    let (ints, words) = (set(&["7", "-12", "300"]), set(&["x", "7", "w"]));
+    let ints = set(&["7", "-12", "300"]);
+    let words = set(&["x", "7", "w"]);
     let scored = Zset::from_unsorted(
         [("x", 2.0), ("7", 5.0), ("q", -1.0)]
             .map(|(member, score)| Entry { member: member.as_bytes(), score }),

@@ -7,8 +7,8 @@
 use ochre_kit::{BoxError, Cache};
 use tokio_postgres::Client;
 
-/// Creates the slot, unless it exists. It sees the changes from now on. An unused slot makes
-/// PostgreSQL keep its log for ever: drop it, or set `max_slot_wal_keep_size`.
+/// Creates PostgreSQL's replication slot, unless it exists. The slot records changes from now on.
+/// An unused slot makes PostgreSQL keep its log forever: drop it, or set `max_slot_wal_keep_size`.
 pub(crate) async fn create_slot(database: &Client) -> Result<(), BoxError> {
     let create = "SELECT pg_create_logical_replication_slot('cache', 'test_decoding')
                   WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'cache')";

@@ -102,7 +102,7 @@ async fn check(users: Users, kits: [Kit; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_before_sqlite() {
+async fn a_cache_agrees_with_sqlite() {
     let (server, kit) = start().await;
     check(Users::sqlite(), [kit, connect(&server).await]).await;
 }
@@ -137,7 +137,8 @@ impl Postgres {
     }
 
     fn start() -> Postgres {
-        let (folder, port) = (Folder::new("kit-postgres"), free_port());
+        let folder = Folder::new("kit-postgres");
+        let port = free_port();
         let open = Command::new("chmod").arg("777").arg(folder.path()).status();
         assert!(open.unwrap().success());
         let data = folder.join("data");
@@ -177,7 +178,7 @@ impl Drop for Postgres {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_before_postgresql() {
+async fn a_cache_agrees_with_postgresql() {
     let postgres = Postgres::start();
     let client = postgres.connect().await;
     client.batch_execute(&format!("{TABLE}; {INSERT}")).await.unwrap();

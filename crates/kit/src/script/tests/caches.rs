@@ -205,7 +205,7 @@ fn no_interleaving_leaves_an_older_value() {
 }
 
 #[test]
-fn each_protection_is_needed() {
+fn each_check_in_the_cache_scripts_is_needed() {
     let lease = "redis.call('GET', KEYS[2]) == ARGV[1]";
     let mark = "if redis.call('EXISTS', KEYS[2]) == 1 then return {2, 0} end";
     let removal = "redis.call('DEL', KEYS[1], KEYS[2])";

@@ -17,7 +17,8 @@ const LIMIT: u64 = 6;
 /// Checks each answer of a limiter against `allows`, which receives the times of the requests
 /// accepted so far.
 fn check(script: &'static Script, us: u64, allows: impl Fn(&[u64], u64, u64) -> bool) {
-    let (world, case) = (RefCell::new(World::new()), Cell::new(0));
+    let world = RefCell::new(World::new());
+    let case = Cell::new(0);
     proptest!(config(12), |(steps in steps())| {
         case.set(case.get() + 1);
         let (mut now, mut accepted) = (0, Vec::new());
@@ -42,11 +43,12 @@ fn check(script: &'static Script, us: u64, allows: impl Fn(&[u64], u64, u64) -> 
 }
 
 #[test]
-fn a_bucket_is_its_model() {
+fn a_bucket_agrees_with_its_model() {
     let unit_us = UNIT.as_micros() as u64;
     // One token is refilled per unit, up to the bucket's capacity.
     check(&LIMIT_BUCKET, unit_us, |accepted, now, count| {
-        let (mut missing, mut last) = (0u64, 0);
+        let mut missing = 0u64;
+        let mut last = 0;
         for at in accepted {
             missing = missing.saturating_sub(at - last) + 1;
             last = *at;
@@ -56,7 +58,7 @@ fn a_bucket_is_its_model() {
 }
 
 #[test]
-fn a_log_is_its_model() {
+fn a_sliding_log_agrees_with_its_model() {
     // The window ends mid-unit, so that no request expires exactly as another arrives.
     let window_us = UNIT.as_micros() as u64 * 9 / 2;
     check(&LIMIT_LOG, window_us, |accepted, now, count| {
@@ -65,14 +67,16 @@ fn a_log_is_its_model() {
 }
 
 #[test]
-fn a_window_is_its_model() {
+fn a_window_agrees_with_its_model() {
     let window_us = UNIT.as_micros() as u64 * 9 / 2;
     check(&LIMIT_FIXED, window_us, |accepted, now, count| {
         // The window begins with the first request after the last one has ended.
-        let (mut start, mut used) = (None, 0);
+        let mut start = None;
+        let mut used = 0;
         for at in accepted {
             if start.is_none_or(|start| at - start >= 5) {
-                (start, used) = (Some(*at), 0);
+                start = Some(*at);
+                used = 0;
             }
             used += 1;
         }

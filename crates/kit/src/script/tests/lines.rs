@@ -73,7 +73,8 @@ impl Model {
 
 fn check(world: &mut World, name: &str, kinds: &[&str], steps: Vec<(Step, bool)>) {
     let mut model = Model::default();
-    let (mut last_token, mut tickets) = (0u64, vec![0u64; kinds.len()]);
+    let mut last_token = 0u64;
+    let mut tickets = vec![0u64; kinds.len()];
     let keys = |script: &'static Script| {
         let call = Call::new(script).key(format!("{name}:held")).key(format!("{name}:line"));
         call.key(format!("{name}:seen")).key(format!("{name}:token")).key(name)
@@ -155,7 +156,8 @@ fn check(world: &mut World, name: &str, kinds: &[&str], steps: Vec<(Step, bool)>
 }
 
 fn check_kinds(kinds: &[&str]) {
-    let (world, case) = (RefCell::new(World::new()), Cell::new(0));
+    let world = RefCell::new(World::new());
+    let case = Cell::new(0);
     proptest!(config(12), |(steps in steps())| {
         case.set(case.get() + 1);
         check(&mut world.borrow_mut(), &format!("line{}", case.get()), kinds, steps);
@@ -163,17 +165,17 @@ fn check_kinds(kinds: &[&str]) {
 }
 
 #[test]
-fn readers_and_writers_are_their_model() {
+fn read_write_locks_agree_with_their_model() {
     check_kinds(&["r", "r", "r", "1", "1", "r"]);
 }
 
 #[test]
-fn semaphores_are_their_model() {
+fn semaphores_agree_with_their_model() {
     check_kinds(&["3"; 6]);
 }
 
 #[test]
-fn fair_locks_are_their_model() {
+fn fair_locks_agree_with_their_model() {
     check_kinds(&["1"; 6]);
 }
 

@@ -29,7 +29,9 @@ fn steps() -> impl Strategy<Value = Vec<(Step, bool)>> {
 type Holder = Option<(usize, u64)>;
 
 fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
-    let (mut now, mut holder, mut last_token): (u64, Holder, u64) = (0, None, 0);
+    let mut now: u64 = 0;
+    let mut holder: Holder = None;
+    let mut last_token: u64 = 0;
     let call = |script, client: &usize| {
         let keys = ["", ":token", ":held", ":line"].map(|kind| format!("{name}{kind}"));
         keys.into_iter().fold(Call::new(script), Call::key).arg(client)
@@ -52,7 +54,8 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                         second.is_none_or(|second| second == first),
                         "a repeated grant differs"
                     );
-                    (holder, last_token) = (Some((*client, now + lease)), token);
+                    holder = Some((*client, now + lease));
+                    last_token = token;
                 } else {
                     assert_eq!(first[0], "0");
                 }
@@ -99,8 +102,9 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
 }
 
 #[test]
-fn the_plain_lock_is_its_model() {
-    let (world, case) = (RefCell::new(World::new()), Cell::new(0));
+fn the_plain_lock_agrees_with_its_model() {
+    let world = RefCell::new(World::new());
+    let case = Cell::new(0);
     proptest!(config(20), |(steps in steps())| {
         case.set(case.get() + 1);
         check(&mut world.borrow_mut(), &format!("lock{}", case.get()), steps);

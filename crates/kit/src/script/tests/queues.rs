@@ -47,8 +47,12 @@ struct Job {
 }
 
 fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
-    let (mut now, mut sent, mut dead, mut last_token) = (0u64, 0u32, Vec::new(), 0u64);
-    let (mut fresh, mut due): (Vec<u32>, Vec<Job>) = (Vec::new(), Vec::new());
+    let mut now = 0u64;
+    let mut sent = 0u32;
+    let mut dead = Vec::new();
+    let mut last_token = 0u64;
+    let mut fresh: Vec<u32> = Vec::new();
+    let mut due: Vec<Job> = Vec::new();
     let mut deliveries: Vec<String> = Vec::new();
     let key = |part: &str| format!("{name}:{part}");
     let send = |number: u32, how: &str, delay: u64| {
@@ -94,8 +98,8 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                     continue;
                 }
                 let number: u32 = first[3].parse().unwrap();
-                let (tries, token): (u32, u64) =
-                    (first[1].parse().unwrap(), first[2].parse().unwrap());
+                let tries: u32 = first[1].parse().unwrap();
+                let token: u64 = first[2].parse().unwrap();
                 assert!(token > last_token);
                 assert_eq!(first[4], format!("job {number}."), "the id has changed");
                 last_token = second.as_ref().map_or(token, |second| second[2].parse().unwrap());
@@ -164,8 +168,9 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
 }
 
 #[test]
-fn a_queue_is_its_model() {
-    let (world, case) = (RefCell::new(World::new()), Cell::new(0));
+fn a_queue_agrees_with_its_model() {
+    let world = RefCell::new(World::new());
+    let case = Cell::new(0);
     proptest!(config(20), |(steps in steps())| {
         case.set(case.get() + 1);
         check(&mut world.borrow_mut(), &format!("queue{}", case.get()), steps);
@@ -187,7 +192,7 @@ fn a_repeated_undo_subtracts_one_try() {
 }
 
 #[test]
-fn a_repeated_done_spares_the_job_that_a_delayed_fetch_has_taken() {
+fn a_repeated_ack_does_not_remove_a_job_fetched_in_between() {
     let mut world = World::new();
     world.client.integer("RPUSH queue same same");
     let next = Call::new(&QUEUE_NEXT).key("queue").key("jobs").key("due").key("dead").key("token");

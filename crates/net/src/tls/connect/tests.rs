@@ -41,15 +41,23 @@ fn shake(client: &mut TlsClient) -> io::Result<()> {
     Ok(())
 }
 
-fn files(name: &str) -> (Authority, Folder, Options) {
-    let (authority, folder) = (Authority::new(), Folder::new(name));
+/// A CA, a directory with a certificate from it, and options that name those files.
+struct Files {
+    authority: Authority,
+    folder: Folder,
+    options: Options,
+}
+
+fn files(name: &str) -> Files {
+    let authority = Authority::new();
+    let folder = Folder::new(name);
     let options = folder.options(&authority, "both");
-    (authority, folder, options)
+    Files { authority, folder, options }
 }
 
 #[test]
-fn large_and_small_both_ways() {
-    let (_authority, _folder, mut options) = files("connect");
+fn large_and_small_messages_arrive_in_both_directions() {
+    let Files { folder: _folder, mut options, .. } = files("connect");
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         options.protocols = protocol.to_owned();
         let acceptor = Acceptor::new(&options).unwrap().made;
@@ -83,8 +91,8 @@ fn large_and_small_both_ways() {
 
 /// A timeout loses no data, during or after the handshake.
 #[test]
-fn time_outs_lose_nothing() {
-    let (_authority, _folder, options) = files("silence");
+fn a_timeout_loses_no_bytes() {
+    let Files { folder: _folder, options, .. } = files("silence");
     let acceptor = Acceptor::new(&options).unwrap().made;
     let connector = Connector::new(&options).unwrap().made;
     let (go, wait) = std::sync::mpsc::channel();
@@ -130,9 +138,9 @@ fn time_outs_lose_nothing() {
 /// The server needs a certificate from a trusted CA, under any name. So does the client, if the
 /// server asks.
 #[test]
-fn who_is_believed() {
-    let (authority, folder, options) = files("believed");
-    let (_other, _other_folder, strange) = files("strange");
+fn only_certificates_of_a_trusted_ca_are_accepted() {
+    let Files { authority, folder, options } = files("believed");
+    let Files { folder: _other_folder, options: strange, .. } = files("strange");
     let acceptor = Acceptor::new(&options).unwrap().made;
     let serve = |mut served: Served| served.read_exact(&mut [0; 1]).is_ok();
 
@@ -176,21 +184,21 @@ fn who_is_believed() {
 /// As in Redis and Valkey, a client certificate without its key is ignored, and the server
 /// certificate is used.
 #[test]
-fn half_a_pair() {
-    let (_authority, _folder, mut options) = files("half");
+fn a_client_certificate_without_its_key_is_ignored_with_a_notice() {
+    let Files { folder: _folder, mut options, .. } = files("half");
     options.client_cert_file = options.cert_file.clone();
     let made = Connector::new(&options).unwrap();
     assert!(made.notices.iter().any(|line| line.contains("tls-client-key-file")));
     options.key_file = None;
-    assert_eq!(Connector::new(&options).map(drop).unwrap_err(), ConfigError::NoKey);
+    assert!(matches!(Connector::new(&options), Err(ConfigError::NoKey)));
     options.ca_file = None;
-    assert_eq!(Connector::new(&options).map(drop).unwrap_err(), ConfigError::NoAuthority);
+    assert!(matches!(Connector::new(&options), Err(ConfigError::NoAuthority)));
 }
 
 /// A server that disconnects, and one that does not speak TLS.
 #[test]
-fn ends_and_nonsense() {
-    let (_authority, _folder, options) = files("ends");
+fn the_handshake_fails_on_eof_or_plain_text() {
+    let Files { folder: _folder, options, .. } = files("ends");
     let connector = Connector::new(&options).unwrap().made;
     for (said, kind) in [
         (&b""[..], io::ErrorKind::UnexpectedEof),

@@ -64,7 +64,8 @@ fn write(stream: &mut TlsStream, bytes: &[u8]) -> io::Result<Option<usize>> {
 /// Reads `count` bytes through a buffer of `room` bytes.
 fn read_all(stream: &mut TlsStream, count: usize, room: usize) -> Vec<u8> {
     let deadline = deadline();
-    let (mut got, mut buffer) = (Vec::new(), vec![0; room]);
+    let mut got = Vec::new();
+    let mut buffer = vec![0; room];
     while got.len() < count {
         match stream.read(&mut buffer).unwrap() {
             Some(0) => panic!("closed after {} bytes", got.len()),
@@ -80,14 +81,15 @@ fn pattern(count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn bytes_come_as_they_were_sent_whatever_the_rooms() {
+fn bytes_arrive_unchanged_with_any_buffer_size() {
     for protocols in ["TLSv1.2", "TLSv1.3"] {
         let (mut client, mut server) = pair(|options| options.protocols = protocols.into());
         shake(&mut client, &mut server).unwrap();
         assert!(server.certificate().is_some());
         let sent = pattern(1_000_000);
         for room in [1000, 20_000, 64 * 1024, 300_000] {
-            let (mut at, mut got) = (0, Vec::new());
+            let mut at = 0;
+            let mut got = Vec::new();
             let deadline = deadline();
             let mut buffer = vec![0; room];
             while got.len() < sent.len() {
@@ -132,7 +134,7 @@ fn a_full_socket_takes_nothing_and_loses_nothing() {
 }
 
 #[test]
-fn several_parts_are_one_run_of_bytes() {
+fn a_vectored_write_arrives_as_one_stream() {
     let (mut client, mut server) = pair(|_| {});
     shake(&mut client, &mut server).unwrap();
     let parts = [IoSlice::new(b"one "), IoSlice::new(b""), IoSlice::new(b"two")];
@@ -141,7 +143,7 @@ fn several_parts_are_one_run_of_bytes() {
 }
 
 #[test]
-fn a_good_bye_is_the_end_after_what_came_before() {
+fn close_notify_reads_as_eof_after_the_earlier_data() {
     let (mut client, mut server) = pair(|_| {});
     shake(&mut client, &mut server).unwrap();
     write(&mut client, b"last words").unwrap();
@@ -160,7 +162,7 @@ fn a_good_bye_is_the_end_after_what_came_before() {
 }
 
 #[test]
-fn what_is_no_handshake_is_an_error() {
+fn input_that_is_not_a_tls_handshake_is_an_error() {
     let (mut client, mut server) = pair(|_| {});
     (&*client.stream).write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let deadline = deadline();

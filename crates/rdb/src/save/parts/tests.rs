@@ -18,7 +18,9 @@ fn payload_in_parts(value: &mut Value, dialect: &Dialect) -> Option<Vec<u8>> {
     let mut encoder = PartsEncoder::begin(&mut out, b"", &head, &KeyMeta::default(), dialect);
     loop {
         let step = value.capture_step();
-        step.parts.into_iter().for_each(|part| encoder.part(&mut out, part));
+        for part in step.parts {
+            encoder.part(&mut out, part);
+        }
         if step.is_last {
             break;
         }
@@ -31,7 +33,7 @@ fn payload_in_parts(value: &mut Value, dialect: &Dialect) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn parts_make_the_same_value() {
+fn a_value_saved_in_parts_loads_unchanged() {
     let mut in_parts = 0;
     for (name, mut value) in samples() {
         for dialect in DIALECTS.into_iter().flat_map(|d| [d, d.compress(false)]) {
@@ -50,8 +52,9 @@ fn parts_make_the_same_value() {
 
 /// Unsupported values are detected alike whether saved whole or in parts.
 #[test]
-fn what_a_format_lacks() {
-    let (mut in_parts, mut lacking) = (0, 0);
+fn content_that_a_dialect_lacks_is_detected() {
+    let mut in_parts = 0;
+    let mut lacking = 0;
     for (name, mut value) in samples() {
         let expires = ValueRef::from(&value).has_field_expiry();
         for dialect in DIALECTS {
@@ -71,7 +74,7 @@ fn what_a_format_lacks() {
 
 /// Many pending entries: owned, unowned, and owned by a consumer with an empty name.
 #[test]
-fn groups_of_several_steps() {
+fn consumer_groups_captured_in_several_steps_are_saved_whole() {
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
         let mut stream = Stream::new();

@@ -9,7 +9,7 @@ fn confined(code: &str) -> String {
 }
 
 #[test]
-fn usual_functions_are_proven() {
+fn typical_functions_are_proven_to_use_only_declared_keys() {
     for code in [
         "REG('f', function() return 1 end)",
         "REG('f', function(keys, args) return GET(keys[1]) end)",
@@ -35,7 +35,7 @@ fn usual_functions_are_proven() {
 }
 
 #[test]
-fn what_could_leave_is_not_proven() {
+fn a_function_that_may_use_undeclared_keys_is_not_proven() {
     for code in [
         "REG('f', function(keys, args) GET(args[1]) end)",
         "REG('f', function(args, keys) GET(keys[1]) end)",

@@ -21,7 +21,7 @@ fn libraries_register_functions() {
     let mut call = |at: usize| {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, Protocol::Resp2);
-        let entry = (Entry::Function, functions[at].name.as_bytes());
+        let entry = Callee { entry: Entry::Function, name: functions[at].name.as_bytes() };
         let callback = &functions[at].callback;
         let (_, done) = vm.run(Fake::default(), callback, entry, &[b"k"], &[b"a"], &mut reply);
         match done {
@@ -43,7 +43,7 @@ fn libraries_register_functions() {
 }
 
 #[test]
-fn libraries_that_are_refused() {
+fn invalid_libraries_are_refused() {
     let vm = vm();
     let registering = |rest: &str| format!("ERR Error registering functions: ERR {rest}");
     for (code, error) in [

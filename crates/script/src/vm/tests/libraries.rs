@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn json() {
+fn cjson_encodes_and_decodes() {
     check(&[
         (
             "return cjson.encode({1,2,{a='x/\"\\127\\1'},1.5,0.1,1e20})",
@@ -80,7 +80,7 @@ fn json() {
 }
 
 #[test]
-fn message_pack() {
+fn cmsgpack_packs_and_unpacks() {
     check(&[
         ("return cmsgpack.unpack(cmsgpack.pack({1,'x',{a=-5}}))[3].a", ":-5"),
         (
@@ -125,7 +125,7 @@ fn message_pack() {
 }
 
 #[test]
-fn structs() {
+fn struct_packs_and_unpacks() {
     check(&[
         ("return struct.unpack('>I2', struct.pack('>I2',258))", ":258"),
         (
@@ -178,7 +178,7 @@ fn structs() {
 }
 
 #[test]
-fn bits() {
+fn bit_operates_on_32_bit_integers() {
     check(&[
         (
             "return bit.tohex(-1)..bit.tohex(255,4)..bit.tohex(255,-4)..bit.tohex(1,0)",

@@ -44,7 +44,7 @@ fn tool(flags: &[&str], path: &Path, answer: &str) -> (bool, String) {
 }
 
 #[test]
-fn one_piece() {
+fn a_valid_single_file_passes_and_wrong_arguments_fail() {
     let folder = Folder::new();
     let path = folder.write("a.aof", &[PING, MULTI, PING, EXEC]);
     let (good, text) = tool(&[], &path, "");
@@ -56,7 +56,7 @@ fn one_piece() {
 }
 
 #[test]
-fn what_is_torn_is_cut_only_when_that_is_confirmed() {
+fn a_torn_tail_is_truncated_only_after_confirmation() {
     let folder = Folder::new();
     for (parts, good_bytes) in [
         (&[PING, &PING[..9]][..], 14),
@@ -82,7 +82,7 @@ fn what_is_torn_is_cut_only_when_that_is_confirmed() {
 }
 
 #[test]
-fn several_parts() {
+fn only_the_last_file_of_a_manifest_is_repaired() {
     let folder = Folder::new();
     let mut writer = RdbWriter::new(Vec::new(), Dialect::REDIS_7_2, true);
     let Ok(()) = writer.header(&[(b"aof-base", b"1")]);
@@ -113,7 +113,7 @@ fn several_parts() {
 }
 
 #[test]
-fn files_are_cut_to_a_time() {
+fn an_aof_is_truncated_to_a_timestamp() {
     let folder = Folder::new();
     let parts: [&[u8]; 7] =
         [b"#TS:100\r\n", PING, MULTI, b"#TS:200\r\n", PING, EXEC, b"#TS:300\r\n"];

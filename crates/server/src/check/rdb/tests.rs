@@ -24,7 +24,7 @@ fn report(bytes: &[u8]) -> (bool, String) {
 }
 
 #[test]
-fn good_snapshots_of_both_families() {
+fn valid_snapshots_of_redis_and_valkey_pass() {
     for dialect in [Dialect::REDIS_7_2, Dialect::VALKEY_9] {
         let bytes = snapshot(dialect, true);
         let (good, text) = report(&bytes);
@@ -46,7 +46,7 @@ fn good_snapshots_of_both_families() {
 }
 
 #[test]
-fn what_is_broken_is_named() {
+fn the_report_names_the_damage_in_a_snapshot() {
     let bytes = snapshot(Dialect::REDIS_7_2, true);
     let at = bytes.windows(7).position(|window| window == b"a value").unwrap();
     let (good, text) = report(&bytes[..at + 3]);

@@ -26,6 +26,7 @@ use ochre_resp::push_command;
 use ochre_testkit::line::{show, words};
 use ochre_testkit::scenario::Target;
 
+use crate::event_loop::accept::Arrival;
 use crate::event_loop::{EVENTS, EventLoop, Shared};
 use crate::process::configuration::Disk;
 use crate::process::instance::{self, Instance};
@@ -84,7 +85,8 @@ pub(super) struct Bench {
 /// Carries out orders until the bench is dropped.
 fn obey(mut event_loop: EventLoop, orders: Receiver<Order>, reports: Sender<Report>) {
     let orders = std::rc::Rc::new(orders);
-    let (next, stopped) = (std::rc::Rc::clone(&orders), reports.clone());
+    let next = std::rc::Rc::clone(&orders);
+    let stopped = reports.clone();
     STOP.set(Some(Stop {
         after: None,
         wait: Box::new(move || match stopped.send(Report::Stopped).map(|()| next.recv()) {
@@ -93,7 +95,8 @@ fn obey(mut event_loop: EventLoop, orders: Receiver<Order>, reports: Sender<Repo
         }),
     }));
     let stop_after = |after| STOP.with_borrow_mut(|stop| stop.as_mut().unwrap().after = after);
-    let (clock, mut events) = (&event_loop.shared.clock, Events::with_capacity(EVENTS));
+    let clock = &event_loop.shared.clock;
+    let mut events = Events::with_capacity(EVENTS);
     let mut wakes_at_ns = 0;
     while let Ok(order) = orders.recv() {
         let mut report = Report::Done;
@@ -128,7 +131,8 @@ impl Bench {
         let mut config = Config::new(&Surroundings { cores: loops, folder: ".".into() });
         let options = format!("io-threads {loops}\nsave \"\"\nenable-debug-command yes\n");
         parse::load(&mut config, options.as_bytes(), &Disk).unwrap();
-        let (settings, instance) = (Settings::of(&config), Arc::new(Instance::default()));
+        let settings = Settings::of(&config);
+        let instance = Arc::new(Instance::default());
         let parts = instance.run(|| running::assemble(config, &settings, &Manager::Nobody, false));
         let Parts { engine, shared, polls, .. } = parts.unwrap().unwrap();
         shared.clock.freeze();
@@ -142,7 +146,8 @@ impl Bench {
     }
 
     fn spawn(&mut self, event_loop: EventLoop, index: Option<usize>) -> usize {
-        let ((orders, next), (report, reports)) = (channel(), channel());
+        let (orders, next) = channel();
+        let (report, reports) = channel();
         let work = move || obey(event_loop, next, report);
         self.instance.run(|| instance::spawn("bench", work)).unwrap().unwrap();
         self.threads.push(Thread {
@@ -207,7 +212,8 @@ impl Bench {
             self.spawn(EventLoop::spare(self.engine, self.shared, worker), None)
         });
         let owner = self.owner(index);
-        (self.threads[owner].event_loop, self.threads[spare].event_loop) = (None, Some(index));
+        self.threads[owner].event_loop = None;
+        self.threads[spare].event_loop = Some(index);
         self.order(spare, Order::TakeOver(index));
         true
     }
@@ -251,9 +257,11 @@ impl Bench {
     /// Connects a client to an event loop, in place of any other with this name.
     pub(super) fn connect(&mut self, name: &str, event_loop: usize) {
         let (socket, theirs) = UnixStream::pair().unwrap();
-        [&socket, &theirs].iter().for_each(|end| end.set_nonblocking(true).unwrap());
+        for end in &[&socket, &theirs] {
+            end.set_nonblocking(true).unwrap();
+        }
         let theirs = Socket::Unix(Arc::new(theirs.into()));
-        self.shared.intakes[event_loop].hand_over((theirs, None));
+        self.shared.intakes[event_loop].hand_over(Arrival { socket: theirs, guest: None });
         self.clients.insert(name.to_owned(), Client { socket, input: Vec::new() });
         self.connected += 1;
     }
@@ -278,7 +286,9 @@ impl Bench {
     /// Sends commands in one write, and runs nothing.
     pub(super) fn write_lines(&mut self, name: &str, lines: &[impl AsRef<str>]) {
         let mut bytes = Vec::new();
-        lines.iter().for_each(|line| push_command(&mut bytes, &words(line.as_ref())));
+        for line in lines {
+            push_command(&mut bytes, &words(line.as_ref()));
+        }
         self.write(name, &bytes);
     }
 

@@ -89,7 +89,8 @@ impl Run {
         bench.engine.log.turn_on();
         // The hash function differs between processes. So the seed chooses shards, and not names.
         let keys = std::array::from_fn(|at| {
-            let (shard, shards) = (rng.below(4) as u16, &bench.engine.shards);
+            let shard = rng.below(4) as u16;
+            let shards = &bench.engine.shards;
             let mut names = (0..).map(|n| format!("k{at}:{n}"));
             names.find(|name| shards.of(Key::new(name.as_bytes()).hash) == shard).unwrap()
         });
@@ -144,7 +145,8 @@ impl Run {
     /// Lets a client send its next commands.
     fn act(&mut self, client: usize) {
         use Expect::{Is, NoError, Paused, Popped, SumOfZero, Unsubscribed};
-        let (kind, waits_for) = (CLIENTS[client], self.expected[client].len());
+        let kind = CLIENTS[client];
+        let waits_for = self.expected[client].len();
         if waits_for > if kind == Admin { 0 } else { 6 } {
             return;
         }
@@ -200,7 +202,8 @@ impl Run {
             while let Ok(reply) = self.bench.receive(&client.to_string()) {
                 let text =
                     self.keys.iter().fold(show(&reply), |text, key| text.replace(key, "key"));
-                let (items, next) = (reply.items().unwrap_or(&[]), self.expected[client].front());
+                let items = reply.items().unwrap_or(&[]);
+                let next = self.expected[client].front();
                 let is_right = match next.copied() {
                     _ if text.starts_with(r#"["message""#) && kind == Listener => {
                         self.heard += 1;
@@ -235,9 +238,13 @@ impl Run {
     /// G3: each event loop answers PING, wherever commands have stopped.
     fn probe(&mut self) {
         let names = Vec::from_iter((0..self.loops).map(|index| format!("probe{index}")));
-        names.iter().for_each(|name| self.bench.write_lines(name, &["PING"]));
+        for name in &names {
+            self.bench.write_lines(name, &["PING"]);
+        }
         self.bench.settle_beside_stopped();
-        names.iter().for_each(|name| assert_eq!(self.bench.replies(name), ["PONG"]));
+        for name in &names {
+            assert_eq!(self.bench.replies(name), ["PONG"]);
+        }
     }
 
     fn step(&mut self) {
@@ -297,7 +304,9 @@ impl Run {
 fn run(seed: u64) -> Vec<(usize, String)> {
     let result = std::panic::catch_unwind(|| {
         let mut run = Run::new(seed);
-        (0..STEPS).for_each(|_| run.step());
+        for _ in 0..STEPS {
+            run.step();
+        }
         run.finish();
         run.history
     });

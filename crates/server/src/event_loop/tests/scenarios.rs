@@ -16,37 +16,37 @@ fn run(script: &str) {
 }
 
 #[test]
-fn transactions() {
+fn the_transaction_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/transactions.txt"));
 }
 
 #[test]
-fn blocking() {
+fn the_blocking_command_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/blocking.txt"));
 }
 
 #[test]
-fn tracking() {
+fn the_client_tracking_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/tracking.txt"));
 }
 
 #[test]
-fn pubsub() {
+fn the_pubsub_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/pubsub.txt"));
 }
 
 #[test]
-fn acl() {
+fn the_acl_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/acl.txt"));
 }
 
 #[test]
-fn pause() {
+fn the_client_pause_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/pause.txt"));
 }
 
 #[test]
-fn scripts() {
+fn the_script_scenarios_pass() {
     run(include_str!("../../../tests/scenarios/scripts.txt"));
 }
 
@@ -78,7 +78,7 @@ fn a_killed_client_takes_nothing_from_the_same_pipeline() {
 }
 
 #[test]
-fn pipelined_commands_get_the_replies_of_single_ones() {
+fn pipelined_commands_get_the_same_replies_as_unpipelined_ones() {
     for change in [
         "MULTI",
         "SUBSCRIBE c",

@@ -49,11 +49,13 @@ fn no_write_commits_after_a_pause_has_replied() {
         let report = bench.step(bench.owner(0), Some(point));
         bench.write_lines("b", &["CLIENT PAUSE 1000 WRITE"]);
         bench.step(bench.owner(1), None);
-        let (has_replied, offset) = (bench.replies("b") == ["OK"], bench.engine.log.end());
+        let has_replied = bench.replies("b") == ["OK"];
+        let offset = bench.engine.log.end();
         bench.settle();
-        match has_replied {
-            true => assert_eq!(bench.engine.log.end(), offset, "point {point}"),
-            false => assert_eq!(bench.replies("b"), ["OK"], "point {point}"),
+        if has_replied {
+            assert_eq!(bench.engine.log.end(), offset, "point {point}");
+        } else {
+            assert_eq!(bench.replies("b"), ["OK"], "point {point}");
         }
         report
     });
@@ -69,7 +71,8 @@ fn no_write_commits_after_a_demotion_has_replied() {
         let report = bench.step(bench.owner(0), Some(point));
         bench.write_lines("b", &["REPLICAOF 127.0.0.1 1"]);
         bench.step(bench.owner(1), None);
-        let (has_replied, offset) = (bench.replies("b") == ["OK"], bench.engine.log.end());
+        let has_replied = bench.replies("b") == ["OK"];
+        let offset = bench.engine.log.end();
         bench.settle();
         assert!(!has_replied || bench.engine.log.end() == offset, "point {point}");
         let is_acknowledged = bench.replies("a") == ["(int) 1"];
@@ -99,7 +102,7 @@ fn a_stopped_script_delays_only_commands_on_data() {
 
 /// G6: a reply that cannot be written does not end a connection before its other commands have run.
 #[test]
-fn all_commands_of_a_client_that_has_gone_run() {
+fn all_commands_of_a_disconnected_client_still_run() {
     at_each_point(|point| {
         let mut bench = three_clients();
         bench.write_lines("a", &[r#"EVAL "return redis.call('rpush', KEYS[1], 1)" 1 l"#]);

@@ -6,8 +6,8 @@
 //! Cost: about 40 bytes per key; O(file size).
 
 use std::collections::HashMap;
-use std::io::{Seek, SeekFrom};
-use std::path::Path;
+use std::io::{self, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::verify::{Tail, verify};
@@ -15,11 +15,11 @@ use ochre_aof::walk::{Step, Walk};
 use ochre_base::hash::hash;
 use ochre_disk::File;
 use ochre_rdb::reader::key_of;
-use ochre_rdb::{Item, Piece, RdbReader, ReadOptions};
+use ochre_rdb::{Item, LoadError, Piece, RdbReader, ReadOptions};
 
 use super::command_base::Head;
 use super::load::begins_with_snapshot;
-use super::recover::{Place, Until, date};
+use super::recover::{RecoveryPoint, Until, date};
 use crate::process::reason;
 
 /// Minimum key count for a deletion to be listed.
@@ -29,11 +29,34 @@ const LARGE_BYTES: u64 = 1 << 20;
 /// Maximum bytes of a command shown in the listing.
 const SHOWN_BYTES: usize = 80;
 
+/// A file of the AOF that cannot be scanned.
+#[derive(Debug, thiserror::Error)]
+#[error("{path}: {fault}")]
+pub(crate) struct ScanError {
+    path: PathBuf,
+    fault: Fault,
+}
+
+/// The reason that a file cannot be scanned.
+#[derive(Debug, thiserror::Error)]
+enum Fault {
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Snapshot(#[from] LoadError),
+    #[error("at offset {offset}: {error}")]
+    Record { offset: u64, error: LoadError },
+    #[error("offset {offset} is inside the RDB snapshot, which cannot be split")]
+    InsideSnapshot { offset: u64 },
+    #[error("corrupt at offset {offset}: {why}")]
+    Corrupt { offset: u64, why: String },
+}
+
 /// A command or transaction that deletes a lot of data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Candidate {
     /// The recovery point just before the deletion.
-    pub(crate) place: Place,
+    pub(crate) place: RecoveryPoint,
     /// Unix second of the deletion, if the AOF has timestamps.
     pub(crate) time_s: Option<i64>,
     /// Description of the deletion.
@@ -57,7 +80,7 @@ pub(crate) struct Scan {
     /// Large deletions, in file order.
     pub(crate) candidates: Vec<Candidate>,
     /// Position of the requested recovery point, if found.
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<RecoveryPoint>,
     /// Creation time of the base file in Unix seconds, if recorded.
     pub(crate) base_written_s: Option<i64>,
     /// The last timestamp in the AOF, in Unix seconds.
@@ -73,7 +96,7 @@ pub(crate) fn scan(
     folder: &Path,
     manifest: &Manifest,
     until: Option<&Until>,
-) -> Result<Scan, String> {
+) -> Result<Scan, ScanError> {
     let mut scanner = Scanner {
         until,
         scan: Scan::default(),
@@ -83,7 +106,7 @@ pub(crate) fn scan(
     };
     for (at, entry) in manifest.files().enumerate() {
         let path = folder.join(&entry.name);
-        scanner.file(at, &entry.name, &path).map_err(|why| format!("{}: {why}", path.display()))?;
+        scanner.file(at, &entry.name, &path).map_err(|fault| ScanError { path, fault })?;
     }
     Ok(scanner.scan)
 }
@@ -129,27 +152,24 @@ struct Deleted {
 }
 
 impl Scanner<'_> {
-    fn file(&mut self, index: usize, name: &str, path: &Path) -> Result<(), String> {
-        let failed = |error: std::io::Error| reason(&error);
-        let mut file = File::open(path).map_err(failed)?;
-        let bytes = file.metadata().map_err(failed)?.bytes;
+    fn file(&mut self, index: usize, name: &str, path: &Path) -> Result<(), Fault> {
+        let mut file = File::open(path)?;
+        let bytes = file.metadata()?.bytes;
         let mut at = 0;
-        if begins_with_snapshot(&mut file).map_err(failed)? {
+        if begins_with_snapshot(&mut file)? {
             let ahead = self.snapshot(&mut file, bytes)?;
-            at = file.stream_position().map_err(failed)? - ahead.len() as u64;
-        } else if let Some(head) = Head::read(&mut file).map_err(failed)? {
+            at = file.stream_position()? - ahead.len() as u64;
+        } else if let Some(head) = Head::read(&mut file)? {
             self.scan.base_written_s = Some(head.written_s);
         }
-        let verdict = verify(&mut file, at..bytes).map_err(failed)?;
-        file.seek(SeekFrom::Start(at)).map_err(failed)?;
+        let verdict = verify(&mut file, at..bytes)?;
+        file.seek(SeekFrom::Start(at))?;
         self.db = 0;
-        let place = |offset| Place { file: index, name: name.to_owned(), offset };
+        let place = |offset| RecoveryPoint { file: index, name: name.to_owned(), offset };
         let wanted = match self.until {
             Some(Until::Offset { file, offset }) if file == name && *offset < bytes => {
                 if *offset < at {
-                    return Err(format!(
-                        "offset {offset} is inside the RDB snapshot, which cannot be split"
-                    ));
+                    return Err(Fault::InsideSnapshot { offset: *offset });
                 }
                 Some(*offset)
             }
@@ -159,28 +179,28 @@ impl Scanner<'_> {
         if wanted == Some(verdict.good) {
             self.stop_at(place(verdict.good));
         }
-        // Damage after a time or an offset does no harm. It may hide the last of some commands.
+        // Damage after a time or an offset does no harm. But `before:` wants the last matching
+        // command, and the damaged part may hold a later one.
         let is_found = self.scan.place.is_some() && !matches!(self.until, Some(Until::Before(_)));
         match verdict.tail {
-            Tail::Damaged(why) if !is_found => {
-                Err(format!("corrupt at offset {}: {why}", verdict.good))
-            }
+            Tail::Damaged(why) if !is_found => Err(Fault::Corrupt { offset: verdict.good, why }),
             _ => Ok(()),
         }
     }
 
     /// Records the keys of an RDB preamble. Returns the bytes read past it.
-    fn snapshot(&mut self, file: &mut File, bytes: u64) -> Result<Vec<u8>, String> {
+    fn snapshot(&mut self, file: &mut File, bytes: u64) -> Result<Vec<u8>, Fault> {
         let options = ReadOptions { size: Some(bytes), ..ReadOptions::default() };
-        let mut reader = RdbReader::new(file, options).map_err(|error| error.to_string())?;
-        let (mut record, mut db) = (Vec::new(), 0);
+        let mut reader = RdbReader::new(file, options)?;
+        let mut record = Vec::new();
+        let mut db = 0;
         loop {
             record.clear();
             let piece = reader.next_piece(&mut record);
-            let piece = piece.map_err(|e| format!("at offset {}: {e}", reader.offset()))?;
+            let piece = piece.map_err(|error| Fault::Record { offset: reader.offset(), error })?;
             match piece {
                 Piece::Record => {
-                    let key = key_of(&record).map_err(|error| error.to_string())?;
+                    let key = key_of(&record)?;
                     self.model.add(db, &key, record.len() as u64);
                 }
                 Piece::Item(Item::Select(index)) => db = index,
@@ -196,9 +216,9 @@ impl Scanner<'_> {
     fn commands(
         &mut self,
         mut walk: Walk<File>,
-        place: &dyn Fn(u64) -> Place,
+        place: &dyn Fn(u64) -> RecoveryPoint,
         wanted: Option<u64>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Fault> {
         let mut deleted = Deleted::default();
         loop {
             // The position at which recovery would stop to exclude the next command.
@@ -206,7 +226,7 @@ impl Scanner<'_> {
             if walk.multi().is_none() {
                 self.commands_to_good = self.scan.commands;
             }
-            let step = walk.step(1).map_err(|error| reason(&error))?;
+            let step = walk.step(1)?;
             if let Some(offset) = wanted
                 && self.scan.place.is_none()
                 && walk.end() > offset
@@ -233,18 +253,18 @@ impl Scanner<'_> {
                 // A torn tail holds no complete command; the loader handles it.
                 Step::End | Step::Cut => return Ok(()),
                 Step::Broken(why) => {
-                    return Err(format!("corrupt at offset {}: {why}", walk.offset()));
+                    return Err(Fault::Corrupt { offset: walk.offset(), why: why.to_owned() });
                 }
             }
         }
     }
 
-    fn stop_at(&mut self, place: Place) {
+    fn stop_at(&mut self, place: RecoveryPoint) {
         self.scan.place = Some(place);
         self.scan.commands_before = self.commands_to_good;
     }
 
-    fn command(&mut self, walk: &Walk<File>, place: &Place, deleted: &mut Deleted) {
+    fn command(&mut self, walk: &Walk<File>, place: &RecoveryPoint, deleted: &mut Deleted) {
         let mut args = walk.args();
         if let Some(Until::Before(words)) = self.until
             && begins_with(args.clone(), words)
@@ -291,14 +311,14 @@ impl Scanner<'_> {
         }
     }
 
-    fn flush(&mut self, db: Option<u64>, walk: &Walk<File>, place: &Place) {
+    fn flush(&mut self, db: Option<u64>, walk: &Walk<File>, place: &RecoveryPoint) {
         let keys = self.model.flush(db);
         let what = format!("{} of about {keys} keys", shown(walk));
         let candidate = Candidate { place: place.clone(), time_s: self.scan.last_time_s, what };
         self.scan.candidates.push(candidate);
     }
 
-    fn report(&mut self, place: &Place, deleted: Deleted) {
+    fn report(&mut self, place: &RecoveryPoint, deleted: Deleted) {
         if deleted.keys < MANY_KEYS && deleted.bytes < LARGE_BYTES {
             return;
         }
@@ -349,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_removes_much_is_listed_and_can_be_left_out() {
+    fn large_deletions_are_listed_as_recovery_points() {
         let folder = scratch_folder("candidates");
         let name = "a.aof.1.incr.aof";
         let mut text = format!("#TS:100\r\n{}", request(&["SELECT", "0"]));
@@ -379,12 +399,12 @@ mod tests {
         assert_eq!(listed, [(first + 9, Some(200)), (flush, Some(300))]);
         assert!(all[0].what.starts_with("UNLINK k0: 120 keys"), "{}", all[0].what);
         assert!(all[1].what.starts_with("FLUSHALL of about 30 keys"), "{}", all[1].what);
-        assert_eq!(look("before:flushall"), Ok(flush));
-        assert_eq!(look("before:UNLINK k7"), Ok(first + 9), "a transaction is left out whole");
-        assert_eq!(look("time:150"), Ok(first));
-        assert_eq!(look("time:250"), Ok(flush - 9));
-        assert_eq!(look(&format!("offset:{name}:{}", flush - 20)), Ok(first + 9));
-        assert_eq!(look(&format!("offset:{name}:{flush}")), Ok(flush));
+        assert_eq!(look("before:flushall").unwrap(), flush);
+        assert_eq!(look("before:UNLINK k7").unwrap(), first + 9, "a transaction is left out whole");
+        assert_eq!(look("time:150").unwrap(), first);
+        assert_eq!(look("time:250").unwrap(), flush - 9);
+        assert_eq!(look(&format!("offset:{name}:{}", flush - 20)).unwrap(), first + 9);
+        assert_eq!(look(&format!("offset:{name}:{flush}")).unwrap(), flush);
         for refused in ["time:300", "before:GET", "offset:b:0", &format!("offset:{name}:99999")] {
             assert!(look(refused).is_err(), "{refused}");
         }

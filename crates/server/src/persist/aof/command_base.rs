@@ -21,16 +21,16 @@ use ochre_rdb::reader::{Item, RdbReader, ReadOptions};
 use ochre_rdb::{Dialect, LoadedValue, ValueRef};
 use ochre_resp::push_command;
 
-/// The size from which a part is sealed and written, in bytes.
+/// Number of buffered bytes at which commands are written out with a checksum line.
 const PART: usize = 256 << 10;
 
-/// The most bytes of a base file without commands: its head and one seal.
+/// Maximum size of a base file without commands: its header and one checksum line.
 pub(super) const EMPTY_MAX: u64 = 64;
 
-/// The note `#BASE:UNIX_SECONDS PREDECESSOR`, which is the first part of the file.
+/// The annotation `#BASE:UNIX_SECONDS PREDECESSOR` at the start of a base file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Head {
-    /// The time of the cut.
+    /// The time of the snapshot, in Unix seconds.
     pub(super) written_s: i64,
     pub(super) predecessor: Predecessor,
 }
@@ -103,7 +103,9 @@ pub(crate) fn translate(
             Item::End => break,
             _ => {}
         }
-        target.failure.take().map_or(Ok(()), Err)?;
+        if let Some(error) = target.failure.take() {
+            return Err(error);
+        }
     }
     // Indexes belong to database 0.
     if !definitions.is_empty() {
@@ -111,7 +113,9 @@ pub(crate) fn translate(
         target.part.extend_from_slice(definitions);
     }
     target.write_part();
-    target.failure.map_or(Ok(()), Err)?;
+    if let Some(error) = target.failure {
+        return Err(error);
+    }
     target.file.finish()
 }
 

@@ -11,6 +11,7 @@ use ochre_aof::manifest::{Entry, Manifest};
 use ochre_config::Settings;
 use ochre_disk::{self as disk, File, Replacement};
 
+use super::error::ManifestError;
 use super::writer::Writer;
 use crate::persist::keep;
 use crate::process::{log, reason};
@@ -31,8 +32,8 @@ impl Directory {
         Self { path, stem: settings.append_name.clone(), manifest: Manifest::default() }
     }
 
-    /// Prepares the configured directory for a new base file. Without a valid manifest the numbers
-    /// begin again, so the files that are there are set aside.
+    /// Prepares the configured directory for a new base file. Without a valid manifest, file
+    /// numbering restarts, so existing files are set aside.
     pub(crate) fn for_new_base(settings: &Settings) -> io::Result<Self> {
         let mut directory = Self::of(settings);
         disk::create_directory(&directory.path)?;
@@ -61,21 +62,28 @@ impl Directory {
         let mut found = Vec::new();
         for name in disk::list(&self.path)? {
             let name = name.to_string_lossy().into_owned();
-            let rest = name.strip_prefix(&self.stem).and_then(|rest| rest.strip_prefix('.'));
-            if let Some((number, "base.rdb" | "base.aof" | "incr.aof")) =
-                rest.and_then(|it| it.split_once('.'))
-                && number.parse::<u64>().is_ok()
-                && !self.manifest.files().any(|entry| entry.name == name)
-            {
+            let is_listed = self.manifest.files().any(|entry| entry.name == name);
+            if self.is_data_file(&name) && !is_listed {
                 found.push(name);
             }
         }
         Ok(found)
     }
 
+    /// Whether a name has the form `STEM.NUMBER.KIND` of a base file or an incremental file.
+    fn is_data_file(&self, name: &str) -> bool {
+        let Some(rest) = name.strip_prefix(&self.stem) else { return false };
+        let Some(rest) = rest.strip_prefix('.') else { return false };
+        let Some((number, kind)) = rest.split_once('.') else { return false };
+        number.parse::<u64>().is_ok() && matches!(kind, "base.rdb" | "base.aof" | "incr.aof")
+    }
+
     /// Sets aside all base and incremental files. The caller has found no manifest.
     pub(super) fn keep_unlisted(&self) -> io::Result<()> {
-        self.unlisted()?.iter().try_for_each(|name| keep::unlisted(&self.path.join(name)))
+        for name in self.unlisted()? {
+            keep::unlisted(&self.path.join(name))?;
+        }
+        Ok(())
     }
 
     /// Removes the files of a failed rewrite, unless its manifest has taken the place of the old one.
@@ -89,7 +97,7 @@ impl Directory {
         }
     }
 
-    /// Makes the manifest and the names that an earlier process has left durable.
+    /// Makes durable the manifest and the file names that an earlier process has left.
     pub(super) fn adopt_manifest(&self) -> io::Result<()> {
         File::adopt(&self.manifest_path(), u64::MAX)?;
         disk::sync_directory(&self.path)?;
@@ -124,8 +132,10 @@ impl Directory {
         let is_snapshot = super::load::begins_with_snapshot(&mut File::open(base.path())?)?;
         let entry = manifest.next_base(&self.stem, is_snapshot);
         let bytes = disk::metadata(base.path())?.bytes;
+        // The file gets its final name durably before the manifest lists it.
         base.commit(&self.path.join(&entry.name))?;
         manifest.replace_base(entry, first_kept);
+        // Commands have no end marker, so only the size shows that such a base was truncated.
         if !is_snapshot && bytes > super::command_base::EMPTY_MAX {
             manifest.base_bytes = Some(bytes);
         }
@@ -138,18 +148,23 @@ impl Directory {
         if settings.aof_keeps_history || self.manifest.history.is_empty() {
             return;
         }
-        let mut manifest = self.manifest.clone();
-        let removed = manifest.history.drain(..).try_for_each(|entry| {
-            log::notice(&format!("Removing the history file {}", entry.name));
-            match disk::remove(&self.path.join(entry.name)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                other => other,
-            }
-        });
-        if let Err(error) = removed.and_then(|()| self.commit(manifest)) {
+        if let Err(error) = self.try_remove_history() {
             let why = reason(&error);
             log::warning(&format!("Old append-only files could not be removed: {why}"));
         }
+    }
+
+    fn try_remove_history(&mut self) -> io::Result<()> {
+        let mut manifest = self.manifest.clone();
+        for entry in manifest.history.drain(..) {
+            log::notice(&format!("Removing the history file {}", entry.name));
+            match disk::remove(&self.path.join(entry.name)) {
+                // An earlier attempt may have ended before its commit.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                other => other?,
+            }
+        }
+        self.commit(manifest)
     }
 
     /// The total size of the listed files, in bytes.
@@ -176,10 +191,9 @@ pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
 }
 
 /// Reads and parses a manifest file.
-pub(super) fn read_manifest(path: &Path) -> Result<Manifest, String> {
-    let text = disk::read_text(path).map_err(|error| reason(&error))?;
-    Manifest::parse(&text)
-        .map_err(|invalid| format!("Found an invalid AOF manifest file: {invalid}"))
+pub(super) fn read_manifest(path: &Path) -> Result<Manifest, ManifestError> {
+    let text = disk::read_text(path)?;
+    Ok(Manifest::parse(&text)?)
 }
 
 /// File sizes in manifest order. A missing file counts as one byte, so that loading runs and

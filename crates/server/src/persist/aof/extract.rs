@@ -12,9 +12,9 @@
 //! payload of a kept key is empty. A key that has expired by now is left out. No file is changed.
 
 use std::collections::{BTreeSet, HashMap};
-use std::io::{BufWriter, Seek, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::verify::{Tail, verify};
@@ -24,7 +24,7 @@ use ochre_command::keys::each_key;
 use ochre_command::spec::{Databases, KeyFlags};
 use ochre_disk::File;
 use ochre_engine::engine::Engine;
-use ochre_engine::request::replay::Replay;
+use ochre_engine::request::replay::{Refusal, Replay};
 use ochre_families::dump::value_ref;
 use ochre_keyspace::db::{Db, Key};
 use ochre_keyspace::entry::Entry;
@@ -35,35 +35,80 @@ use ochre_rdb::Dialect;
 use ochre_resp::push_command;
 
 use super::directory::read_manifest;
+use super::error::{AofError, ManifestError};
 use super::holds::{MANIFEST, read_about, read_marks};
 use super::load::read_all;
-use super::recover::Place;
+use super::recover::RecoveryPoint;
 use crate::process::reason;
 
-/// The place of a command: the index of its incremental file, and its offset there.
-type Position = (usize, u64);
+/// The reason that the deleted keys cannot be read from the files retained to undo a deletion.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExtractError {
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    #[error("the held files are gone: {}", reason(.0))]
+    Gone(io::Error),
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    #[error(transparent)]
+    Load(#[from] AofError),
+    #[error("{name} is not held")]
+    NotHeld { name: String },
+    #[error("the place of the deletion in the AOF is not known")]
+    NoMarks,
+    #[error("{path}: {}", reason(.error))]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{path} is corrupt: {why}")]
+    Damaged { path: PathBuf, why: String },
+    #[error("{path} is corrupt at offset {offset}: {why}")]
+    Syntax { path: PathBuf, offset: u64, why: &'static str },
+    #[error("{path} does not have the deletion's record")]
+    RecordMissing { path: PathBuf },
+    #[error("{}", .0.reason)]
+    Refused(Refusal),
+}
 
-/// The place after all files.
-const END: Position = (usize::MAX, 0);
+/// The position of a command in the retained AOF files. Positions sort in execution order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    /// Index of the incremental file.
+    file: usize,
+    /// Byte offset in that file.
+    offset: u64,
+}
+
+/// The position after all files.
+const END: Position = Position { file: usize::MAX, offset: 0 };
+
+/// A command in the AOF files retained to undo a deletion.
+struct Logged<'a> {
+    at: Position,
+    /// The index of the command's record among the records of the deletion; `None` if it is not one
+    /// of them.
+    mark: Option<usize>,
+    db: DbIndex,
+    args: &'a [&'a [u8]],
+}
 
 /// Calls `visit` with the offset, database and arguments of each command before `stop`. Returns the end
 /// of the last whole record.
 fn read_file(
     path: &Path,
     stop: u64,
-    mut visit: impl FnMut(u64, DbIndex, &[&[u8]]) -> Result<(), String>,
-) -> Result<u64, String> {
-    let failed = |error| format!("{}: {}", path.display(), reason(&error));
+    mut visit: impl FnMut(u64, DbIndex, &[&[u8]]) -> Result<(), ExtractError>,
+) -> Result<u64, ExtractError> {
+    let failed = |error| ExtractError::Read { path: path.to_owned(), error };
     let mut file = File::open(path).map_err(failed)?;
     // The server may write faster than this reads, so the reading ends at the present size.
     let bytes = file.metadata().map_err(failed)?.bytes;
     let verdict = verify(&mut file, 0..bytes).map_err(failed)?;
     if let Tail::Damaged(why) = verdict.tail {
-        return Err(format!("{} is corrupt: {why}", path.display()));
+        return Err(ExtractError::Damaged { path: path.to_owned(), why });
     }
     file.rewind().map_err(failed)?;
     let stop = stop.min(verdict.good);
-    let (mut walk, mut db) = (Walk::new(file, Vec::new(), 0).stop_at(stop), 0);
+    let mut walk = Walk::new(file, Vec::new(), 0).stop_at(stop);
+    let mut db = 0;
     loop {
         match walk.step(1).map_err(failed)? {
             Step::Commands => match Vec::from_iter(walk.args())[..] {
@@ -78,11 +123,11 @@ fn read_file(
             Step::Note(_) => {}
             Step::End | Step::Cut => return Ok(walk.good()),
             Step::Broken(why) => {
-                return Err(format!(
-                    "{} is corrupt at offset {}: {why}",
-                    path.display(),
-                    walk.offset()
-                ));
+                return Err(ExtractError::Syntax {
+                    path: path.to_owned(),
+                    offset: walk.offset(),
+                    why,
+                });
             }
         }
     }
@@ -97,52 +142,64 @@ fn verb_of(args: &[&[u8]]) -> Option<Verb> {
     }
 }
 
-/// A database, by the number that it had at the first mark.
+/// A database, identified by the number that it had when the deletion began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Origin(DbIndex);
 
-/// The keys that one marked record deletes.
+/// The keys that one AOF record of a mass deletion removes.
 #[derive(Debug, Default)]
 struct Victims {
     flushed: BTreeSet<Origin>,
     named: BTreeSet<(Origin, Vec<u8>)>,
 }
 
-/// All that has happened from the first mark to the end of the files.
+/// The deletions, writes and swaps from the start of the mass deletion to the end of the AOF files.
 #[derive(Debug, Default)]
 struct Later {
-    /// For each mark, its victims.
+    /// The deleted keys of each record of the mass deletion.
     victims: Vec<Victims>,
     /// The last write of each key.
     written: HashMap<(Origin, Box<[u8]>), Position>,
-    swaps: Vec<(Position, [DbIndex; 2])>,
+    swaps: Vec<Swap>,
 }
 
-fn swapped(db: DbIndex, (_, [a, b]): &(Position, [DbIndex; 2])) -> DbIndex {
-    [(a, b), (b, a)].into_iter().find(|(from, _)| **from == db).map_or(db, |(_, to)| *to)
+/// A SWAPDB in the retained AOF files.
+#[derive(Debug)]
+struct Swap {
+    at: Position,
+    first: DbIndex,
+    second: DbIndex,
+}
+
+/// The number that a database has on the other side of a SWAPDB.
+fn swapped(db: DbIndex, swap: &Swap) -> DbIndex {
+    if db == swap.first {
+        swap.second
+    } else if db == swap.second {
+        swap.first
+    } else {
+        db
+    }
 }
 
 impl Later {
-    /// The origin of a database, after the swaps that have been read so far.
+    /// The number that `db` had when the deletion began, given the SWAPDB commands read so far.
     fn origin(&self, db: DbIndex) -> Origin {
         Origin(self.swaps.iter().rfold(db, swapped))
     }
 
     /// The number that a database has before the command at `at`.
     fn number(&self, origin: Origin, at: Position) -> DbIndex {
-        self.swaps.iter().take_while(|(place, _)| *place < at).fold(origin.0, swapped)
+        self.swaps.iter().take_while(|swap| swap.at < at).fold(origin.0, swapped)
     }
 
-    /// Notes one command. `mark` is the index of its record, if that is marked.
-    fn note(
-        &mut self,
-        engine: &Engine,
-        (at, mark): (Position, Option<usize>),
-        db: DbIndex,
-        args: &[&[u8]],
-    ) {
+    /// Records the keys that a command deletes or writes, or the databases that it swaps.
+    fn note(&mut self, engine: &Engine, command: Logged<'_>) {
+        let Logged { at, mark, db, args } = command;
         let origin = self.origin(db);
-        if let (Some(mark), Some(verb)) = (mark, verb_of(args)) {
+        if let Some(mark) = mark
+            && let Some(verb) = verb_of(args)
+        {
             let Victims { flushed, named } = &mut self.victims[mark];
             return match verb {
                 Verb::Del => named.extend(args[1..].iter().map(|name| (origin, name.to_vec()))),
@@ -155,7 +212,9 @@ impl Later {
         let named = Vec::from_iter(named.filter_map(|at| parse_i64(args[at])?.try_into().ok()));
         // SWAPDB, MOVE and COPY.
         let origins = match (row.spec.databases, &named[..]) {
-            (Databases::Arguments, &[a, b]) => return self.swaps.push((at, [a, b])),
+            (Databases::Arguments, &[first, second]) => {
+                return self.swaps.push(Swap { at, first, second });
+            }
             (Databases::AlsoAt(_), &[other]) => vec![origin, self.origin(other)],
             (Databases::AlsoOption(_), &[.., other]) => vec![self.origin(other)],
             _ => vec![origin],
@@ -172,87 +231,102 @@ struct Extractor<'a> {
     engine: &'static Engine,
     folder: &'a Path,
     manifest: &'a Manifest,
-    /// The marked records, in order.
+    /// The AOF records of the mass deletion, in order.
     marks: &'a [Range<Position>],
     later: Later,
 }
 
-/// Prints the deleted keys of the hold in `folder`. The engine must be empty.
-pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), String> {
-    let deletion = read_about(folder)
-        .map_err(|error| format!("the held files are gone: {}", reason(&error)))?;
+/// Prints the deleted keys from the files retained in `folder`. The engine must be empty.
+pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), ExtractError> {
+    let deletion = read_about(folder).map_err(ExtractError::Gone)?;
     // The manifest is read last, so that it has the file of every mark.
-    let marks = read_marks(folder).map_err(|error| reason(&error))?;
+    let records = read_marks(folder)?;
     let manifest = read_manifest(&folder.join(MANIFEST))?;
-    let position = |(name, record): &(String, Range<u64>)| {
-        let file = manifest.increments.iter().position(|entry| entry.name == *name);
-        file.map(|file| (file, record.start)..(file, record.end))
-            .ok_or(format!("{name} is not held"))
-    };
-    let marks = &marks.iter().map(position).collect::<Result<Vec<_>, _>>()?;
-    let until = marks.first().map(|first| Place {
-        file: first.start.0 + manifest.base.iter().count(),
-        name: manifest.increments[first.start.0].name.clone(),
-        offset: first.start.1,
+    let mut marks = Vec::new();
+    for (name, record) in records {
+        let Some(file) = manifest.increments.iter().position(|entry| entry.name == name) else {
+            return Err(ExtractError::NotHeld { name });
+        };
+        marks.push(Position { file, offset: record.start }..Position { file, offset: record.end });
+    }
+
+    let until = marks.first().map(|first| RecoveryPoint {
+        // The loader counts the base file too.
+        file: first.start.file + usize::from(manifest.base.is_some()),
+        name: manifest.increments[first.start.file].name.clone(),
+        offset: first.start.offset,
     });
     let settings = &engine.runtime().0.settings;
     read_all(engine, folder, &manifest, settings, &|| engine.host.now(), until.as_ref())?;
-    let mut it = Extractor { engine, folder, manifest: &manifest, marks, later: Later::default() };
-    let out = &mut BufWriter::new(std::io::stdout().lock());
-    match (&marks[..], deletion.hold.and_then(|hold| hold.snapshot_s)) {
-        ([], None) => return Err("the place of the deletion in the AOF is not known".into()),
-        ([], Some(_)) => {
-            it.later.victims.push(Victims::default());
-            it.later.note(engine, (END, Some(0)), deletion.db, &[deletion.verb.name().as_bytes()]);
-            it.print_victims(&it.later.victims[0], &(END..END), out)?;
-        }
-        ([first, ..], _) => {
-            it.later = it.read_later(first.start)?;
-            it.replay(first.start..marks[marks.len() - 1].end, out)?;
-        }
+
+    let mut extractor =
+        Extractor { engine, folder, manifest: &manifest, marks: &marks, later: Later::default() };
+    let out = &mut BufWriter::new(io::stdout().lock());
+    if let Some(first) = marks.first() {
+        extractor.later = extractor.read_later(first.start)?;
+        extractor.replay(first.start..marks[marks.len() - 1].end, out)?;
+    } else if deletion.hold.is_some_and(|hold| hold.snapshot_s.is_some()) {
+        // A held snapshot has no record of the flush, so the flush is taken to follow its end.
+        let args = &[deletion.verb.name().as_bytes()];
+        extractor.later.victims.push(Victims::default());
+        extractor.later.note(engine, Logged { at: END, mark: Some(0), db: deletion.db, args });
+        extractor.print_victims(&extractor.later.victims[0], &(END..END), out)?;
+    } else {
+        return Err(ExtractError::NoMarks);
     }
-    out.flush().map_err(|error| reason(&error))
+    Ok(out.flush()?)
 }
 
 impl Extractor<'_> {
-    /// Calls `visit` with the place, the mark, the database and the arguments of each command.
+    /// Calls `visit` with each command in `span`.
     fn read(
         &self,
         span: Range<Position>,
-        mut visit: impl FnMut((Position, Option<usize>), DbIndex, &[&[u8]]) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let files = self.manifest.increments.iter().enumerate();
-        for (file, entry) in files.filter(|(file, _)| (span.start.0..=span.end.0).contains(file)) {
+        mut visit: impl FnMut(Logged<'_>) -> Result<(), ExtractError>,
+    ) -> Result<(), ExtractError> {
+        for (file, entry) in self.manifest.increments.iter().enumerate() {
+            if file < span.start.file || file > span.end.file {
+                continue;
+            }
             let path = self.folder.join(&entry.name);
-            let stop = if file == span.end.0 { span.end.1 } else { u64::MAX };
+            let stop = if file == span.end.file { span.end.offset } else { u64::MAX };
+            // Each file is read from its start, because an earlier SELECT names the database.
             let end = read_file(&path, stop, |offset, db, args| {
-                let at = (file, offset);
+                let at = Position { file, offset };
+                if at < span.start {
+                    return Ok(());
+                }
                 let next = self.marks.partition_point(|mark| mark.end <= at);
                 let mark = self.marks.get(next).is_some_and(|it| it.contains(&at)).then_some(next);
-                if at < span.start { Ok(()) } else { visit((at, mark), db, args) }
+                visit(Logged { at, mark, db, args })
             })?;
-            if file == span.end.0 && end != stop {
-                return Err(format!("{} does not have the deletion's record", path.display()));
+            if file == span.end.file && end != stop {
+                return Err(ExtractError::RecordMissing { path });
             }
         }
         Ok(())
     }
 
-    fn read_later(&self, start: Position) -> Result<Later, String> {
+    fn read_later(&self, start: Position) -> Result<Later, ExtractError> {
         let mut later = Later::default();
         later.victims.resize_with(self.marks.len(), Victims::default);
-        self.read(start..END, |place, db, args| {
-            later.note(self.engine, place, db, args);
+        self.read(start..END, |command| {
+            later.note(self.engine, command);
             Ok(())
         })?;
         Ok(later)
     }
 
-    fn replay(&self, span: Range<Position>, out: &mut impl Write) -> Result<(), String> {
+    fn replay(&self, span: Range<Position>, out: &mut impl Write) -> Result<(), ExtractError> {
         let mut replay = Replay::new(self.engine, LazyFree::inline(), self.engine.host.now());
-        let (mut request, mut printed) = (Vec::new(), None);
-        self.read(span, |(_, mark), db, args| {
-            if let Some(mark) = mark.filter(|mark| printed.replace(*mark) != Some(*mark)) {
+        let mut request = Vec::new();
+        let mut printed = None;
+        self.read(span, |Logged { mark, db, args, .. }| {
+            // A record may have several commands. Its keys are printed before the first one runs.
+            if let Some(mark) = mark
+                && printed != Some(mark)
+            {
+                printed = Some(mark);
                 self.print_victims(&self.later.victims[mark], &self.marks[mark], out)?;
             }
             request.clear();
@@ -260,7 +334,7 @@ impl Extractor<'_> {
                 push_command(&mut request, &["SELECT", &db.to_string()]);
             }
             push_command(&mut request, args);
-            replay.run(&mut request).map_err(|refusal| refusal.reason)
+            replay.run(&mut request).map_err(ExtractError::Refused)
         })
     }
 
@@ -270,10 +344,11 @@ impl Extractor<'_> {
         victims: &Victims,
         record: &Range<Position>,
         out: &mut impl Write,
-    ) -> Result<(), String> {
-        let (shards, db) = (&self.engine.shards, |origin| self.later.number(origin, record.start));
+    ) -> Result<(), ExtractError> {
+        let shards = &self.engine.shards;
+        let db = |origin| self.later.number(origin, record.start);
         let mut print = |origin, data: &Db, entry: &Entry<'_>| {
-            out.write_all(&self.line(origin, data, entry, record.end)).map_err(|it| reason(&it))
+            out.write_all(&self.line(origin, data, entry, record.end))
         };
         for (origin, name) in victims.named.iter().filter(|it| !victims.flushed.contains(&it.0)) {
             let key = Key::new(name);
@@ -283,13 +358,17 @@ impl Extractor<'_> {
             })?;
         }
         // One database after another, because each change costs the reader a round trip.
-        let mut parts = victims.flushed.iter().flat_map(|it| shards.ids().map(|id| (*it, id)));
-        parts.try_for_each(|(origin, id)| {
-            shards.visit(id, |shard| {
-                let data = shard.db(db(origin));
-                data.table().iter().try_for_each(|value| print(origin, data, &data.entry_of(value)))
-            })
-        })
+        for &origin in &victims.flushed {
+            for id in shards.ids() {
+                shards.visit(id, |shard| {
+                    let data = shard.db(db(origin));
+                    data.table()
+                        .iter()
+                        .try_for_each(|value| print(origin, data, &data.entry_of(value)))
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// The output for a key that the record up to `end` has deleted.

@@ -45,12 +45,13 @@ pub(super) const MANIFEST: &str = "held.manifest";
 const MARKS: &str = "marks";
 const ABOUT: &str = "about";
 
-/// The common start of the directory names of this server's holds. Servers may share `dir`.
+/// The name prefix of the directories in which this server retains files to undo deletions. Servers
+/// may share `dir`.
 fn stem(settings: &Settings) -> String {
     format!("{}.", settings.dbfilename.file_name().unwrap_or_default().to_string_lossy())
 }
 
-/// Begins the hold of a new deletion. With the AOF on, [`mark`] creates the files.
+/// Begins to retain the files that can undo a new deletion. With the AOF on, [`mark`] creates them.
 pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Option<Hold> {
     if settings.backup.recovery_hold_s == 0 {
         return None;
@@ -59,27 +60,38 @@ pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Opti
     if aof.is_on() {
         return Some(Hold { folder, snapshot_s: None, is_exact: true });
     }
+    let snapshot = disk::metadata(&settings.dbfilename).ok()?;
     // A snapshot cannot tell which keys a DEL has removed.
-    let snapshot =
-        disk::metadata(&settings.dbfilename).ok().filter(|_| deletion.verb != Verb::Del)?;
+    if deletion.verb == Verb::Del {
+        return None;
+    }
     let hold = Hold { folder, snapshot_s: Some(snapshot.modified_s()), is_exact: false };
+    if let Err(error) = hold_snapshot(&settings.dbfilename, deletion, &hold) {
+        give_up(&hold, &error);
+        return None;
+    }
+    Some(hold)
+}
+
+/// Creates the files that can undo a deletion, with the snapshot in `path` as their base.
+fn hold_snapshot(path: &Path, deletion: &Deletion, hold: &Hold) -> io::Result<()> {
     let base = Entry { name: "snapshot.rdb".into(), seq: 1, part: Part::Base };
-    let link = || {
-        create_folder(&hold.folder)?;
-        disk::link(&settings.dbfilename, &hold.folder.join(&base.name))?;
-        write_manifest(&hold.folder, &Manifest { base: Some(base), ..Manifest::default() })?;
-        disk::replace(&hold.folder.join(ABOUT), about(deletion, &hold).as_bytes())
-    };
-    link().map_err(|error| give_up(&hold, &error)).ok().map(|()| hold)
+    create_folder(&hold.folder)?;
+    disk::link(path, &hold.folder.join(&base.name))?;
+    write_manifest(&hold.folder, &Manifest { base: Some(base), ..Manifest::default() })?;
+    // This file comes last: a start takes it as proof that the hold is whole.
+    disk::replace(&hold.folder.join(ABOUT), about(deletion, hold).as_bytes())
 }
 
 fn create_folder(folder: &Path) -> io::Result<()> {
-    folder.parent().map_or(Ok(()), disk::create_directory)?;
+    if let Some(parent) = folder.parent() {
+        disk::create_directory(parent)?;
+    }
     disk::create_directory(folder)
 }
 
-/// Notes where deleting records will lie in the incremental file `name`. `directory` is `None` while
-/// its files lack data.
+/// Records where the records of mass deletions will lie in the incremental file `name`. `directory`
+/// is `None` while the AOF's files are incomplete.
 #[cold]
 pub(super) fn mark(engine: &Engine, directory: Option<&Directory>, name: &str, marks: &[Mark]) {
     for records in marks.chunk_by(|(one, _), (other, _)| one == other) {
@@ -102,7 +114,8 @@ fn mark_line(name: &str, record: &Range<u64>) -> String {
     format!("{name} {} {}\n", record.start, record.end)
 }
 
-/// Stores marks durably. The first ones create the hold.
+/// Durably stores the positions of a deletion's AOF records. The first call creates the directory
+/// of retained files.
 fn add_marks(directory: &Directory, folder: &Path, lines: &str, about: &str) -> io::Result<()> {
     if disk::may_exist(folder) {
         let marks = File::open_log(&folder.join(MARKS))?;
@@ -113,7 +126,9 @@ fn add_marks(directory: &Directory, folder: &Path, lines: &str, about: &str) -> 
     }
     create_folder(folder)?;
     let manifest = Manifest { history: Vec::new(), ..directory.manifest.clone() };
-    manifest.files().try_for_each(|entry| link(directory, folder, entry))?;
+    for entry in manifest.files() {
+        link(directory, folder, entry)?;
+    }
     write_manifest(folder, &manifest)?;
     disk::replace(&folder.join(MARKS), lines.as_bytes())?;
     disk::replace(&folder.join(ABOUT), about.as_bytes())
@@ -123,17 +138,19 @@ fn add_marks(directory: &Directory, folder: &Path, lines: &str, about: &str) -> 
 fn read_whole_lines(path: &Path) -> io::Result<String> {
     let bytes = disk::read(path)?;
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    // A page that a power cut has lost reads as zeros.
     let whole = lines.take_while(|line| line.ends_with(b"\n") && !line.contains(&0));
     Ok(whole.map(String::from_utf8_lossy).collect())
 }
 
-/// The records of a hold, in order: each one's file and range.
+/// Reads the file name and byte range of each AOF record of a deletion, in order.
 pub(super) fn read_marks(folder: &Path) -> io::Result<Vec<(String, Range<u64>)>> {
     let text = match read_whole_lines(&folder.join(MARKS)) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         other => other?,
     };
     let parse = |line: &str| {
+        // The line is split from its end, because the name may have spaces.
         let [end, start, name] = Vec::from_iter(line.rsplitn(3, ' '))[..] else { return None };
         Some((name.to_owned(), start.parse().ok()?..end.parse().ok()?))
     };
@@ -154,23 +171,24 @@ fn write_manifest(folder: &Path, manifest: &Manifest) -> io::Result<()> {
 }
 
 /// The text of the file `about`.
-fn about(it: &Deletion, hold: &Hold) -> String {
+fn about(deletion: &Deletion, hold: &Hold) -> String {
     let snapshot = hold.snapshot_s.map(|unix_s| format!("snapshot {unix_s}\n")).unwrap_or_default();
-    let Who { user, addr, name } = &it.who;
+    let Who { user, addr, name } = &deletion.who;
     format!(
         "id {}\nlast {}\ncommand {}\ndb {}\nkeys {}\nexample {}\nmemory {}\n\
          user {user}\naddr {addr}\nname {name}\n{snapshot}",
-        it.id,
-        it.last_s,
-        it.verb.name(),
-        it.db,
-        it.keys,
-        it.example,
-        it.memory,
+        deletion.id,
+        deletion.last_s,
+        deletion.verb.name(),
+        deletion.db,
+        deletion.keys,
+        deletion.example,
+        deletion.memory,
     )
 }
 
-/// The deletion that a hold is for. The error is "not found" if the directory is no whole hold.
+/// Reads the deletion that the files in `folder` can undo. Fails with "not found" if the directory
+/// is incomplete.
 pub(super) fn read_about(folder: &Path) -> io::Result<Deletion> {
     let text = read_whole_lines(&folder.join(ABOUT))?;
     parse_about(folder, &text).ok_or_else(|| io::Error::other("its file 'about' is invalid"))
@@ -196,7 +214,8 @@ fn parse_about(folder: &Path, text: &str) -> Option<Deletion> {
     })
 }
 
-/// Lists the holds of an earlier process. Runs after the load, and before the first write.
+/// Lists the deletions whose files an earlier process has retained. Runs after the load, and before
+/// the first write.
 pub(crate) fn take_up(engine: &Engine, aof: &Aof, settings: &Settings) {
     let stem = stem(settings);
     let mut deletions = Vec::new();
@@ -223,7 +242,9 @@ pub(crate) fn take_up(engine: &Engine, aof: &Aof, settings: &Settings) {
     follow(&aof.state(), engine);
 }
 
-/// Returns `None` if the hold is incomplete, or if its deletion has not reached the disk.
+/// Reads the deletion retained in `folder`, and forgets its records that are missing from the
+/// files. Returns `None` if the directory is incomplete, or if the deletion has not reached the
+/// disk.
 fn take_up_one(folder: &Path) -> io::Result<Option<Deletion>> {
     let deletion = match read_about(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -259,7 +280,7 @@ fn take_hold(engine: &Engine, id: u64) -> Option<Hold> {
     engine.past.deletions.lock().take_hold(id)
 }
 
-/// Adds the AOF's new incremental files to the holds that they continue.
+/// Adds the AOF's new incremental files to each set of retained files that they continue.
 pub(super) fn follow(state: &State, engine: &Engine) {
     for (deletion, hold) in held(engine).into_iter().filter(|(_, hold)| hold.snapshot_s.is_none()) {
         // The first mark creates the directory, with all files that exist by then.
@@ -271,46 +292,62 @@ pub(super) fn follow(state: &State, engine: &Engine) {
     }
 }
 
-/// Returns `None` if the hold does not lead to the running AOF.
+/// Links missing incremental files into the retained directory `folder`. Returns `None` if that
+/// fails, or if the running AOF does not continue the retained files.
 fn extend(state: &State, folder: &Path) -> Option<()> {
     if state.phase != Phase::Complete {
         return None;
     }
     let directory = &state.directory;
     let mut manifest = read_manifest(&folder.join(MANIFEST)).ok()?;
+    // Files are compared by inode, because a new AOF may use the same names again.
     let last = inode_of(folder, manifest.increments.last()?)?;
     let live = &directory.manifest.increments;
     let known = live.iter().position(|entry| inode_of(&directory.path, entry) == Some(last))?;
-    live[known + 1..].iter().try_for_each(|entry| {
+    for entry in &live[known + 1..] {
         link(directory, folder, entry).ok()?;
         manifest.increments.push(entry.clone());
-        write_manifest(folder, &manifest).ok()
-    })
+        write_manifest(folder, &manifest).ok()?;
+    }
+    Some(())
 }
 
-/// Releases the holds that have expired or that the disk has no room for. Runs once a second.
+/// Removes the files retained for deletions when they expire or the disk lacks room. Runs once a
+/// second.
 pub(crate) fn tend(engine: &Engine, aof: &Aof) {
     /// Time after which the AOF must have written a deletion's record, in seconds.
     const MARKED_AFTER_S: i64 = 60;
-    let trim = || engine.past.deletions.lock().trim();
-    std::iter::from_fn(trim).filter_map(|gone| gone.hold).for_each(|hold| remove(&hold.folder));
-    let mut holds = held(engine);
+    loop {
+        // The list's lock is released before any file is removed.
+        let trimmed = engine.past.deletions.lock().trim();
+        let Some(deletion) = trimmed else { break };
+        if let Some(hold) = deletion.hold {
+            remove(&hold.folder);
+        }
+    }
+    let holds = held(engine);
     if holds.is_empty() {
         return;
     }
     follow(&aof.state(), engine);
-    let (runtime, now_s) = (engine.runtime().0, engine.host.now().unix_ms / 1000);
-    let release = |id| take_hold(engine, id).inspect(|hold| remove(&hold.folder));
-    holds.retain(|(deletion, hold)| {
+
+    let runtime = engine.runtime().0;
+    let now_s = engine.host.now().unix_ms / 1000;
+    let mut kept = Vec::new();
+    for (deletion, hold) in holds {
         let age_s = now_s - deletion.last_s;
-        let is_over = (age_s >= runtime.settings.backup.recovery_hold_s && !deletion.is_busy())
-            || (age_s >= MARKED_AFTER_S && !disk::may_exist(&hold.folder));
-        !is_over || release(deletion.id).is_none()
-    });
-    if let Some((oldest, _)) = holds.first()
-        && lacks_space(&runtime.settings, holds.iter().map(|(_, hold)| &hold.folder))
+        let has_expired = age_s >= runtime.settings.backup.recovery_hold_s && !deletion.is_busy();
+        let is_over = has_expired || (age_s >= MARKED_AFTER_S && !disk::may_exist(&hold.folder));
+        if is_over && release(engine, deletion.id) {
+            continue;
+        }
+        kept.push((deletion, hold));
+    }
+    // One hold is released at a time. The next call measures the free space again.
+    if let Some((oldest, _)) = kept.first()
+        && lacks_space(&runtime.settings, kept.iter().map(|(_, hold)| &hold.folder))
     {
-        release(oldest.id);
+        release(engine, oldest.id);
         let what = oldest.summary();
         log::warning(&format!(
             "Disk space is short: released the files that could undo this: {what}"
@@ -318,12 +355,21 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
     }
 }
 
-/// Whether the holds take space that the server may need for its own files.
+/// Removes the files retained to undo a deletion. Returns false if none are retained any more.
+fn release(engine: &Engine, id: u64) -> bool {
+    let Some(hold) = take_hold(engine, id) else { return false };
+    remove(&hold.folder);
+    true
+}
+
+/// Whether the files retained to undo deletions take space that the server may need for its own
+/// files.
 fn lacks_space<'p>(settings: &Settings, holds: impl Iterator<Item = &'p PathBuf>) -> bool {
     let size = |path: PathBuf| disk::metadata(&path).ok().map(|file| (file.inode, file.bytes));
     let live = paths_in(&settings.append_folder).into_iter().chain([settings.dbfilename.clone()]);
     let live = BTreeMap::from_iter(live.filter_map(size));
     let held = BTreeMap::from_iter(holds.flat_map(|folder| paths_in(folder)).filter_map(size));
+    // A held file takes space of its own only once the server has replaced it.
     let extra: u64 =
         held.iter().filter(|(inode, _)| !live.contains_key(inode)).map(|it| it.1).sum();
     let Ok(space) = disk::space(&settings.dir) else { return false };
@@ -339,8 +385,9 @@ fn give_up(hold: &Hold, error: &io::Error) {
     remove(&hold.folder);
 }
 
-/// Removes a hold's directory.
+/// Removes a directory of files retained to undo a deletion.
 pub(crate) fn remove(folder: &Path) {
+    // `about` is removed first and durably, so that a partly removed hold never looks whole.
     let ended = match disk::remove(&folder.join(ABOUT)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => disk::sync_directory(folder),

@@ -23,7 +23,7 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_os::channel::{Receiver, Sender, channel};
 use ochre_os::thread::Scope;
 
-use super::replay::explain;
+use super::error::ReplayError;
 
 /// Batch size in bytes: a few hundred commands, which amortizes the hand-over.
 pub(super) const BATCH_BYTES: usize = 32 << 10;
@@ -32,13 +32,14 @@ const DEPTH: usize = 8;
 /// Maximum bytes in flight across all lanes. Only oversized batches reach it.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 
-type Ran = Result<Vec<u8>, String>;
+/// The outcome of a batch. Its buffer comes back for reuse.
+type BatchResult = Result<Vec<u8>, ReplayError>;
 
 /// A lane's thread.
 #[derive(Debug)]
 struct Replayer {
     to: Sender<Vec<u8>>,
-    back: Receiver<Ran>,
+    back: Receiver<BatchResult>,
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +82,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         }
     }
 
-    /// The lane of the key with this hash.
+    /// The index of the replay thread for the key with this hash.
     #[inline]
     pub(super) fn of(&self, hash: u64) -> usize {
         usize::from(self.engine.shards.of(hash)) % self.lanes.len()
@@ -93,7 +94,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
     }
 
     /// Enqueues a command or a whole transaction on lane `at`.
-    pub(super) fn give(&mut self, at: usize, command: &[u8]) -> Result<(), String> {
+    pub(super) fn give(&mut self, at: usize, command: &[u8]) -> Result<(), ReplayError> {
         let lane = &mut self.lanes[at];
         if lane.batch.is_empty() || lane.db != self.db {
             let number = self.db.to_string();
@@ -106,28 +107,31 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
     }
 
     /// Blocks until all enqueued commands have run.
-    pub(super) fn settle(&mut self) -> Result<(), String> {
+    pub(super) fn settle(&mut self) -> Result<(), ReplayError> {
         let gathered: usize = self.lanes.iter().map(|lane| lane.batch.len()).sum();
-        let little = self.in_flight_bytes == 0 && gathered <= BATCH_BYTES;
+        let is_cheaper_here = self.in_flight_bytes == 0 && gathered <= BATCH_BYTES;
         for at in 0..self.lanes.len() {
             if self.lanes[at].batch.is_empty() {
                 continue;
             }
-            if little { self.run_here(at)? } else { self.hand_over(at)? }
+            if is_cheaper_here { self.run_here(at)? } else { self.hand_over(at)? }
         }
         self.drain()
     }
 
     /// Runs a lane's batch on the calling thread. The lane must have no batch in flight.
-    fn run_here(&mut self, at: usize) -> Result<(), String> {
+    fn run_here(&mut self, at: usize) -> Result<(), ReplayError> {
+        debug_assert_eq!(self.lanes[at].in_flight, 0, "the batch would overtake earlier ones");
         let mut batch = std::mem::take(&mut self.lanes[at].batch);
-        self.here.run(&mut batch).map_err(|refusal| explain(&refusal, None))?;
+        self.here
+            .run(&mut batch)
+            .map_err(|refusal| ReplayError::Refused { refusal, offset: None })?;
         self.keep(batch);
         Ok(())
     }
 
     /// Sends the batch to the lane's thread, waiting for queue capacity.
-    fn hand_over(&mut self, at: usize) -> Result<(), String> {
+    fn hand_over(&mut self, at: usize) -> Result<(), ReplayError> {
         if self.lanes[at].worker.is_none() {
             match self.start(at) {
                 Some(worker) => self.lanes[at].worker = Some(worker),
@@ -147,18 +151,19 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         let bytes = batch.len();
         let sent = lane.worker.as_ref().map(|worker| worker.to.send(batch));
         if !matches!(sent, Some(Ok(()))) {
-            return Err(ended());
+            return Err(ReplayError::LaneEnded);
         }
         lane.in_flight += 1;
+        debug_assert!(lane.in_flight <= DEPTH);
         self.in_flight_bytes += bytes;
         Ok(())
     }
 
     /// Waits for one batch of a lane.
-    fn take_back(&mut self, at: usize) -> Result<(), String> {
+    fn take_back(&mut self, at: usize) -> Result<(), ReplayError> {
         let lane = &mut self.lanes[at];
         let Some(worker) = &lane.worker else { return Ok(()) };
-        let batch = worker.back.recv().map_err(|_| ended())??;
+        let batch = worker.back.recv().map_err(|_| ReplayError::LaneEnded)??;
         lane.in_flight -= 1;
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(batch.len());
         self.keep(batch);
@@ -166,7 +171,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
     }
 
     /// Waits for all batches in flight.
-    fn drain(&mut self) -> Result<(), String> {
+    fn drain(&mut self) -> Result<(), ReplayError> {
         for at in 0..self.lanes.len() {
             while self.lanes[at].in_flight > 0 {
                 self.take_back(at)?;
@@ -185,7 +190,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
 
     fn start(&self, at: usize) -> Option<Replayer> {
         let (to, batches) = channel::<Vec<u8>>();
-        let (done, back) = channel::<Ran>();
+        let (done, back) = channel::<BatchResult>();
         let engine = self.engine;
         let started =
             self.scope.spawn(&format!("aof-{at}"), move || work(engine, at, &batches, &done));
@@ -194,19 +199,20 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
 }
 
 /// The main function of a lane's thread.
-fn work(engine: &'static Engine, at: usize, batches: &Receiver<Vec<u8>>, done: &Sender<Ran>) {
+fn work(
+    engine: &'static Engine,
+    at: usize,
+    batches: &Receiver<Vec<u8>>,
+    done: &Sender<BatchResult>,
+) {
     let mut runner = Replay::counted_by(engine, at, LazyFree::inline(), engine.host.now());
     while let Ok(mut batch) = batches.recv() {
         let result = runner.run(&mut batch).map(|()| batch);
-        let result = result.map_err(|refusal| explain(&refusal, None));
+        let result = result.map_err(|refusal| ReplayError::Refused { refusal, offset: None });
         let failed = result.is_err();
         // A closed channel means that the replay has failed elsewhere.
         if done.send(result).is_err() || failed {
             return;
         }
     }
-}
-
-fn ended() -> String {
-    "an AOF replay thread exited unexpectedly".to_owned()
 }

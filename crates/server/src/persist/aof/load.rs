@@ -20,14 +20,12 @@ use ochre_engine::engine::Engine;
 
 use super::command_base::Head;
 use super::directory::sizes;
-use super::recover::Place;
+use super::error::{AofError, FileError};
+use super::recover::RecoveryPoint;
 use super::replay::{Commands, End, replay, workers};
 use crate::persist::keep;
-use crate::persist::load::{How, load_from, seconds_since, succeed};
-use crate::process::{log, reason};
-
-/// The way out for a file of which no part can be used.
-const NO_REPAIR: &str = "If the file is damaged or gone, take the data from a replica or a backup.";
+use crate::persist::load::{LoadOptions, load_from, seconds_since, succeed};
+use crate::process::log;
 
 /// The AOF file being loaded.
 struct Source<'a> {
@@ -39,7 +37,7 @@ struct Source<'a> {
     /// No data follows this file, so a torn tail may be truncated. A rewrite may have left an empty
     /// incremental file after it.
     is_last: bool,
-    /// The file is the result of a rewrite, so its first part is no earlier state of the data.
+    /// The file is the result of a rewrite, so a prefix of it is not an earlier state of the data.
     is_rewritten: bool,
     /// Offset at which recovery stops.
     stop: Option<u64>,
@@ -52,10 +50,10 @@ pub(crate) fn read_all(
     manifest: &Manifest,
     settings: &Settings,
     now: &dyn Fn() -> Now,
-    until: Option<&Place>,
-) -> Result<Vec<Verdict>, String> {
+    until: Option<&RecoveryPoint>,
+) -> Result<Vec<Verdict>, AofError> {
     let began = now();
-    let sizes = sizes(folder, manifest).map_err(|error| reason(&error))?;
+    let sizes = sizes(folder, manifest)?;
     let mut verdicts = Vec::new();
     for (at, entry) in manifest.files().enumerate() {
         let source = Source {
@@ -68,11 +66,12 @@ pub(crate) fn read_all(
             stop: until.filter(|place| place.file == at).map(|place| place.offset),
         };
         if source.is_rewritten && source.stop.is_none() {
-            manifest.check_base(source.bytes).map_err(|short| format!("{short} {NO_REPAIR}"))?;
+            manifest.check_base(source.bytes).map_err(AofError::ShortBase)?;
         }
         let file_began = now();
-        let verdict = read(engine, &source, settings, file_began)
-            .map_err(|why| format!("{} {why}", source.path.display()))?;
+        let verdict = read(engine, &source, settings, file_began).map_err(|error| {
+            AofError::File { path: source.path.clone(), error: Box::new(error) }
+        })?;
         verdicts.push(verdict);
         log::notice(&format!(
             "DB loaded from {} file {}: {} seconds",
@@ -103,36 +102,35 @@ fn read(
     source: &Source<'_>,
     settings: &Settings,
     now: Now,
-) -> Result<Verdict, String> {
-    let failed = |error: io::Error| reason(&error);
-    let mut file =
-        File::open(&source.path).map_err(|error| format!("{}. {NO_REPAIR}", reason(&error)))?;
+) -> Result<Verdict, FileError> {
+    let mut file = File::open(&source.path).map_err(FileError::Open)?;
     let mut at = 0;
-    if begins_with_snapshot(&mut file).map_err(failed)? {
+    if begins_with_snapshot(&mut file)? {
         log::notice(&format!("Reading RDB base file {} on AOF loading...", source.name));
-        let how = How {
+        let options = LoadOptions {
             before: source.before,
             keep_expired: true,
-            ..How::alone(now, Some(source.bytes))
+            ..LoadOptions::standalone(now, Some(source.bytes))
         };
-        let (_, (rest, _)) =
-            load_from(engine, &mut file, &how).map_err(|why| format!("{why}. {NO_REPAIR}"))?;
-        at = file.stream_position().map_err(failed)? - rest.len() as u64;
-    } else if let Some(head) = Head::read(&mut file).map_err(failed)? {
+        let (_, (rest, _)) = load_from(engine, &mut file, &options)?;
+        // The RDB reader has read ahead. The commands begin with those bytes.
+        at = file.stream_position()? - rest.len() as u64;
+    } else if let Some(head) = Head::read(&mut file)? {
         succeed(engine, head.predecessor);
     }
     let mut reader = UntilShutdown { engine, file: &mut file };
-    let verdict = verify(&mut reader, at..source.bytes).map_err(failed)?;
+    let verdict = verify(&mut reader, at..source.bytes)?;
     if verdict.good == 0 && source.name.ends_with(".base.rdb") {
         // An emptied base would pass for an AOF without commands.
-        return Err(format!("at offset 0: it is no snapshot. {NO_REPAIR}"));
+        return Err(FileError::NoSnapshot);
     }
+    // A recovery that stops before the damage does not need the rest of the file.
     let stop = source.stop.filter(|stop| *stop <= verdict.good);
     if stop.is_none() {
         check_tail(source, &verdict, settings)?;
     }
     warn_of_unchecked(source, &verdict);
-    file.seek(SeekFrom::Start(at)).map_err(failed)?;
+    file.seek(SeekFrom::Start(at))?;
     let commands = Commands {
         read: file,
         ahead: Vec::new(),
@@ -141,8 +139,9 @@ fn read(
         stop: stop.unwrap_or(verdict.good),
     };
     if let End::Cut(offset) = replay(engine, commands, workers(engine))? {
-        return Err(format!("has changed at offset {offset} while it was being loaded"));
+        return Err(FileError::Changed { offset });
     }
+    // The file is changed only after all its commands have been accepted.
     if stop.is_none() && verdict.tail == Tail::Torn {
         cut_tail(source, verdict.good, settings)?;
     }
@@ -150,31 +149,21 @@ fn read(
 }
 
 /// Fails unless the file is whole, or has a torn tail that may be cut off.
-fn check_tail(source: &Source<'_>, verdict: &Verdict, settings: &Settings) -> Result<(), String> {
+fn check_tail(
+    source: &Source<'_>,
+    verdict: &Verdict,
+    settings: &Settings,
+) -> Result<(), FileError> {
+    let offset = verdict.good;
     let why = match &verdict.tail {
         Tail::Whole => return Ok(()),
-        _ if source.is_rewritten => {
-            return Err(format!("is damaged at offset {}. {NO_REPAIR}", verdict.good));
-        }
+        _ if source.is_rewritten => return Err(FileError::DamagedBase { offset }),
         Tail::Torn if source.is_last && settings.aof_load_truncated => return Ok(()),
-        Tail::Torn if source.is_last => {
-            return Err("Unexpected end of file reading the append only file. You can: 1) Make a \
-                        backup of your AOF file, then use ochre-check-aof --fix <filename>. 2) \
-                        Alternatively you can set the 'aof-load-truncated' configuration option \
-                        to yes and restart the server."
-                .to_owned());
-        }
+        Tail::Torn if source.is_last => return Err(FileError::Torn),
         Tail::Torn => "Unexpected end of file, and it is not the last file",
         Tail::Damaged(why) => why,
     };
-    let name = source.name;
-    let good = verdict.good;
-    Err(format!(
-        "Bad file format reading the append only file at offset {good}: {why}. Nothing was changed. \
-         Take the data from a replica or a backup if you can. To go on with only the writes before \
-         the damage, start once with --recover-until offset:{name}:{good}, or use ochre-check-aof \
-         --fix <manifest>. Both keep a copy of what they drop."
-    ))
+    Err(FileError::Damaged { name: source.name.to_owned(), offset, why: why.to_owned() })
 }
 
 fn warn_of_unchecked(source: &Source<'_>, verdict: &Verdict) {
@@ -195,17 +184,12 @@ fn warn_of_unchecked(source: &Source<'_>, verdict: &Verdict) {
     }
 }
 
-fn cut_tail(source: &Source<'_>, good: u64, settings: &Settings) -> Result<(), String> {
+fn cut_tail(source: &Source<'_>, good: u64, settings: &Settings) -> Result<(), FileError> {
     log::warning("!!! Warning: short read while loading the AOF file !!!");
     log::warning(&format!("!!! Truncating the AOF at offset {good} !!!"));
     let bytes = source.bytes - good;
-    let copy = keep::cut_tail(&source.path, good).map_err(|error| {
-        let why = reason(&error);
-        format!(
-            "has a torn tail of {bytes} bytes, which cannot be moved to another file: {why}. \
-             Make room for those bytes or repair the disk, and start again."
-        )
-    })?;
+    let copy = keep::cut_tail(&source.path, good)
+        .map_err(|error| FileError::TailNotKept { bytes, error })?;
     let copy = settings.shown(&copy);
     log::warning(&format!("The {bytes} bytes that were cut off are kept in {copy}"));
     log::warning("AOF loaded anyway because aof-load-truncated is enabled");

@@ -3,7 +3,7 @@
 //! - [`directory`]: the manifest and its files;
 //! - [`writer`]: appending to one file;
 //! - [`start`], [`single`]: taking over the files of an earlier process;
-//! - [`load`]: checking and loading them;
+//! - [`load`]: checking and loading them, with its errors in [`error`];
 //! - [`replay`]: their commands, run on several threads ([`lanes`]);
 //! - [`recover`]: point-in-time recovery;
 //! - [`candidates`]: finding recovery points;
@@ -28,6 +28,7 @@
 pub(crate) mod candidates;
 pub(super) mod command_base;
 pub(crate) mod directory;
+mod error;
 pub(crate) mod extract;
 pub(crate) mod holds;
 mod lanes;
@@ -66,8 +67,8 @@ const DELAYED_MS: i64 = 2000;
 /// Minimum interval between log messages about the same failure, in seconds.
 const COMPLAIN_EVERY_S: i64 = 30;
 
-/// Proof that the AOF has all effects that were logged when it was made. A connection is flushed only
-/// with a fresh one, so nothing that tells of a write leaves the process before the write (G4).
+/// Proof that the AOF has all writes that were logged when this value was created. Flushing a
+/// connection requires a fresh proof, so no output reveals a write before the AOF has it (G4).
 #[derive(Debug)]
 pub(crate) struct Durable(());
 
@@ -78,7 +79,7 @@ pub(crate) struct Aof {
     state: Mutex<State>,
 }
 
-/// The relation of the listed files to the data in memory.
+/// The relation of the files in the AOF manifest to the data in memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
     /// The AOF is off.
@@ -86,9 +87,10 @@ enum Phase {
     Off,
     /// The first rewrite is running. No manifest lists the writer's file yet.
     First,
-    /// The listed files and the log's unwritten records are the data.
+    /// The files in the manifest and the log's unwritten records together hold all data.
     Complete,
-    /// The listed files may lack data. There is a writer only while a rewrite replaces them.
+    /// The files in the manifest may lack data. There is a writer only while a rewrite replaces
+    /// them.
     Lost,
 }
 
@@ -136,12 +138,19 @@ impl State {
     /// Leaves nothing unwritten or unsynced. Returns whether the listed files now hold all data.
     fn finish(&mut self, engine: &Engine) -> bool {
         let settings = &engine.runtime().0.settings;
-        let written = self.write(engine, settings);
-        let written = written.map_err(|failure| self.fail(engine, settings, failure));
+        let mut has_failed = false;
+        if let Err(failure) = self.write(engine, settings) {
+            self.fail(engine, settings, failure);
+            has_failed = true;
+        }
         // The earlier writes are synced even if the disk has no room for the last.
-        let synced = self.writer.as_mut().map_or(Ok(()), |writer| writer.finish(engine));
-        let synced = synced.map_err(|failure| self.fail(engine, settings, failure));
-        written.is_ok() && synced.is_ok() && self.phase == Phase::Complete
+        if let Some(writer) = &mut self.writer
+            && let Err(failure) = writer.finish(engine)
+        {
+            self.fail(engine, settings, failure);
+            has_failed = true;
+        }
+        !has_failed && self.phase == Phase::Complete
     }
 
     /// Handles a disk error, and returns it.
@@ -173,7 +182,7 @@ impl State {
         }
     }
 
-    /// Gives up the files, because they may lack data.
+    /// Marks the AOF as lost, because its files may lack data.
     fn lose(&mut self, engine: &Engine, why: &str) {
         if std::mem::replace(&mut self.phase, Phase::Lost) != Phase::Lost {
             log::warning(&format!(
@@ -214,7 +223,7 @@ impl Aof {
         self.on.load(Ordering::Relaxed)
     }
 
-    /// Whether only a rewrite can give the server an AOF that has its data.
+    /// Whether the AOF needs a rewrite before it holds all of the server's data.
     pub(crate) fn needs_rewrite(&self) -> bool {
         !self.is_on() || self.state().phase == Phase::Lost
     }
@@ -258,6 +267,7 @@ impl Aof {
             && writer.synced.offset < writer.written.offset
         {
             let file = Arc::clone(&writer.file);
+            // Other threads append during the fsync. It vouches only for the bytes up to here.
             let reached = writer.written;
             let synced = MutexGuard::unlocked(&mut state, || sync_timed(engine, &file));
             // Whatever has replaced the writer meanwhile has synced its file, and seen any failure.
@@ -296,16 +306,21 @@ impl Aof {
         // Before the snapshot cut only the request is visible: the rewrite thread may not have
         // started.
         let is_ordered = engine.saves.running() == Some(Work::Rewrite);
-        !self.is_on() && is_ordered && engine.runtime().0.settings.append_only
-            || self.state().phase == Phase::First
+        let is_starting = !self.is_on() && is_ordered && engine.runtime().0.settings.append_only;
+        is_starting || self.state().phase == Phase::First
     }
 
-    /// The log offset up to which a start would find the data after a power cut; `None` if the AOF
-    /// is off, incomplete or lost.
+    /// The log offset up to which the data would survive a power cut; `None` if the AOF is off,
+    /// incomplete or lost.
     pub(crate) fn synced(&self) -> Option<u64> {
-        let state = self.is_on().then(|| self.state())?;
-        let writer = state.writer.as_ref().filter(|_| state.phase == Phase::Complete)?;
-        Some(writer.synced.offset)
+        if !self.is_on() {
+            return None;
+        }
+        let state = self.state();
+        if state.phase != Phase::Complete {
+            return None;
+        }
+        Some(state.writer.as_ref()?.synced.offset)
     }
 
     /// The AOF's state, for INFO.
@@ -328,13 +343,12 @@ impl Aof {
         let state = self.state();
         let size = state.size();
         let base = state.base_bytes.max(1);
-        size > settings.aof_rewrite_min_bytes
-            && size.saturating_sub(base).saturating_mul(100) / base
-                >= settings.aof_rewrite_percentage
+        let growth_percent = size.saturating_sub(base).saturating_mul(100) / base;
+        size > settings.aof_rewrite_min_bytes && growth_percent >= settings.aof_rewrite_percentage
     }
 
-    /// Syncs once a second, for as long as the server lives. Under `always`, that only notes the
-    /// last sync in the file.
+    /// Syncs the AOF once a second until shutdown. Under `appendfsync always`, this only records
+    /// the last sync in the file.
     pub(crate) fn sync_forever(&self, engine: &'static Engine) {
         loop {
             // An embedded server's shutdown unparks the thread early.

@@ -23,9 +23,44 @@ use ochre_engine::engine::Engine;
 
 use super::candidates::{self, Scan};
 use super::directory::{Directory, read_manifest};
+use super::error::{AofError, ManifestError};
 use super::holds;
 use super::load::read_all;
-use crate::process::reason;
+
+/// The reason that a point-in-time recovery is not possible.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecoverError {
+    #[error(
+        "Invalid --recover-until '{0}': expected time:<unix seconds or 2026-11-22T16:00:00Z>, \
+         offset:<file>:<bytes> or before:<COMMAND [argument ...]>"
+    )]
+    InvalidTarget(String),
+    #[error("Cannot recover from {folder}: it has no AOF manifest")]
+    NoManifest { folder: PathBuf },
+    #[error("Cannot recover from {folder}: {error}")]
+    Copy { folder: PathBuf, error: AofError },
+    #[error("{path}: {error}")]
+    Manifest { path: String, error: ManifestError },
+    #[error(transparent)]
+    Scan(#[from] candidates::ScanError),
+    #[error(
+        "Cannot recover: the base was written at {} ({written_s}), after that time; recover from \
+         an older copy of the AOF",
+        date(*.written_s)
+    )]
+    BeforeBase { written_s: i64 },
+    #[error(
+        "Cannot recover: the AOF has no timestamps (aof-timestamp-enabled was off); use an \
+         offset or a command, see --recover-list"
+    )]
+    NoTimestamps,
+    #[error("Cannot recover: nothing was written after that time")]
+    NothingLater,
+    #[error("Cannot recover: '{file}' is not in the AOF manifest, or ends before that offset")]
+    NoSuchOffset { file: String },
+    #[error("Cannot recover: there is no such command in the files")]
+    NoSuchCommand,
+}
 
 /// The recovery target given by `--recover-until`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,32 +87,38 @@ pub(crate) struct Recovery {
     pub(crate) from: Option<PathBuf>,
 }
 
-/// Loads the AOF in `folder` without changing it: up to `until`, or up to the deletion that it is held
-/// for, or whole.
+/// Loads the AOF in `folder` without changing it. Stops at `until`, or else before the deletion for
+/// which the files were retained, or else at the end.
 pub(crate) fn load_copy(
     engine: &'static Engine,
     folder: &Path,
     until: Option<&Until>,
-) -> Result<(), String> {
-    let failed = |why: String| format!("Cannot recover from {}: {why}", folder.display());
-    let names = ochre_disk::list(folder).map_err(|error| failed(reason(&error)))?;
-    let mut manifests = names.iter().map(|name| folder.join(name));
-    let path = manifests.find(|path| path.extension().is_some_and(|it| it == "manifest"));
-    let manifest = read_manifest(&path.ok_or_else(|| failed("it has no AOF manifest".into()))?)
-        .map_err(failed)?;
-    let marks = holds::read_marks(folder).map_err(|error| failed(reason(&error)))?;
-    let marked =
-        marks.into_iter().next().map(|(file, record)| Until::Offset { file, offset: record.start });
-    let place = until.or(marked.as_ref()).map(|until| until.find(folder, &manifest)).transpose()?;
+) -> Result<(), RecoverError> {
+    let failed = |error| RecoverError::Copy { folder: folder.to_owned(), error };
+    let io_failed = |error| failed(AofError::Io(error));
+    let names = ochre_disk::list(folder).map_err(io_failed)?;
+    let mut paths = names.iter().map(|name| folder.join(name));
+    let Some(path) = paths.find(|path| path.extension() == Some("manifest".as_ref())) else {
+        return Err(RecoverError::NoManifest { folder: folder.to_owned() });
+    };
+    let manifest = read_manifest(&path).map_err(|error| failed(error.into()))?;
+
+    // If the directory is a hold, its first mark is the start of the deletion.
+    let first_mark = holds::read_marks(folder).map_err(io_failed)?.into_iter().next();
+    let deletion = first_mark.map(|(file, record)| Until::Offset { file, offset: record.start });
+    let point = match until.or(deletion.as_ref()) {
+        Some(until) => Some(until.find(folder, &manifest)?),
+        None => None,
+    };
     let settings = &engine.runtime().0.settings;
-    read_all(engine, folder, &manifest, settings, &|| engine.host.now(), place.as_ref())
-        .map(drop)
-        .map_err(failed)
+    read_all(engine, folder, &manifest, settings, &|| engine.host.now(), point.as_ref())
+        .map_err(failed)?;
+    Ok(())
 }
 
-/// A record boundary in the AOF.
+/// A record boundary in the AOF at which a recovery can stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct RecoveryPoint {
     /// Index of the file in manifest order.
     pub(crate) file: usize,
     /// The file's name.
@@ -86,7 +127,7 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-impl Place {
+impl RecoveryPoint {
     /// Formats the position as `offset:` expects it.
     pub(crate) fn shown(&self) -> String {
         format!("{}:{}", self.name, self.offset)
@@ -100,13 +141,8 @@ pub(crate) fn date(unix_s: i64) -> String {
 
 impl Until {
     /// Parses the argument of `--recover-until`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || {
-            format!(
-                "Invalid --recover-until '{text}': expected time:<unix seconds or \
-                 2026-11-22T16:00:00Z>, offset:<file>:<bytes> or before:<COMMAND [argument ...]>"
-            )
-        };
+    pub(crate) fn parse(text: &str) -> Result<Self, RecoverError> {
+        let wrong = || RecoverError::InvalidTarget(text.to_owned());
         let (kind, rest) = text.split_once(':').ok_or_else(wrong)?;
         match kind {
             "time" => {
@@ -129,48 +165,45 @@ impl Until {
     }
 
     /// Scans the AOF for the target's position.
-    pub(super) fn find(&self, folder: &Path, manifest: &Manifest) -> Result<Place, String> {
+    pub(super) fn find(
+        &self,
+        folder: &Path,
+        manifest: &Manifest,
+    ) -> Result<RecoveryPoint, RecoverError> {
         let scan = candidates::scan(folder, manifest, Some(self))?;
         self.choose(&scan)
     }
 
     /// Validates and returns the position that a scan found.
-    pub(crate) fn choose(&self, scan: &Scan) -> Result<Place, String> {
-        let cannot = |why: String| Err(format!("Cannot recover: {why}"));
+    pub(crate) fn choose(&self, scan: &Scan) -> Result<RecoveryPoint, RecoverError> {
         if let Self::Time(unix_s) = self {
-            if let Some(written_s) = scan.base_written_s.filter(|written| written > unix_s) {
-                return cannot(format!(
-                    "the base was written at {} ({written_s}), after that time; recover from an \
-                     older copy of the AOF",
-                    date(written_s)
-                ));
+            if let Some(written_s) = scan.base_written_s
+                && written_s > *unix_s
+            {
+                return Err(RecoverError::BeforeBase { written_s });
             }
             if scan.last_time_s.is_none() {
-                return cannot(
-                    "the AOF has no timestamps (aof-timestamp-enabled was off); use an offset or \
-                     a command, see --recover-list"
-                        .to_owned(),
-                );
+                return Err(RecoverError::NoTimestamps);
             }
         }
-        match &scan.place {
-            Some(place) => Ok(place.clone()),
-            None => cannot(match self {
-                Self::Time(_) => "nothing was written after that time".to_owned(),
-                Self::Offset { file, .. } => {
-                    format!("'{file}' is not in the AOF manifest, or ends before that offset")
-                }
-                Self::Before(_) => "there is no such command in the files".to_owned(),
-            }),
+        if let Some(place) = &scan.place {
+            return Ok(place.clone());
         }
+        Err(match self {
+            Self::Time(_) => RecoverError::NothingLater,
+            Self::Offset { file, .. } => RecoverError::NoSuchOffset { file: file.clone() },
+            Self::Before(_) => RecoverError::NoSuchCommand,
+        })
     }
 }
 
 /// Lists the recovery points of the AOF in the working directory. Read-only.
-pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String, String> {
+pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String, RecoverError> {
     let path = Directory::of(settings).manifest_path();
-    let manifest =
-        read_manifest(&path).map_err(|why| format!("{}: {why}", settings.shown(&path)))?;
+    let manifest = read_manifest(&path).map_err(|error| RecoverError::Manifest {
+        path: settings.shown(&path).to_string(),
+        error,
+    })?;
     let scan = candidates::scan(&settings.append_folder, &manifest, until)?;
     let mut text = String::new();
     if let Some(written_s) = scan.base_written_s {
@@ -202,15 +235,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read() {
-        assert_eq!(Until::parse("time:1700000000"), Ok(Until::Time(1_700_000_000)));
-        assert_eq!(Until::parse("time:2023-11-14T22:13:20Z"), Ok(Until::Time(1_700_000_000)));
+    fn recovery_targets_are_parsed_or_refused() {
+        assert_eq!(Until::parse("time:1700000000").unwrap(), Until::Time(1_700_000_000));
+        assert_eq!(Until::parse("time:2023-11-14T22:13:20Z").unwrap(), Until::Time(1_700_000_000));
         let offset = Until::Offset { file: "a:b.aof".to_owned(), offset: 12 };
-        assert_eq!(Until::parse("offset:a:b.aof:12"), Ok(offset));
+        assert_eq!(Until::parse("offset:a:b.aof:12").unwrap(), offset);
         let words = vec![b"DEL".to_vec(), b"k".to_vec()];
-        assert_eq!(Until::parse("before:DEL k"), Ok(Until::Before(words)));
+        assert_eq!(Until::parse("before:DEL k").unwrap(), Until::Before(words));
         for wrong in ["", "time", "time:x", "offset:12", "offset:a:x", "before:", "after:DEL"] {
-            let text = Until::parse(wrong).unwrap_err();
+            let text = Until::parse(wrong).unwrap_err().to_string();
             assert!(text.contains("before:<COMMAND"), "{text}");
         }
     }

@@ -22,15 +22,15 @@ use ochre_aof::walk::{Step, Walk};
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_engine::engine::Engine;
-use ochre_engine::request::replay::{Refusal, Replay};
+use ochre_engine::request::replay::Replay;
 use ochre_engine::state::registry::Run;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_os::thread;
 
+use super::error::ReplayError;
 use super::lanes::{BATCH_BYTES, Lanes};
 use crate::persist::load::Pace;
-use crate::process::reason;
 
 /// Maximum replay threads. With more, the reader is the bottleneck.
 const WORKERS_MAX: usize = 16;
@@ -74,7 +74,7 @@ pub(super) fn replay<R: Read>(
     engine: &'static Engine,
     commands: Commands<R>,
     workers: usize,
-) -> Result<End, String> {
+) -> Result<End, ReplayError> {
     let before = commands.before;
     let walk = Walk::new(commands.read, commands.ahead, commands.at).stop_at(commands.stop);
     if workers <= 1 {
@@ -93,15 +93,19 @@ fn run_here<R: Read>(
     engine: &'static Engine,
     mut walk: Walk<R>,
     before: u64,
-) -> Result<End, String> {
+) -> Result<End, ReplayError> {
     let mut runner = Replay::new(engine, LazyFree::inline(), engine.host.now());
     let mut pace = Pace::new(engine);
     loop {
+        // `key-load-delay` applies after each command, so commands are not batched then.
         let most = if pace.waits() { 1 } else { usize::MAX };
-        let step = walk.step(most).map_err(|error| reason(&error))?;
+        let step = walk.step(most)?;
         if step == Step::Commands {
             let result = runner.run(walk.run());
-            result.map_err(|refusal| explain(&refusal, Some(walk.offset_of(refusal.at))))?;
+            result.map_err(|refusal| ReplayError::Refused {
+                offset: Some(walk.offset_of(refusal.at)),
+                refusal,
+            })?;
             engine.loading.reached(before + walk.end());
             pace.after_key()?;
             pace.look(|| engine.stats(0).total_commands)?;
@@ -116,11 +120,11 @@ fn route_all<R: Read>(
     mut walk: Walk<R>,
     before: u64,
     router: &mut Router<'_, '_>,
-) -> Result<End, String> {
+) -> Result<End, ReplayError> {
     let mut pace = Pace::new(engine);
     let mut count = 0;
     loop {
-        let step = walk.step(1).map_err(|error| reason(&error))?;
+        let step = walk.step(1)?;
         if step != Step::Commands {
             match end(step, &walk) {
                 Some(end) => return end,
@@ -132,10 +136,12 @@ fn route_all<R: Read>(
         if args.len() <= FEW {
             let mut few = [&[][..]; FEW];
             let length = args.len();
-            few.iter_mut().zip(args).for_each(|(place, arg)| *place = arg);
-            router.accept((walk.bytes(), walk.offset()), &few[..length], open)?;
+            for (place, arg) in few.iter_mut().zip(args) {
+                *place = arg;
+            }
+            router.accept(walk.bytes(), walk.offset(), &few[..length], open)?;
         } else {
-            router.accept((walk.bytes(), walk.offset()), &args.collect::<Vec<_>>(), open)?;
+            router.accept(walk.bytes(), walk.offset(), &args.collect::<Vec<_>>(), open)?;
         }
         count += 1;
         if pace.waits() {
@@ -150,23 +156,19 @@ fn route_all<R: Read>(
 }
 
 /// Maps a non-command step to the replay's result, or `None` to continue.
-fn end<R: Read>(step: Step, walk: &Walk<R>) -> Option<Result<End, String>> {
+fn end<R: Read>(step: Step, walk: &Walk<R>) -> Option<Result<End, ReplayError>> {
     match step {
         Step::Commands | Step::Note(_) => None,
         Step::End => Some(Ok(End::Whole)),
         Step::Cut => Some(Ok(End::Cut(walk.good()))),
-        Step::Broken(why) => Some(Err(format!(
-            "Bad file format reading the append only file at offset {}: {why}. Make a backup of your \
-             AOF file, then use ochre-check-aof --fix <filename>",
-            walk.offset()
-        ))),
+        Step::Broken(why) => Some(Err(ReplayError::Syntax { offset: walk.offset(), why })),
     }
 }
 
 /// The routing decision for a command or transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
-    /// Run in this lane.
+    /// Run on the replay thread with this index.
     Lane(usize),
     /// Run exclusively.
     Alone,
@@ -214,7 +216,7 @@ struct Router<'scope, 'env> {
     lanes: Lanes<'scope, 'env>,
     /// Runs exclusive commands, in the file's main session.
     runner: Replay,
-    /// Exclusive commands waiting for the lanes to drain.
+    /// Exclusive commands that wait for the replay threads to finish their queues.
     alone: Batch,
     transaction: Option<Transaction>,
 }
@@ -228,10 +230,11 @@ impl<'scope, 'env> Router<'scope, 'env> {
     /// Routes the next command. `open` is true if a transaction is still open after it.
     fn accept(
         &mut self,
-        (bytes, offset): (&[u8], u64),
+        bytes: &[u8],
+        offset: u64,
         args: &[&[u8]],
         open: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReplayError> {
         let Some(mut transaction) = self.transaction.take() else {
             if open {
                 let mut transaction = Transaction::default();
@@ -241,16 +244,18 @@ impl<'scope, 'env> Router<'scope, 'env> {
             }
             return match self.target(args) {
                 Target::Lane(lane) => self.give(lane, bytes),
+                // A SELECT must not overtake the exclusive commands that still wait.
                 Target::Select if self.alone.bytes.is_empty() => self.select(bytes, offset),
                 Target::Select | Target::Alone => {
                     self.alone.add(bytes, offset);
-                    self.run_much()
+                    self.run_alone_if_full()
                 }
             };
         };
         transaction.commands.add(bytes, offset);
         if open {
             let target = self.target(args);
+            // A transaction runs in a lane only if all its commands belong to that lane.
             transaction.target = match (transaction.target, target) {
                 (None, Target::Lane(_)) => Some(target),
                 (Some(other), _) if other == target => Some(target),
@@ -261,7 +266,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
                 transaction.target = Some(Target::Alone);
                 self.alone.append(&transaction.commands);
                 transaction.commands.clear();
-                self.run_much()?;
+                self.run_alone_if_full()?;
             }
             self.transaction = Some(transaction);
             return Ok(());
@@ -270,24 +275,25 @@ impl<'scope, 'env> Router<'scope, 'env> {
             return self.give(lane, &transaction.commands.bytes);
         }
         self.alone.append(&transaction.commands);
-        self.run_much()
+        self.run_alone_if_full()
     }
 
-    /// Enqueues a command or transaction on a lane, after running pending exclusive commands.
-    fn give(&mut self, lane: usize, bytes: &[u8]) -> Result<(), String> {
+    /// Enqueues a command or transaction for a replay thread, after running pending exclusive
+    /// commands.
+    fn give(&mut self, lane: usize, bytes: &[u8]) -> Result<(), ReplayError> {
         self.run_alone()?;
         self.lanes.give(lane, bytes)
     }
 
-    fn select(&mut self, bytes: &[u8], offset: u64) -> Result<(), String> {
+    fn select(&mut self, bytes: &[u8], offset: u64) -> Result<(), ReplayError> {
         let result = self.runner.run(&mut bytes.to_vec());
-        result.map_err(|refusal| explain(&refusal, Some(offset)))?;
+        result.map_err(|refusal| ReplayError::Refused { refusal, offset: Some(offset) })?;
         self.lanes.select(self.runner.db());
         Ok(())
     }
 
     /// Runs the pending exclusive commands if their batch is large.
-    fn run_much(&mut self) -> Result<(), String> {
+    fn run_alone_if_full(&mut self) -> Result<(), ReplayError> {
         if self.alone.bytes.len() > BATCH_BYTES { self.run_alone() } else { Ok(()) }
     }
 
@@ -304,7 +310,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
             Run::Data => {}
         }
         let mut target = None;
-        let sound = each_key(&row.spec, args, |at, flags| {
+        let has_valid_keys = each_key(&row.spec, args, |at, flags| {
             if flags.contains(KeyFlags::NOT_KEY) {
                 return;
             }
@@ -314,59 +320,40 @@ impl<'scope, 'env> Router<'scope, 'env> {
                 _ => Some(lane),
             };
         });
-        if sound { target.unwrap_or(Target::Alone) } else { Target::Alone }
+        if has_valid_keys { target.unwrap_or(Target::Alone) } else { Target::Alone }
     }
 
-    /// Drains the lanes, then runs the pending exclusive commands.
-    fn run_alone(&mut self) -> Result<(), String> {
+    /// Waits for the replay threads to finish their queues, then runs the pending exclusive
+    /// commands.
+    fn run_alone(&mut self) -> Result<(), ReplayError> {
         if self.alone.bytes.is_empty() {
             return Ok(());
         }
         self.lanes.settle()?;
         let Batch { bytes, offsets } = &mut self.alone;
         let result = self.runner.run(bytes);
-        result.map_err(|refusal| explain(&refusal, offsets.get(refusal.at).copied()))?;
+        result.map_err(|refusal| ReplayError::Refused {
+            offset: offsets.get(refusal.at).copied(),
+            refusal,
+        })?;
         self.alone.clear();
         self.lanes.select(self.runner.db());
         Ok(())
     }
 
     /// Runs all accepted commands, except an open transaction.
-    fn settle(&mut self) -> Result<(), String> {
+    fn settle(&mut self) -> Result<(), ReplayError> {
         self.run_alone()?;
         self.lanes.settle()
     }
 
     /// Finishes the replay. A truncated transaction is queued but never executed.
-    fn finish(mut self) -> Result<(), String> {
+    fn finish(mut self) -> Result<(), ReplayError> {
         if let Some(transaction) = self.transaction.take() {
             self.alone.append(&transaction.commands);
         }
         self.settle()
     }
-}
-
-/// The operator's error message for a command that fails startup.
-pub(super) fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
-    let place = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
-    let hint = match refusal.reason.contains("DB index is out of range") {
-        true => ". Set 'databases' to at least what it was when the file was written",
-        false => "",
-    };
-    // Tools look for the words that Redis logs.
-    let reason = match refusal
-        .reason
-        .strip_prefix("ERR unknown command '")
-        .and_then(|rest| rest.split_once('\''))
-    {
-        Some((name, _)) => {
-            format!("Unknown command '{name}' reading the append only file ({})", refusal.reason)
-        }
-        None => refusal.reason.clone(),
-    };
-    format!(
-        "cannot be loaded: the command{place} is refused: {reason}{hint}. Nothing in the file was changed"
-    )
 }
 
 #[cfg(test)]

@@ -69,6 +69,7 @@ impl Aof {
     ) {
         let settings = &engine.runtime().0.settings;
         let phase = self.state().phase;
+        // The gaps are counted before the cut. This rewrite may not close a later one.
         let gaps = engine.saves.aof_gaps.load(Ordering::Relaxed);
         let result = match (phase, after) {
             (Phase::Complete, _) => self.compact(engine, settings, now()),
@@ -85,6 +86,7 @@ impl Aof {
             Err(_) if engine.saves.is_cancelled() => {
                 log::notice("Background AOF rewrite was cancelled");
             }
+            // A lost AOF is rewritten every second, which would flood the log.
             Err(_) if phase == Phase::Lost && !failures.is_multiple_of(LOG_EVERY) => {}
             Err(error) => {
                 log::warning(&format!("Background AOF rewrite failed: {}", reason(error)));
@@ -217,7 +219,7 @@ impl State {
     }
 }
 
-/// Records whether a snapshot from now on is newer than the listed files.
+/// Records whether future snapshots are newer than the files in the AOF manifest.
 fn set_left(engine: &Engine, is_left: bool) {
     engine.saves.change(|state| state.aof_left = is_left);
 }

@@ -14,10 +14,22 @@ use super::directory::Directory;
 use crate::persist::keep;
 use crate::process::{log, reason};
 
-/// An AOF with one unknown command, which takes the place of a single-file AOF. Redis 6 does not read
-/// the directory. It stops at this command and logs it, where it would otherwise start empty.
+/// The placeholder left in place of a single-file AOF: one unknown command. Redis 6 does not read
+/// the AOF directory, and would start empty. This command makes it stop with a log message instead.
 const SIGNPOST: &[u8] =
     b"*1\r\n$73\r\nThe data has moved to the AOF directory. See \"Going back\" in Ochre's docs\r\n";
+
+/// The reason that a single-file AOF was not taken over.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TakeOverError {
+    #[error(
+        "The data of {file} has moved to {directory}, which has no manifest. Put that directory \
+         back, or remove the file to start without the AOF's data."
+    )]
+    Moved { file: PathBuf, directory: PathBuf },
+    #[error("Can't migrate the old-style AOF file: {}", reason(.0))]
+    Io(#[from] io::Error),
+}
 
 /// The path of a single-file AOF.
 pub(super) fn path(settings: &Settings) -> PathBuf {
@@ -39,40 +51,41 @@ fn is_signpost(path: &Path) -> bool {
 }
 
 /// Takes over the single file, if there is one. The directory has no manifest.
-pub(super) fn take_over(directory: &mut Directory, settings: &Settings) -> Result<(), String> {
+pub(super) fn take_over(
+    directory: &mut Directory,
+    settings: &Settings,
+) -> Result<(), TakeOverError> {
     let old = path(settings);
     if is_signpost(&old) {
-        return Err(format!(
-            "The data of {} has moved to {}, which has no manifest. Put that directory back, or remove \
-             the file to start without the AOF's data.",
-            old.display(),
-            directory.path.display()
-        ));
+        return Err(TakeOverError::Moved { file: old, directory: directory.path.clone() });
     }
-    if !disk::may_exist(&old) || disk::metadata(&old).map_err(failed)?.is_directory {
+    if !disk::may_exist(&old) || disk::metadata(&old)?.is_directory {
         return Ok(());
     }
     let moved = directory.path.join(&directory.stem);
     if moved != old {
-        keep::unlisted(&moved).map_err(failed)?;
+        keep::unlisted(&moved)?;
     }
     let base = Entry { name: directory.stem.clone(), seq: 1, part: Part::Base };
-    directory.commit(Manifest { base: Some(base), ..Manifest::default() }).map_err(failed)?;
-    move_file(directory, &old).map_err(failed)?;
+    directory.commit(Manifest { base: Some(base), ..Manifest::default() })?;
+    move_file(directory, &old)?;
     log::notice("Successfully migrated an old-style AOF into the AOF directory");
     Ok(())
 }
 
 /// Completes an interrupted take-over, or warns of a single file beside the directory's manifest.
-pub(super) fn complete_take_over(directory: &Directory, settings: &Settings) -> Result<(), String> {
+pub(super) fn complete_take_over(
+    directory: &Directory,
+    settings: &Settings,
+) -> Result<(), TakeOverError> {
     let old = path(settings);
     let moved = directory.path.join(&directory.stem);
     if old == moved || !disk::may_exist(&old) || is_signpost(&old) {
         return Ok(());
     }
     if is_listed(directory) && !disk::may_exist(&moved) {
-        directory.adopt_manifest().map_err(failed)?;
-        move_file(directory, &old).map_err(failed)?;
+        directory.adopt_manifest()?;
+        move_file(directory, &old)?;
         log::notice("Finished the migration of an old-style AOF that was interrupted");
     } else if disk::metadata(&old).is_ok_and(|file| !file.is_directory) {
         log::warning(&format!(
@@ -92,8 +105,4 @@ fn move_file(directory: &Directory, old: &Path) -> io::Result<()> {
     }
     disk::move_file(old, &moved)?;
     disk::replace(old, SIGNPOST)
-}
-
-fn failed(error: io::Error) -> String {
-    format!("Can't migrate the old-style AOF file: {}", reason(&error))
 }

@@ -20,6 +20,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Work;
 
 use super::directory::{Directory, read_manifest};
+use super::error::AofError;
 use super::load::read_all;
 use super::recover::Until;
 use super::rewrite::temporary;
@@ -39,14 +40,13 @@ impl Aof {
         let settings = &engine.runtime().0.settings;
         let mut directory = Directory::of(settings);
         if disk::may_exist(&directory.manifest_path()) {
-            let manifest = read_manifest(&directory.manifest_path());
-            directory.manifest = manifest.map_err(anyhow::Error::msg)?;
+            directory.manifest = read_manifest(&directory.manifest_path())?;
             check_manifest(&directory)?;
-            single::complete_take_over(&directory, settings).map_err(anyhow::Error::msg)?;
+            single::complete_take_over(&directory, settings)?;
         } else {
             disk::create_directory(&directory.path)
                 .map_err(|error| anyhow!("Can't open or create append-only dir: {error}"))?;
-            single::take_over(&mut directory, settings).map_err(anyhow::Error::msg)?;
+            single::take_over(&mut directory, settings)?;
             directory.keep_unlisted().map_err(cannot_open)?;
         }
         let bytes = if is_snapshot_newer(engine, &directory)? {
@@ -81,8 +81,7 @@ impl Aof {
             directory.replace_all(base).map_err(cannot_open)?;
             restart::note_start(engine);
         } else {
-            verdicts = read_all(engine, &directory.path, &directory.manifest, settings, now, None)
-                .map_err(anyhow::Error::msg)?;
+            verdicts = read_all(engine, &directory.path, &directory.manifest, settings, now, None)?;
             resume::after_aof(engine, &directory.path, &directory.manifest, &verdicts)
                 .map_err(cannot_open)?;
         }
@@ -117,11 +116,12 @@ impl Aof {
         &self,
         engine: &'static Engine,
         now: &dyn Fn() -> Now,
-    ) -> Result<(), String> {
+    ) -> Result<(), AofError> {
         let settings = &engine.runtime().0.settings;
         let mut directory = Directory::of(settings);
         directory.manifest = read_manifest(&directory.manifest_path())?;
-        let bytes = directory.bytes().map_err(|error| reason(&error))?;
+        let bytes = directory.bytes()?;
+        // The log is off during the load, or the replayed commands would be appended again.
         let was_on = self.is_on();
         if was_on {
             let _all = engine.shards.lock_all();
@@ -156,7 +156,8 @@ fn is_snapshot_newer(engine: &Engine, directory: &Directory) -> anyhow::Result<b
     Ok(is_stale && size_at_start(engine) > 0)
 }
 
-/// Compares the manifest with the directory. It has no checksum, because people and peers edit it.
+/// Checks the manifest against the directory's files. The manifest has no checksum, because
+/// operators, Redis and Valkey edit it.
 fn check_manifest(directory: &Directory) -> anyhow::Result<()> {
     let manifest = &directory.manifest;
     for name in directory.unlisted().map_err(cannot_open)? {
@@ -196,10 +197,9 @@ fn recover(
     now: &dyn Fn() -> Now,
 ) -> anyhow::Result<()> {
     let settings = &engine.runtime().0.settings;
-    let place = until.find(&directory.path, &directory.manifest).map_err(anyhow::Error::msg)?;
+    let place = until.find(&directory.path, &directory.manifest)?;
     log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
-    read_all(engine, &directory.path, &directory.manifest, settings, now, Some(&place))
-        .map_err(anyhow::Error::msg)?;
+    read_all(engine, &directory.path, &directory.manifest, settings, now, Some(&place))?;
     resume::after_recovery(engine);
     replace_by_memory(engine, directory, "before-recovery", now)
         .map_err(|error| anyhow!("Cannot save the recovered data: {}", reason(&error)))?;

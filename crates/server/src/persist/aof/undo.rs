@@ -12,13 +12,14 @@
 //! Failure: an error about one key is counted. Any other error ends the job, and so do a flush and a
 //! lack of memory that would evict newer keys. Starting it again continues it.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use ochre_command::ReplyError;
 use ochre_config::table;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::evict::Policy;
@@ -35,7 +36,7 @@ use crate::process::usage::{available_memory, memory_max, resident};
 use crate::process::{instance, log, reason};
 use crate::sockets::guest::{Entrance, Guest};
 
-/// The hidden option that makes the program the second process.
+/// The hidden option that runs the program as the child process that extracts deleted keys.
 pub(crate) const OPTION: &str = "--recover-extract";
 /// Keys and bytes that are sent before their replies are read.
 const BATCH_KEYS: usize = 256;
@@ -50,7 +51,67 @@ const PER_KEY: [&str; 4] = [
     "NOPERM this user has no permissions to access",
 ];
 
-/// The second process. It is killed when this value is dropped.
+/// The reason that a recovery was not started.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("An embedded server cannot start the process that a recovery needs")]
+    Embedded,
+    #[error("A recovery needs the command {0}, which rename-command has disabled")]
+    Disabled(&'static str),
+    #[error(
+        "The recovery needs about {} of memory, and {} are free. Copy the held directory to \
+         another machine, and start ochre-server --recover-from there",
+        size(*.needed as f64), size(*.free as f64)
+    )]
+    Memory { needed: usize, free: usize },
+    #[error("Cannot start the recovery: {}", reason(.0))]
+    Io(#[from] io::Error),
+}
+
+/// The reason that a running recovery has ended early.
+#[derive(Debug, thiserror::Error)]
+enum JobError {
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    #[error("reading the held files failed: {last_line}")]
+    Extraction { last_line: String },
+    #[error("the second process ended with {0}")]
+    Exit(ExitStatus),
+    #[error("the second process has printed something that is no key")]
+    BadOutput,
+    #[error("the connection to the server was closed: {}", reason(.0))]
+    Disconnected(io::Error),
+    #[error("{0}")]
+    Refused(ReplyError),
+    #[error("more keys would evict others. Raise maxmemory")]
+    WouldEvict,
+    #[error("the server is shutting down")]
+    ShuttingDown,
+}
+
+/// The meaning of an error reply to RESTORE.
+enum Rejection {
+    /// The key has been written since the deletion.
+    NewerValue,
+    /// The key belongs to another node, or the user may not write it.
+    ThisKey,
+    /// Other keys would be refused too.
+    General,
+}
+
+impl Rejection {
+    fn of(reply: &str) -> Self {
+        if reply.starts_with("BUSYKEY") {
+            Self::NewerValue
+        } else if PER_KEY.iter().any(|start| reply.starts_with(start)) {
+            Self::ThisKey
+        } else {
+            Self::General
+        }
+    }
+}
+
+/// The child process that extracts deleted keys. It is killed when this value is dropped.
 struct Extraction(Child);
 
 impl Drop for Extraction {
@@ -65,20 +126,18 @@ pub(crate) fn start(
     engine: &'static Engine,
     entrance: &dyn Entrance,
     deletion: Deletion,
-    (guest, who): (Guest, Who),
-) -> Result<(), String> {
+    guest: Guest,
+    who: Who,
+) -> Result<(), StartError> {
     if !instance::owns_process() {
-        return Err("An embedded server cannot start the process that a recovery needs".into());
+        return Err(StartError::Embedded);
     }
     let job = deletion.job.clone().unwrap_or_default();
     check_memory(deletion.memory as usize, job.is_preview)?;
-    let failed = |error| format!("Cannot start the recovery: {}", reason(&error));
-    let called = |name| {
-        let why = format!("A recovery needs the command {name}, which rename-command has disabled");
-        engine.registry.called_name(name).ok_or(why)
-    };
-    let (restore, select) = (called("RESTORE")?, called("SELECT")?);
-    let server = Client::new(Stream::Unix(entrance.connect(guest).map_err(failed)?.into()));
+    let called = |name| engine.registry.called_name(name).ok_or(StartError::Disabled(name));
+    let restore = called("RESTORE")?;
+    let select = called("SELECT")?;
+    let server = Client::new(Stream::Unix(entrance.connect(guest)?.into()));
     let mut transfer = Transfer {
         engine,
         id: deletion.id,
@@ -96,16 +155,13 @@ pub(crate) fn start(
         // A slow script may have written before the record began. Its commit puts that into the AOF.
         engine.shards.barrier();
         engine.host.write_log(engine, &engine.runtime().0.settings);
-        let outcome =
-            spawn(engine, &deletion).map_err(|error| reason(&error)).and_then(|(process, keys)| {
-                transfer.run(process, Client::new(Stream::Unix(keys.into())))
-            });
+        let outcome = transfer.run(&deletion);
         record_writes(engine, false);
         // The user may release the held files as soon as the job has ended.
-        let synced = engine.host.sync_log(engine).map_err(|error| reason(&error));
+        let synced = engine.host.sync_log(engine).map_err(JobError::Io);
         transfer.finish(outcome.and(synced), who);
     };
-    instance::spawn("recovery", work).map_err(failed)
+    instance::spawn("recovery", work).map_err(StartError::Io)
 }
 
 fn record_writes(engine: &Engine, is_on: bool) {
@@ -116,24 +172,20 @@ fn record_writes(engine: &Engine, is_on: bool) {
     }
 }
 
-/// Fails unless the machine has room for the old data in the second process, and for its return.
-fn check_memory(before: usize, is_preview: bool) -> Result<(), String> {
+/// Fails unless the machine has memory to load the old data in the extraction process, and to
+/// restore it in this server.
+fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
     let returning = if is_preview { 0 } else { before.saturating_sub(ochre_base::memory::used()) };
     let needed = before.saturating_add(returning);
     let free = available_memory().min(memory_max().saturating_sub(resident()));
     if needed <= free {
         return Ok(());
     }
-    Err(format!(
-        "The recovery needs about {} of memory, and {} are free. Copy the held directory to another \
-         machine, and start ochre-server --recover-from there",
-        size(needed as f64),
-        size(free as f64)
-    ))
+    Err(StartError::Memory { needed, free })
 }
 
-/// Starts the second process. Returns it with its output.
-fn spawn(engine: &Engine, deletion: &Deletion) -> std::io::Result<(Extraction, UnixStream)> {
+/// Starts the process that extracts deleted keys. Returns it with its output.
+fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixStream)> {
     let folder = deletion.hold.as_ref().map(|hold| hold.folder.clone()).unwrap_or_default();
     // This path leads to the running program, even if an upgrade has replaced its file.
     let mut command = Command::new("/proc/self/exe");
@@ -151,13 +203,13 @@ fn spawn(engine: &Engine, deletion: &Deletion) -> std::io::Result<(Extraction, U
     Ok((Extraction(command.spawn()?), near))
 }
 
-/// The thread that passes keys from the second process to the server.
+/// The thread that passes deleted keys from the extraction process to the server.
 struct Transfer {
     engine: &'static Engine,
     id: u64,
     job: Job,
     server: Client,
-    /// The names of these two commands on this server.
+    /// The name of RESTORE on this server. `select` holds that of SELECT.
     restore: &'static [u8],
     select: &'static [u8],
     names: Prefixes,
@@ -169,7 +221,10 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn run(&mut self, mut process: Extraction, mut keys: Client) -> Result<(), String> {
+    /// Starts the extraction process, and handles the keys that it prints until it exits.
+    fn run(&mut self, deletion: &Deletion) -> Result<(), JobError> {
+        let (mut process, output) = spawn(self.engine, deletion)?;
+        let mut keys = Client::new(Stream::Unix(output.into()));
         loop {
             match keys.reply(STEP) {
                 Ok(Some(key)) => self.add(&key)?,
@@ -178,26 +233,30 @@ impl Transfer {
                     self.batch.extend_from_slice(b"\r\n");
                     self.flush()?;
                 }
-                Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => break,
-                Err(error) => return Err(reason(&error)),
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
+                Err(error) => return Err(error.into()),
             }
         }
         self.flush()?;
         let mut complaint = String::new();
-        let read = process.0.stderr.take().map(|mut pipe| pipe.read_to_string(&mut complaint));
-        let status =
-            read.transpose().and_then(|_| process.0.wait()).map_err(|error| reason(&error))?;
+        if let Some(mut pipe) = process.0.stderr.take() {
+            pipe.read_to_string(&mut complaint)?;
+        }
+        let status = process.0.wait()?;
+        if status.success() {
+            return Ok(());
+        }
         match complaint.trim().lines().last() {
-            _ if status.success() => Ok(()),
-            Some(why) => Err(format!("reading the held files failed: {why}")),
-            None => Err(format!("the second process ended with {status}")),
+            Some(line) => Err(JobError::Extraction { last_line: line.to_owned() }),
+            None => Err(JobError::Exit(status)),
         }
     }
 
-    fn add(&mut self, key: &Value) -> Result<(), String> {
+    /// Counts a key from the extraction process, and queues its RESTORE unless this is a preview.
+    fn add(&mut self, key: &Value) -> Result<(), JobError> {
         let words = Vec::from_iter(key.items().unwrap_or_default().iter().filter_map(Value::bytes));
         let [db, name, expiry, payload] = words[..] else {
-            return Err("the second process has printed something that is no key".into());
+            return Err(JobError::BadOutput);
         };
         if payload.is_empty() {
             self.job.kept += 1;
@@ -235,50 +294,55 @@ impl Transfer {
     }
 
     /// Sends the batch, counts its replies and publishes the progress.
-    fn flush(&mut self) -> Result<(), String> {
-        let lost = |error| format!("the connection to the server was closed: {}", reason(&error));
+    fn flush(&mut self) -> Result<(), JobError> {
         self.check_room()?;
-        self.server.send(&std::mem::take(&mut self.batch)).map_err(lost)?;
+        self.server.send(&std::mem::take(&mut self.batch)).map_err(JobError::Disconnected)?;
         let mut failure = None;
         for key in std::mem::take(&mut self.sent) {
             let reply = loop {
                 self.check_running()?;
-                if let Some(reply) = self.server.reply(STEP).map_err(lost)? {
+                if let Some(reply) = self.server.reply(STEP).map_err(JobError::Disconnected)? {
                     break reply;
                 }
             };
-            match reply.error().map(String::from_utf8_lossy) {
-                None => key.iter().for_each(|name| {
-                    self.names.add(name, "", 1);
+            let Some(error) = reply.error() else {
+                if let Some(name) = key {
+                    self.names.add(&name, "", 1);
                     self.job.restored += 1;
-                }),
-                Some(error) if error.starts_with("BUSYKEY") => self.job.kept += 1,
-                Some(error) if key.is_some() && PER_KEY.iter().any(|it| error.starts_with(it)) => {
-                    self.refuse(&error);
                 }
-                Some(error) => failure = failure.or(Some(error.into_owned())),
+                continue;
+            };
+            let error = String::from_utf8_lossy(error);
+            match Rejection::of(&error) {
+                Rejection::NewerValue => self.job.kept += 1,
+                Rejection::ThisKey if key.is_some() => self.refuse(&error),
+                // The other replies are still read, because their keys may have been restored.
+                _ => failure = failure.or(Some(ReplyError::new(error))),
             }
         }
         self.publish();
-        failure.map_or_else(|| self.check_running(), Err)
-    }
-
-    /// Fails if the batch might make the server evict keys, which could be newer ones.
-    fn check_room(&self) -> Result<(), String> {
-        /// The most by which a payload grows in memory, with the buffers that it passes.
-        const GROWTH: usize = 16;
-        let needed = ochre_base::memory::counted() + GROWTH * self.batch.len();
-        let runtime = self.engine.runtime().0;
-        match runtime.policy != Policy::NoEviction && !self.sent.is_empty() {
-            true if (1..needed).contains(&runtime.maxmemory) => {
-                Err("more keys would evict others. Raise maxmemory".into())
-            }
-            _ => Ok(()),
+        match failure {
+            Some(reply) => Err(JobError::Refused(reply)),
+            None => self.check_running(),
         }
     }
 
-    fn check_running(&self) -> Result<(), String> {
-        if self.engine.is_stopping() { Err("the server is shutting down".into()) } else { Ok(()) }
+    /// Fails if the batch might make the server evict keys, which could be newer ones.
+    fn check_room(&self) -> Result<(), JobError> {
+        /// Maximum factor by which a RESTORE payload grows in memory, including the buffers that it
+        /// passes through.
+        const GROWTH: usize = 16;
+        let needed = ochre_base::memory::counted() + GROWTH * self.batch.len();
+        let runtime = self.engine.runtime().0;
+        let evicts = runtime.policy != Policy::NoEviction && runtime.maxmemory > 0;
+        if evicts && !self.sent.is_empty() && needed > runtime.maxmemory {
+            return Err(JobError::WouldEvict);
+        }
+        Ok(())
+    }
+
+    fn check_running(&self) -> Result<(), JobError> {
+        if self.engine.is_stopping() { Err(JobError::ShuttingDown) } else { Ok(()) }
     }
 
     fn publish(&self) {
@@ -287,8 +351,8 @@ impl Transfer {
         }
     }
 
-    fn finish(mut self, outcome: Result<(), String>, who: Who) {
-        /// Patterns that are reported.
+    fn finish(mut self, outcome: Result<(), JobError>, who: Who) {
+        /// Number of key name patterns that are reported.
         const PATTERNS: usize = 10;
         let groups = self.names.groups().into_iter().take(PATTERNS);
         self.job.patterns = groups.map(|group| (group.pattern, group.keys)).collect();
@@ -308,7 +372,7 @@ impl Transfer {
             let unix_s = self.engine.host.now().unix_ms / 1000;
             self.engine.past.events.lock().add(unix_s, Kind::Deletion, text, who);
         }
-        self.job.outcome = Some(outcome);
+        self.job.outcome = Some(outcome.map_err(|error| error.to_string()));
         self.publish();
     }
 }

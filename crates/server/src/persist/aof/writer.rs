@@ -23,7 +23,8 @@ use ochre_resp::push_command;
 
 /// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
 pub(super) const PIN: u64 = 0;
-/// Room for the announcement, the position and the seal of a part, in bytes.
+/// Bytes reserved for the annotations of one AOF write: its size, replication position and checksum
+/// line.
 const NOTES_MAX: usize = 1100;
 
 /// A disk error of the AOF, by its consequence.
@@ -35,7 +36,7 @@ pub(super) enum Failure {
     Loss(io::Error),
 }
 
-/// The end of a part.
+/// The offsets at the end of one write to the AOF.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Progress {
     /// The offset in the file.
@@ -52,17 +53,18 @@ pub(super) struct Writer {
     pub(super) written: Progress,
     pub(super) synced: Progress,
     sealer: Sealer,
-    /// Commands were synced, and no seal states that yet.
+    /// Commands were synced, and no checksum line of the AOF records that yet.
     owes_sync_note: bool,
-    /// The replication epoch of the last noted position; `None` if the next part must note its own.
+    /// The replication epoch of the last position recorded in the AOF; `None` if the next write
+    /// must record its position.
     noted_epoch: Option<u64>,
     /// Unix second of the last timestamp.
     noted_s: i64,
     /// The SELECT that must precede the first command.
     select: Vec<u8>,
-    /// A sealed part that is not in the file yet.
+    /// The bytes of the next write, with their checksum line. They are not in the file yet.
     part: Vec<u8>,
-    /// The log offset after that part.
+    /// The log offset after the commands in `part`.
     part_end: u64,
     uncounted: Uncounted,
 }
@@ -86,7 +88,8 @@ impl Writer {
         }
     }
 
-    /// Continues a file that was loaded and synced. Its unsealed bytes become the next part.
+    /// Continues a file that was loaded and synced. The next checksum line covers the bytes after
+    /// the file's last one.
     pub(super) fn resume(&mut self, verdict: Verdict) {
         self.written.bytes = verdict.good;
         self.synced.bytes = verdict.good;
@@ -100,7 +103,7 @@ impl Writer {
         }
     }
 
-    /// Starts to follow the log at its end. The caller holds all shard locks.
+    /// Starts reading the replication log at its end. The caller holds all shard locks.
     pub(super) fn begin(&mut self, engine: &Engine) {
         let (end, db) = engine.log.begin_reader();
         engine.log.pin(PIN, end);
@@ -115,7 +118,8 @@ impl Writer {
         }
     }
 
-    /// Makes the log's new records the next part. Returns the marked ones, with their ranges in the file.
+    /// Prepares the log's new records as the next write. Returns the records of mass deletions,
+    /// with their ranges in the file.
     pub(super) fn prepare(
         &mut self,
         engine: &Engine,
@@ -146,6 +150,7 @@ impl Writer {
         self.part.splice(..0, head.iter().copied());
         self.note_position(engine, end, command_bytes);
         self.part_end = end;
+        // The marks count from the first record. The announcement and the head now precede it.
         let start = self.written.bytes + (self.seal() + head.len()) as u64;
         for (_, record) in &mut marks {
             *record = start + record.start..start + record.end;
@@ -158,7 +163,8 @@ impl Writer {
         Ok(marks)
     }
 
-    /// Notes the position after the part, unless it follows from the size of the part's commands.
+    /// Records the replication position after the prepared write, unless the size of its commands
+    /// implies the position.
     fn note_position(&mut self, engine: &Engine, offset: u64, command_bytes: u64) {
         let epoch = Some(engine.history.epoch());
         if engine.primary_link.divergence().is_some()
@@ -176,8 +182,8 @@ impl Writer {
         }
     }
 
-    /// Makes a seal without commands the next part, if the last sync is not noted yet. A later
-    /// start can then tell damage in the synced bytes from a torn write.
+    /// Prepares a checksum line without commands, if the file does not record the last sync yet.
+    /// Startup can then distinguish damage in synced bytes from a torn write.
     pub(super) fn prepare_sync_note(&mut self) {
         if self.owes_sync_note && self.part.is_empty() {
             self.seal();
@@ -190,11 +196,12 @@ impl Writer {
         self.sealer.seal(&mut self.part, is_news.then_some(unsynced))
     }
 
-    /// Writes the prepared part, if there is one.
+    /// Writes the prepared bytes to the file, if there are any.
     pub(super) fn flush(&mut self, engine: &Engine) -> Result<(), Failure> {
         if self.part.is_empty() {
             return Ok(());
         }
+        // Any prefix may have been written. It is cut off, so that the part can be repeated.
         if let Err(error) = (&*self.file).write_all(&self.part) {
             self.file.truncate(self.written.bytes).map_err(Failure::Loss)?;
             return Err(Failure::Write(error));
@@ -218,7 +225,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the file durable, and then the note of that sync, so that a power cut tears nothing.
+    /// Syncs the file, then writes and syncs the line that records that sync, so that a power cut
+    /// tears nothing.
     pub(super) fn finish(&mut self, engine: &Engine) -> Result<(), Failure> {
         self.make_durable()?;
         self.prepare_sync_note();
@@ -226,7 +234,7 @@ impl Writer {
         self.make_durable()
     }
 
-    /// Records that a sync has succeeded which began when the file was written up to `reached`.
+    /// Records a successful fsync. `reached` is how far the file was written when the fsync began.
     pub(super) fn confirm(&mut self, reached: Progress) {
         debug_assert!(reached.bytes <= self.written.bytes);
         if reached.bytes > self.synced.bytes {

@@ -3,20 +3,23 @@
 //! The whole file is read before the verdict, so that one message says all that would be lost.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use ochre_keyspace::shard::DbIndex;
 use ochre_rdb::Foreign;
 
 use crate::process::log;
 
-/// Keys of each type that the verdict names. The log names all at level `verbose`.
+/// Number of keys per unknown type that the report names. The log names all keys at level
+/// `verbose`.
 const NAMED: usize = 10;
-/// Types that are listed apart. A hostile file could have a new one for each key.
+/// Maximum number of unknown types that are listed separately. A hostile file could have a new type
+/// for each key.
 const TYPES_MAX: usize = 64;
 
 /// The number of keys and the first names, by the name of their type.
 #[derive(Debug, Default)]
-pub(super) struct ForeignKeys(BTreeMap<String, (u64, Vec<String>)>);
+pub(crate) struct ForeignKeys(BTreeMap<String, (u64, Vec<String>)>);
 
 impl ForeignKeys {
     /// Notes a key that was skipped.
@@ -33,24 +36,27 @@ impl ForeignKeys {
     }
 
     /// Fails with a list of the keys, or logs the list if they may be skipped.
-    pub(super) fn judge(&self, may_skip: bool) -> Result<(), String> {
+    pub(super) fn judge(self, may_skip: bool) -> Result<(), Self> {
         if self.0.is_empty() {
             return Ok(());
         }
-        let types = self.0.iter().map(|(module_type, (count, names))| {
-            let more = if *count > names.len() as u64 { ", ..." } else { "" };
-            format!("{count} of module type '{module_type}' ({}{more})", names.join(", "))
-        });
-        let list = Vec::from_iter(types).join("; ");
-        if may_skip {
-            log::warning(&format!(
-                "Skipped keys of unknown types: {list}. The next save lacks them."
-            ));
-            return Ok(());
+        if !may_skip {
+            return Err(self);
         }
-        Err(format!(
-            "keys have unknown types: {list}. `loglevel verbose` names all of them. \
-             `unknown-module-data skip` loads the other keys"
-        ))
+        log::warning(&format!("Skipped keys of unknown types: {self}. The next save lacks them."));
+        Ok(())
+    }
+}
+
+impl fmt::Display for ForeignKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, (module_type, (count, names))) in self.0.iter().enumerate() {
+            if index > 0 {
+                f.write_str("; ")?;
+            }
+            let more = if *count > names.len() as u64 { ", ..." } else { "" };
+            write!(f, "{count} of module type '{module_type}' ({}{more})", names.join(", "))?;
+        }
+        Ok(())
     }
 }

@@ -14,6 +14,7 @@
 //! file.
 
 mod aside;
+mod error;
 mod expired;
 mod foreign;
 mod origin;
@@ -45,12 +46,13 @@ use ochre_types::table::Lines;
 
 use self::foreign::ForeignKeys;
 use self::parallel::{Feeder, Load, with_workers};
-use crate::process::{log, reason};
+use crate::process::log;
 
 pub(crate) use self::aside::Aside;
+pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
 pub(crate) use self::origin::{LINEAGE_FIELD, NATIVE_FIELD, Origin};
-pub(crate) use self::pace::Pace;
+pub(crate) use self::pace::{Interrupted, Pace};
 
 /// Batch size in bytes that triggers a hand-over to a worker.
 const BATCH_BYTES: usize = 128 << 10;
@@ -73,7 +75,7 @@ pub(crate) struct Counts {
 
 /// Policy for duplicate keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Twice {
+pub(crate) enum Duplicates {
     /// Treat the file as corrupt.
     Refused,
     /// The later value wins.
@@ -82,7 +84,7 @@ pub(crate) enum Twice {
 
 /// Options for loading an RDB.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct How<'a> {
+pub(crate) struct LoadOptions<'a> {
     /// The current time, for expiry checks.
     pub(crate) now: Now,
     /// Input size, if known. Larger length fields are rejected immediately.
@@ -91,16 +93,23 @@ pub(crate) struct How<'a> {
     pub(crate) before: u64,
     /// Also load expired keys, because later AOF or replicated commands may refer to them.
     pub(crate) keep_expired: bool,
-    /// Gets the expired keys that are left out.
+    /// Collects the expired keys that are left out.
     pub(crate) expired: Option<&'a Expired>,
     /// Policy for duplicate keys.
-    pub(crate) twice: Twice,
+    pub(crate) duplicates: Duplicates,
 }
 
-impl How<'_> {
+impl LoadOptions<'_> {
     /// Options for loading a standalone RDB into an empty keyspace.
-    pub(crate) fn alone(now: Now, size: Option<u64>) -> Self {
-        Self { now, size, before: 0, keep_expired: false, expired: None, twice: Twice::Refused }
+    pub(crate) fn standalone(now: Now, size: Option<u64>) -> Self {
+        Self {
+            now,
+            size,
+            before: 0,
+            keep_expired: false,
+            expired: None,
+            duplicates: Duplicates::Refused,
+        }
     }
 }
 
@@ -111,7 +120,7 @@ pub(crate) fn size_at_start(engine: &Engine) -> u64 {
     if disk::may_exist(path) { disk::metadata(path).map_or(1, |meta| meta.bytes.max(1)) } else { 0 }
 }
 
-/// Loads the configured file if there is one, and takes up its replication history.
+/// Loads the configured file if there is one, and adopts its replication history.
 pub(crate) fn at_start(
     engine: &'static Engine,
     now: Now,
@@ -124,12 +133,13 @@ pub(crate) fn at_start(
     }
     let expired = Expired::default();
     let counts =
-        load_noting(engine, &path, now, Twice::Refused, Some(&expired)).map_err(|why| {
+        load_noting(engine, &path, now, Duplicates::Refused, Some(&expired)).map_err(|why| {
             anyhow::anyhow!("Fatal error loading the DB, check server logs. Exiting: {why}")
         })?;
     log::notice(&format!("DB loaded from disk: {} seconds", seconds_since(now, took())));
     engine.saves.change(|state| {
-        (state.loaded_keys, state.expired_keys) = (counts.keys, counts.expired);
+        state.loaded_keys = counts.keys;
+        state.expired_keys = counts.expired;
     });
     Ok(super::resume::after_snapshot(engine, &path, expired)?)
 }
@@ -145,24 +155,29 @@ pub(crate) fn load(
     engine: &'static Engine,
     path: &Path,
     now: Now,
-    twice: Twice,
-) -> Result<Counts, String> {
-    load_noting(engine, path, now, twice, None)
+    duplicates: Duplicates,
+) -> Result<Counts, RdbError> {
+    load_noting(engine, path, now, duplicates, None)
 }
 
 fn load_noting(
     engine: &'static Engine,
     path: &Path,
     now: Now,
-    twice: Twice,
+    duplicates: Duplicates,
     expired: Option<&Expired>,
-) -> Result<Counts, String> {
-    let file = File::open(path).map_err(|error| reason(&error))?;
-    let size = file.metadata().map_err(|error| reason(&error))?.bytes;
+) -> Result<Counts, RdbError> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.bytes;
     // A replica leaves expiry to its primary.
     let keep_expired = engine.primary_link.is_on();
-    let how = How { twice, keep_expired, expired, ..How::alone(now, Some(size)) };
-    let (counts, _) = load_from(engine, file, &how)?;
+    let options = LoadOptions {
+        duplicates,
+        keep_expired,
+        expired,
+        ..LoadOptions::standalone(now, Some(size))
+    };
+    let (counts, _) = load_from(engine, file, &options)?;
     let empty = match counts.empty {
         0 => String::new(),
         count => format!(", empty keys skipped: {count}"),
@@ -178,26 +193,26 @@ fn load_noting(
 pub(crate) fn load_from<R: Read>(
     engine: &'static Engine,
     read: R,
-    how: &How<'_>,
-) -> Result<(Counts, (Vec<u8>, R)), String> {
-    load_into(engine, read, how, None)
+    options: &LoadOptions<'_>,
+) -> Result<(Counts, (Vec<u8>, R)), RdbError> {
+    load_into(engine, read, options, None)
 }
 
 /// Loads an RDB into the live keyspace or a temporary one.
 pub(crate) fn load_into<R: Read>(
     engine: &'static Engine,
     read: R,
-    how: &How<'_>,
+    options: &LoadOptions<'_>,
     aside: Option<&Aside>,
-) -> Result<(Counts, (Vec<u8>, R)), String> {
+) -> Result<(Counts, (Vec<u8>, R)), RdbError> {
     let runtime = engine.runtime().0;
-    let options = ReadOptions {
+    let read_options = ReadOptions {
         limits: runtime.limits,
         checksum: runtime.settings.rdb_checksum,
         relaxed: runtime.settings.rdb_relaxed,
-        size: how.size,
+        size: options.size,
     };
-    let mut reader = RdbReader::new(read, options).map_err(|error| error.to_string())?;
+    let mut reader = RdbReader::new(read, read_options).map_err(RdbError::Header)?;
     if !reader.is_known_version() {
         log::warning(&format!(
             "RDB version {} is unknown. The file loads only if all its types are known.",
@@ -207,12 +222,12 @@ pub(crate) fn load_into<R: Read>(
     let decoder = Decoder {
         engine,
         aside,
-        how,
+        options,
         family: reader.family(),
         limits: runtime.limits,
         clock: AccessClock {
             lfu: runtime.policy.is_lfu(),
-            seconds: (how.now.unix_ms / 1000) as u32,
+            seconds: (options.now.unix_ms / 1000) as u32,
             log_factor: runtime.settings.lfu_log_factor,
             decay_minutes: runtime.settings.lfu_decay_minutes,
         },
@@ -220,14 +235,15 @@ pub(crate) fn load_into<R: Read>(
         expired: AtomicU64::new(0),
         empty: AtomicU64::new(0),
     };
-    let workers = match how.twice {
-        Twice::Replaced => 1,
-        Twice::Refused => thread::processors(),
+    let workers = match options.duplicates {
+        // Only a single worker keeps the order of the file, in which the last value wins.
+        Duplicates::Replaced => 1,
+        Duplicates::Refused => thread::processors(),
     };
     let take = |batch| decoder.take(batch);
     let mut definitions = Vec::new();
     with_workers(workers.min(WORKERS_MAX), take, |feeder| {
-        definitions = feed(engine, &mut reader, how, runtime.databases, &decoder, feeder)?;
+        definitions = feed(engine, &mut reader, options, runtime.databases, &decoder, feeder)?;
         Ok(())
     })?;
     match aside {
@@ -246,29 +262,31 @@ pub(crate) fn load_into<R: Read>(
 fn feed<R: Read, F>(
     engine: &'static Engine,
     reader: &mut RdbReader<R>,
-    how: &How<'_>,
+    options: &LoadOptions<'_>,
     databases: DbIndex,
     decoder: &Decoder<'_>,
     mut feeder: Feeder<'_, '_, Batch, F>,
-) -> Result<Vec<ModuleAux>, String>
+) -> Result<Vec<ModuleAux>, RdbError>
 where
-    F: Fn(Batch) -> Result<(), String> + Sync,
+    F: Fn(Batch) -> Result<(), RdbError> + Sync,
 {
-    let (mut pace, mut definitions) = (Pace::new(engine), Vec::new());
-    let (mut batch, mut foreign) = (Batch::new(0), ForeignKeys::default());
+    let mut pace = Pace::new(engine);
+    let mut definitions = Vec::new();
+    let mut batch = Batch::new(0);
+    let mut foreign = ForeignKeys::default();
     // The family of the format says nothing: an Ochre primary sends field TTLs in Valkey's.
     let is_old = reader.version() <= Dialect::REDIS_6.version();
     let mut predecessor = if is_old { Predecessor::Redis6 } else { Predecessor::Redis };
     loop {
         let at = reader.offset();
-        let piece = reader.next_piece(&mut batch.bytes).map_err(|error| {
-            let key = reader
-                .failed_key()
-                .map_or(String::new(), |(key, _)| format!(" of key '{}'", log::key(key)));
-            format!("at offset {}, doing {}{key}: {error}", reader.offset(), reader.stage().name())
+        let piece = reader.next_piece(&mut batch.bytes).map_err(|error| RdbError::Structure {
+            offset: reader.offset(),
+            stage: reader.stage().name(),
+            key: reader.failed_key().map(|(key, _)| log::key(key)),
+            error,
         })?;
         let end = reader.offset();
-        engine.loading.reached(how.before + end);
+        engine.loading.reached(options.before + end);
         match piece {
             Piece::Record => {
                 batch.note(at, end);
@@ -281,21 +299,18 @@ where
             }
             Piece::Foreign(key) => foreign.note(batch.db, key),
             Piece::Item(Item::End) => {
-                foreign.judge(engine.runtime().0.settings.skips_unknown_modules)?;
+                foreign
+                    .judge(engine.runtime().0.settings.skips_unknown_modules)
+                    .map_err(RdbError::UnknownTypes)?;
                 feeder.finish(batch)?;
                 succeed(engine, predecessor);
                 return Ok(definitions);
             }
             Piece::Item(Item::Select(index)) => {
-                let db = DbIndex::try_from(index)
-                    .ok()
-                    .filter(|index| *index < databases)
-                    .ok_or_else(|| {
-                        format!(
-                            "the file uses database {index}, which is out of range: increase \
-                         `databases`"
-                        )
-                    })?;
+                let db = match DbIndex::try_from(index) {
+                    Ok(db) if db < databases => db,
+                    _ => return Err(RdbError::DatabaseOutOfRange(index)),
+                };
                 if batch.keys > 0 {
                     feeder.give(batch)?;
                 }
@@ -303,7 +318,7 @@ where
             }
             Piece::Item(Item::Function(source)) => match decoder.aside {
                 Some(aside) => aside.keep_function(source),
-                None => load_functions(engine, how.now, &source)?,
+                None => load_functions(engine, options.now, &source)?,
             },
             Piece::Item(Item::Aux { name, .. }) if name == NATIVE_FIELD => {
                 predecessor = Predecessor::None;
@@ -324,13 +339,13 @@ where
                 {
                     predecessor = named;
                 }
-                fact(engine, how.now, reader.family(), item);
+                log_aux_field(engine, options.now, reader.family(), item);
             }
         }
     }
 }
 
-/// Records whose data this server has loaded, so that its own files stay readable for that server.
+/// Records which server wrote the loaded data, so that Ochre's files stay readable for that server.
 pub(crate) fn succeed(engine: &Engine, predecessor: Predecessor) {
     let is_news = engine.saves.predecessor() != predecessor;
     engine.saves.change(|state| state.predecessor = predecessor);
@@ -345,8 +360,8 @@ pub(crate) fn succeed(engine: &Engine, predecessor: Predecessor) {
     }
 }
 
-/// Handles an RDB metadata item, such as an aux field.
-fn fact(engine: &Engine, now: Now, family: Family, item: Item) {
+/// Logs the version, age and memory use that the aux fields of an RDB state.
+fn log_aux_field(engine: &Engine, now: Now, family: Family, item: Item) {
     // Size hints are ignored, and keys never reach this function.
     let Item::Aux { name, value } = item else { return };
     let text = String::from_utf8_lossy(&value);
@@ -414,7 +429,7 @@ struct Decoder<'a> {
     engine: &'static Engine,
     /// The temporary keyspace to fill, or `None` for the live one.
     aside: Option<&'a Aside>,
-    how: &'a How<'a>,
+    options: &'a LoadOptions<'a>,
     family: Family,
     limits: Limits,
     clock: AccessClock,
@@ -432,18 +447,20 @@ struct Ready {
 }
 
 impl Decoder<'_> {
-    fn take(&self, batch: Batch) -> Result<(), String> {
+    fn take(&self, batch: Batch) -> Result<(), RdbError> {
         let mut ready = Vec::with_capacity(batch.keys);
         let mut records = Records::new(&batch.bytes, self.family, &self.limits);
         let mut expired = 0;
         while let Some(loaded) =
-            records.next_key().map_err(|error| explain(&batch, &records, &error))?
+            records.next_key().map_err(|error| locate(&batch, &records, error))?
         {
-            let is_past =
-                loaded.meta.expire_at_ms.is_some_and(|at| has_expired(at, self.how.now.unix_ms));
-            if is_past && !self.how.keep_expired {
+            let is_past = loaded
+                .meta
+                .expire_at_ms
+                .is_some_and(|at| has_expired(at, self.options.now.unix_ms));
+            if is_past && !self.options.keep_expired {
                 expired += 1;
-                if let Some(all) = self.how.expired {
+                if let Some(all) = self.options.expired {
                     all.note(&self.engine.log, batch.db, &loaded.key);
                 }
                 continue;
@@ -469,20 +486,22 @@ impl Decoder<'_> {
     }
 
     /// Inserts keys, locking each shard once.
-    fn insert(&self, db: DbIndex, mut ready: Vec<Ready>) -> Result<(), String> {
+    fn insert(&self, db: DbIndex, mut ready: Vec<Ready>) -> Result<(), RdbError> {
         // Sort indices instead of the much larger items. Duplicate keys keep their order.
         let places = ready.iter().enumerate();
         let mut places: Vec<(ShardId, u32)> =
             places.map(|(at, ready)| (self.engine.shards.of(ready.hash), at as u32)).collect();
         places.sort_unstable();
-        for some in places.chunks(AHEAD) {
-            let runs = || some.chunk_by(|(shard, _), (next, _)| shard == next);
+        for group in places.chunks(AHEAD) {
+            let runs = || group.chunk_by(|(shard, _), (next, _)| shard == next);
+            // The buckets of a group are prefetched together, so that their cache misses overlap.
             let mut lines = Lines::default();
             for run in runs() {
                 self.with_shard(run[0].0, |shard| {
                     let db = shard.db(db);
-                    run.iter()
-                        .for_each(|(_, at)| db.note_bucket(ready[*at as usize].hash, &mut lines));
+                    for (_, at) in run {
+                        db.note_bucket(ready[*at as usize].hash, &mut lines);
+                    }
                 });
             }
             lines.fetch();
@@ -495,14 +514,14 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn put(&self, shard: &mut Shard, index: DbIndex, ready: &mut Ready) -> Result<(), String> {
+    fn put(&self, shard: &mut Shard, index: DbIndex, ready: &mut Ready) -> Result<(), RdbError> {
         let Some(Loaded { key, value, meta }) = ready.loaded.take() else { return Ok(()) };
         let key = Key { name: &key, hash: ready.hash };
         let db = shard.db_mut(index);
         let slot = db.find(key);
-        if slot.is_some() && self.how.twice == Twice::Refused {
-            let name = String::from_utf8_lossy(key.name);
-            return Err(format!("RDB has duplicated key '{name}' in DB {index}"));
+        if slot.is_some() && self.options.duplicates == Duplicates::Refused {
+            let key = String::from_utf8_lossy(key.name).into_owned();
+            return Err(RdbError::DuplicateKey { key, db: index });
         }
         let access = self.clock.restored(meta.idle_s, meta.frequency);
         let mut text = Vec::new();
@@ -511,21 +530,24 @@ impl Decoder<'_> {
     }
 }
 
-fn explain(batch: &Batch, records: &Records<'_>, error: &LoadError) -> String {
+/// Adds the file offset, and the key if it is known, to an error in a batch.
+fn locate(batch: &Batch, records: &Records<'_>, error: LoadError) -> RdbError {
     let offset = batch.offset(records.offset());
     match records.failed_key() {
         Some((key, kind)) => {
-            let key = String::from_utf8_lossy(key);
-            format!("at offset {offset}, reading key '{key}' of type {kind}: {error}")
+            let key = String::from_utf8_lossy(key).into_owned();
+            RdbError::Value { offset, key, kind, error }
         }
-        None => format!("at offset {offset}: {error}"),
+        None => RdbError::Key { offset, error },
     }
 }
 
 /// Gives the services the modules' data of a file whose keys are in place.
 pub(crate) fn load_definitions(engine: &Engine, definitions: &[ModuleAux]) {
     let services = engine.services.all();
-    services.iter().for_each(|service| service.rebuild());
+    for service in services {
+        service.rebuild();
+    }
     for aux in definitions {
         match services.iter().map(|service| service.load(aux)).find(|taken| *taken != Ok(false)) {
             Some(Ok(_)) => {}
@@ -545,9 +567,9 @@ pub(crate) fn load_functions(
     engine: &'static Engine,
     now: Now,
     source: &[u8],
-) -> Result<(), String> {
+) -> Result<(), RdbError> {
     let mut replay = Replay::new(engine, LazyFree::inline(), now);
-    replay.command(&[b"FUNCTION", b"LOAD", b"REPLACE", source])
+    replay.command(&[b"FUNCTION", b"LOAD", b"REPLACE", source]).map_err(RdbError::Library)
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use crate::process::log;
 
 /// The name of the aux field with the lineage.
 pub(crate) const LINEAGE_FIELD: &[u8] = b"ochre-lineage";
-/// The aux field of a snapshot whose data has no predecessor. It follows the version, and overrides it.
+/// The aux field of a snapshot whose data did not come from Redis or Valkey. It comes after the
+/// version field, and overrides it.
 pub(crate) const NATIVE_FIELD: &[u8] = b"ochre-native";
 
 /// Replication metadata of an RDB file.

@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 use ochre_os::thread::{self, Scope};
 
+use super::error::RdbError;
+
 /// Maximum bytes queued for the workers.
 const QUEUE_BYTES: usize = 8 << 20;
 
@@ -26,8 +28,11 @@ struct State<B> {
     waiting: VecDeque<B>,
     bytes: usize,
     /// The queue is closed.
-    over: bool,
-    failure: Option<String>,
+    is_closed: bool,
+    /// The producer or a worker has failed.
+    has_failed: bool,
+    /// The first error, if it is a worker's and the producer has not taken it yet.
+    failure: Option<RdbError>,
 }
 
 #[derive(Debug)]
@@ -38,7 +43,13 @@ struct Queue<B> {
 
 impl<B: Load> Queue<B> {
     fn new() -> Self {
-        let state = State { waiting: VecDeque::new(), bytes: 0, over: false, failure: None };
+        let state = State {
+            waiting: VecDeque::new(),
+            bytes: 0,
+            is_closed: false,
+            has_failed: false,
+            failure: None,
+        };
         Self { state: Mutex::new(state), changed: Condvar::default() }
     }
 
@@ -47,16 +58,18 @@ impl<B: Load> Queue<B> {
     }
 
     /// Enqueues a batch, blocking while the queue is full. Returns any recorded failure.
-    fn push(&self, batch: B) -> Result<(), String> {
+    fn push(&self, batch: B) -> Result<(), RdbError> {
         let bytes = batch.bytes();
         let mut state = self.lock();
-        while state.failure.is_none() && state.bytes > 0 && state.bytes + bytes > QUEUE_BYTES {
+        // An empty queue takes a batch of any size, or an oversized one would wait forever.
+        while !state.has_failed && state.bytes > 0 && state.bytes + bytes > QUEUE_BYTES {
             self.changed.wait(&mut state);
         }
-        if let Some(failure) = &state.failure {
-            return Err(failure.clone());
+        if let Some(failure) = state.failure.take() {
+            return Err(failure);
         }
         state.bytes += bytes;
+        debug_assert!(state.bytes <= QUEUE_BYTES.max(bytes));
         state.waiting.push_back(batch);
         drop(state);
         self.changed.notify_all();
@@ -67,7 +80,7 @@ impl<B: Load> Queue<B> {
     fn pop(&self) -> Option<B> {
         let mut state = self.lock();
         loop {
-            if state.failure.is_some() {
+            if state.has_failed {
                 return None;
             }
             if let Some(batch) = state.waiting.pop_front() {
@@ -76,7 +89,7 @@ impl<B: Load> Queue<B> {
                 self.changed.notify_all();
                 return Some(batch);
             }
-            if state.over {
+            if state.is_closed {
                 return None;
             }
             self.changed.wait(&mut state);
@@ -85,24 +98,27 @@ impl<B: Load> Queue<B> {
 
     /// Closes the queue.
     fn close(&self) {
-        self.lock().over = true;
+        self.lock().is_closed = true;
         self.changed.notify_all();
     }
 
-    /// Records a failure. Only the first is kept.
-    fn fail(&self, why: String) {
+    /// Records a failure. Only the first is kept. The producer keeps its own error.
+    fn fail(&self, error_of_worker: Option<RdbError>) {
         let mut state = self.lock();
-        state.failure.get_or_insert(why);
+        if !state.has_failed {
+            state.has_failed = true;
+            state.failure = error_of_worker;
+        }
         state.waiting.clear();
         state.bytes = 0;
         drop(state);
         self.changed.notify_all();
     }
 
-    fn work(&self, take: &(impl Fn(B) -> Result<(), String> + Sync)) {
+    fn work(&self, take: &(impl Fn(B) -> Result<(), RdbError> + Sync)) {
         while let Some(batch) = self.pop() {
             if let Err(why) = take(batch) {
-                self.fail(why);
+                self.fail(Some(why));
             }
         }
     }
@@ -121,12 +137,13 @@ pub(super) struct Feeder<'scope, 'env, B, F> {
 impl<B, F> Feeder<'_, '_, B, F>
 where
     B: Load,
-    F: Fn(B) -> Result<(), String> + Sync,
+    F: Fn(B) -> Result<(), RdbError> + Sync,
 {
     /// Submits a batch that is not the last.
-    pub(super) fn give(&mut self, batch: B) -> Result<(), String> {
+    pub(super) fn give(&mut self, batch: B) -> Result<(), RdbError> {
         if self.started < self.most {
-            let (queue, take) = (self.queue, self.take);
+            let queue = self.queue;
+            let take = self.take;
             match self.scope.spawn(&format!("load-{}", self.started), move || queue.work(take)) {
                 Ok(()) => self.started += 1,
                 // Continue with the workers already running.
@@ -137,7 +154,7 @@ where
     }
 
     /// Submits the last batch.
-    pub(super) fn finish(self, batch: B) -> Result<(), String> {
+    pub(super) fn finish(self, batch: B) -> Result<(), RdbError> {
         if self.started == 0 { (self.take)(batch) } else { self.queue.push(batch) }
     }
 }
@@ -147,18 +164,18 @@ where
 pub(super) fn with_workers<B, F, R>(
     workers: usize,
     take: F,
-    feed: impl for<'scope, 'env> FnOnce(Feeder<'scope, 'env, B, F>) -> Result<R, String>,
-) -> Result<R, String>
+    feed: impl for<'scope, 'env> FnOnce(Feeder<'scope, 'env, B, F>) -> Result<R, RdbError>,
+) -> Result<R, RdbError>
 where
     B: Load,
-    F: Fn(B) -> Result<(), String> + Sync,
+    F: Fn(B) -> Result<(), RdbError> + Sync,
 {
     let queue = Queue::new();
     let result = thread::scope(|scope| {
         let feeder = Feeder { scope, queue: &queue, take: &take, most: workers.max(1), started: 0 };
         let result = feed(feeder);
-        if let Err(why) = &result {
-            queue.fail(why.clone());
+        if result.is_err() {
+            queue.fail(None);
         }
         queue.close();
         result
@@ -181,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn all_batches_are_taken() {
+    fn the_workers_process_every_batch() {
         for workers in [1, 2, 7] {
             let sum = AtomicUsize::new(0);
             let take = |n: usize| {
@@ -189,10 +206,12 @@ mod tests {
                 Ok(())
             };
             let fed = with_workers(workers, take, |mut feeder| {
-                (1..100).try_for_each(|n| feeder.give(n))?;
+                for n in 1..100 {
+                    feeder.give(n)?;
+                }
                 feeder.finish(100).map(|()| "done")
             });
-            assert_eq!(fed, Ok("done"));
+            assert_eq!(fed.unwrap(), "done");
             assert_eq!(sum.load(Ordering::Relaxed), 5050, "{workers} workers");
         }
     }
@@ -205,7 +224,9 @@ mod tests {
             Ok(())
         };
         with_workers(1, take, |mut feeder| {
-            (0..50).try_for_each(|n| feeder.give(n))?;
+            for n in 0..50 {
+                feeder.give(n)?;
+            }
             feeder.finish(50)
         })
         .unwrap();
@@ -213,23 +234,24 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_of_either_side_ends_both() {
+    fn a_failure_of_the_producer_or_a_worker_stops_both() {
         for broken in [0, 1, 20] {
-            let take = |n: usize| if n == broken { Err("worker".to_owned()) } else { Ok(()) };
-            let fed: Result<(), String> = with_workers(3, take, |mut feeder| {
+            let take =
+                |n: usize| if n == broken { Err(RdbError::DatabaseOutOfRange(1)) } else { Ok(()) };
+            let fed: Result<(), RdbError> = with_workers(3, take, |mut feeder| {
                 // The producer stops only on an error.
                 (0..).try_for_each(|n| feeder.give(n))
             });
-            assert_eq!(fed, Err("worker".to_owned()));
+            assert!(matches!(fed, Err(RdbError::DatabaseOutOfRange(1))));
         }
-        let fed: Result<(), String> = with_workers(
+        let fed: Result<(), RdbError> = with_workers(
             3,
             |_: usize| Ok(()),
             |mut feeder| {
                 feeder.give(1)?;
-                Err("feeder".to_owned())
+                Err(RdbError::DatabaseOutOfRange(2))
             },
         );
-        assert_eq!(fed, Err("feeder".to_owned()));
+        assert!(matches!(fed, Err(RdbError::DatabaseOutOfRange(2))));
     }
 }

@@ -17,7 +17,7 @@ use ochre_keyspace::lazyfree::LazyFree;
 use ochre_rdb::{Dialect, Item, KeyMeta, RdbReader, RdbWriter, ReadOptions, ValueRef};
 use ochre_resp::{Output, Parser, push_command};
 
-use super::{Counts, How, Twice, load_from};
+use super::{Counts, Duplicates, LoadOptions, load_from};
 use crate::persist::aof::load::read_all;
 use crate::persist::save;
 use crate::start::running::{Parts, assemble};
@@ -114,7 +114,8 @@ fn fill(engine: &'static Engine) {
         assert!(!reply.starts_with(b"-"), "{line}: {}", String::from_utf8_lossy(&reply));
     }
     for n in 0..300 {
-        let (key, element) = (format!("key:{n}"), format!("element:{n}"));
+        let key = format!("key:{n}");
+        let element = format!("element:{n}");
         for words in [["SET", &key, &element], ["RPUSH", "biglist", &element]] {
             client.command(&words.map(str::as_bytes));
         }
@@ -132,8 +133,8 @@ fn snapshot(engine: &'static Engine, folder: &Path) -> Vec<u8> {
 }
 
 fn load(engine: &'static Engine, bytes: &[u8]) -> Result<Counts, String> {
-    let how = How::alone(now(), Some(bytes.len() as u64));
-    load_from(engine, bytes, &how).map(|(counts, _)| counts)
+    let options = LoadOptions::standalone(now(), Some(bytes.len() as u64));
+    load_from(engine, bytes, &options).map(|(counts, _)| counts).map_err(|error| error.to_string())
 }
 
 fn tool_says(bytes: &[u8]) -> bool {
@@ -141,7 +142,7 @@ fn tool_says(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn a_snapshot_comes_back_from_any_reader() {
+fn a_snapshot_loads_from_any_reader() {
     let engine = server();
     let folder = scratch_folder("load-whole");
     fill(engine);
@@ -150,22 +151,22 @@ fn a_snapshot_comes_back_from_any_reader() {
     let mut bytes = snapshot(engine, &folder);
     run(engine, "FLUSHALL");
     bytes.extend_from_slice(b"behind");
-    let how = How::alone(now(), None);
-    let (counts, (ahead, behind)) = load_from(engine, &bytes[..], &how).unwrap();
+    let options = LoadOptions::standalone(now(), None);
+    let (counts, (ahead, behind)) = load_from(engine, &bytes[..], &options).unwrap();
     assert_eq!([&ahead[..], behind].concat(), b"behind");
     assert_eq!(counts.expired, 0);
     assert_eq!(run(engine, "DEBUG DIGEST"), digest);
     // The keys now exist, so loading again reports duplicates unless replacing is allowed.
     let error = load(engine, &bytes[..bytes.len() - 6]).unwrap_err();
     assert!(error.contains("RDB has duplicated key"), "{error}");
-    let how = How { twice: Twice::Replaced, ..how };
-    load_from(engine, &bytes[..], &how).unwrap();
+    let options = LoadOptions { duplicates: Duplicates::Replaced, ..options };
+    load_from(engine, &bytes[..], &options).unwrap();
     assert_eq!(run(engine, "DEBUG DIGEST"), digest);
     drop(std::fs::remove_dir_all(folder));
 }
 
 #[test]
-fn keys_past_their_time_are_left_out_or_kept() {
+fn expired_keys_are_skipped_unless_they_are_asked_for() {
     let engine = server();
     let mut writer = RdbWriter::new(Vec::new(), Dialect::REDIS_7_2, true);
     let Ok(()) = writer.header(&[]);
@@ -175,8 +176,8 @@ fn keys_past_their_time_are_left_out_or_kept() {
     let Ok(bytes) = writer.finish();
     assert_eq!(load(engine, &bytes), Ok(Counts { keys: 1, expired: 1, empty: 0 }));
     run(engine, "FLUSHALL");
-    let how = How { keep_expired: true, ..How::alone(now(), None) };
-    let counts = load_from(engine, &bytes[..], &how).unwrap().0;
+    let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now(), None) };
+    let counts = load_from(engine, &bytes[..], &options).unwrap().0;
     assert_eq!(counts, Counts { keys: 2, expired: 0, empty: 0 });
 }
 
@@ -193,7 +194,7 @@ fn many_keys_are_loaded_by_many_threads() {
             let Ok(()) = writer.key(key.as_bytes(), ValueRef::Int(n), &KeyMeta::default());
         }
     }
-    let mut twice = writer.written();
+    let middle = writer.written() as usize / 2;
     let Ok(bytes) = writer.finish();
     assert_eq!(load(engine, &bytes), Ok(Counts { keys: 60_000, expired: 0, empty: 0 }));
     for db in 0..3 {
@@ -206,16 +207,15 @@ fn many_keys_are_loaded_by_many_threads() {
     run(engine, "FLUSHALL");
     // The error names the offset of an undecodable value.
     let mut broken = bytes;
-    twice /= 2;
-    let at = broken[twice as usize..].windows(4).position(|window| window == b"key:").unwrap();
-    let key = twice as usize + at;
+    let at = broken[middle..].windows(4).position(|window| window == b"key:").unwrap();
+    let key = middle + at;
     broken[key - 2] = 11;
     let error = load(engine, &broken).unwrap_err();
     assert!(error.contains("at offset"), "{error}");
 }
 
 #[test]
-fn changed_and_cut_snapshots_are_loaded_or_refused() {
+fn corrupted_or_truncated_snapshots_are_loaded_or_refused() {
     let engine = server();
     let folder = scratch_folder("load-changed");
     fill(engine);
@@ -269,7 +269,7 @@ fn append_only_file() -> Vec<u8> {
 }
 
 #[test]
-fn changed_and_cut_append_only_files_are_loaded_or_refused() {
+fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
     let engine = server();
     let folder = scratch_folder("load-aof");
     let bytes = append_only_file();
@@ -278,7 +278,8 @@ fn changed_and_cut_append_only_files_are_loaded_or_refused() {
         std::fs::write(&path, bytes).unwrap();
         let manifest = Manifest::parse("file a.aof seq 1 type i").unwrap();
         let settings = &engine.runtime().0.settings;
-        let result = read_all(engine, &folder, &manifest, settings, &now, None).map(drop);
+        let result = read_all(engine, &folder, &manifest, settings, &now, None);
+        let result = result.map(drop).map_err(|error| error.to_string());
         let left = std::fs::read(&path).unwrap();
         run(engine, "FLUSHALL");
         (result, left)
@@ -311,7 +312,7 @@ fn changed_and_cut_append_only_files_are_loaded_or_refused() {
 /// Each database has one section, because tools list one per section. The oldest possible version
 /// keeps the file readable by old servers.
 #[test]
-fn a_database_has_one_section_and_the_file_the_oldest_version() {
+fn a_snapshot_has_one_section_per_database_and_the_oldest_version() {
     let engine = server();
     let folder = scratch_folder("load-sections");
     for db in 0..3 {

@@ -37,11 +37,14 @@ pub(crate) fn first_files(primaries: usize, count: usize) -> Vec<String> {
     let ids = ids(count);
     let node = |at: usize| {
         let mut node = Node::new(ids[at]);
-        (node.ip, node.port, node.bus_port) = (ip_of(at), 6379, 16_379);
+        node.ip = ip_of(at);
+        node.port = 6379;
+        node.bus_port = 16_379;
         let primary = at % primaries;
         node.shard = ids[primary];
         if at >= primaries {
-            (node.is_replica, node.primary) = (true, Some(ids[primary]));
+            node.is_replica = true;
+            node.primary = Some(ids[primary]);
         } else {
             let first = |at: usize| (at * 16_384 / primaries) as u16;
             node.ranges = [(first(at), first(at + 1) - 1)].into();
@@ -129,7 +132,9 @@ impl World {
                 self.queue.after(for_ms, Event::Calm(self.storm));
             }
             Fault::Cut(node) => {
-                self.net.of(node).into_iter().for_each(|conn| self.close(conn, None));
+                for conn in self.net.of(node) {
+                    self.close(conn, None);
+                }
             }
             Fault::Special(number) if self.scenario.restarts_empty => {
                 let node = (number % self.nodes.len() as u64) as NodeId;
@@ -193,11 +198,12 @@ impl World {
     /// Runs SETSLOT as the server does: on the replicas first. Returns false if the node refuses
     /// it, or if a replica does not acknowledge it.
     fn set_slot(&mut self, node: NodeId, slot: u16, action: Action) -> bool {
-        let (step, process) = (SetSlot { slot, action }, &self.nodes[node]);
+        let step = SetSlot { slot, action };
+        let process = &self.nodes[node];
         let keys = u64::from(process.data.slots.contains_key(&slot));
         let is_valid = |machine: &Machine| step.check(&machine.view(), keys).is_ok();
-        let (is_valid, is_heard) =
-            (process.machine.as_ref().is_some_and(is_valid), self.reaches_replicas(node));
+        let is_valid = process.machine.as_ref().is_some_and(is_valid);
+        let is_heard = self.reaches_replicas(node);
         let names_other_owner = matches!(action, Action::Node(id) if id != self.ids[node]);
         if !is_valid || !(is_heard || names_other_owner) {
             return false;
@@ -217,7 +223,9 @@ impl World {
     fn confirm_empty(&mut self, node: NodeId) -> bool {
         let is_confirmed = self.reaches_replicas(node);
         if is_confirmed {
-            self.online_replicas(node).into_iter().for_each(|replica| self.copy(replica, node));
+            for replica in self.online_replicas(node) {
+                self.copy(replica, node);
+            }
         }
         is_confirmed
     }
@@ -253,7 +261,8 @@ impl World {
         for at in (0..self.moves.len()).rev() {
             self.follow_failovers(at);
             let step = self.moves[at];
-            let (Some(from), Some(to)) = (self.id(step.from), self.id(step.to)) else { continue };
+            let Some(from) = self.id(step.from) else { continue };
+            let Some(to) = self.id(step.to) else { continue };
             let Move { slot, .. } = step;
             let is_done = match step.step {
                 0 => self.set_slot(step.to, slot, Action::Importing(from)),
@@ -269,11 +278,12 @@ impl World {
             if is_done {
                 self.maybe_crash_an_end(&step);
             }
-            match is_done {
-                true if step.step == 4 => drop(self.moves.remove(at)),
-                true => self.moves[at].step += 1,
-                false if self.now() > step.until => drop(self.moves.remove(at)),
-                false => {}
+            let is_complete = is_done && step.step == 4;
+            let has_timed_out = !is_done && self.now() > step.until;
+            if is_complete || has_timed_out {
+                self.moves.remove(at);
+            } else if is_done {
+                self.moves[at].step += 1;
             }
         }
     }

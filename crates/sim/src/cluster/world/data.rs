@@ -31,9 +31,10 @@ pub(super) struct Data {
     is_linked: bool,
     /// The server has restarted without its data.
     has_lost_data: bool,
-    /// The end of its wait for a failover, once a replica with data has reached it.
+    /// The time until which a primary that has lost its data waits for a failover. Set once a
+    /// replica with data has reached it.
     yields_until: Option<Time>,
-    /// This replica has reached such a primary.
+    /// This replica has reached a primary that has restarted without its data.
     holds_out: bool,
     /// Time until which writes wait for a manual failover.
     pub(super) held_until: Time,
@@ -42,7 +43,9 @@ pub(super) struct Data {
 impl Data {
     /// Restarts the server as a primary, until its machine assigns the role.
     pub(super) fn restart(&mut self) {
-        (self.follows, self.synced_at, self.held_until) = (None, None, 0);
+        self.follows = None;
+        self.synced_at = None;
+        self.held_until = 0;
     }
 
     /// Drops all data, as a crash without persistence does.
@@ -132,11 +135,14 @@ impl World {
 
     /// Brings a replica up to date. Its first synchronization carries the primary's open slots.
     pub(super) fn copy(&mut self, node: NodeId, primary: NodeId) {
-        let (now, source) = (self.now(), &self.nodes[primary]);
+        let now = self.now();
+        let source = &self.nodes[primary];
         let Some(view) = source.machine.as_ref().map(|machine| machine.view()) else { return };
-        let (slots, offset) = (source.data.slots.clone(), source.data.offset);
+        let slots = source.data.slots.clone();
+        let offset = source.data.offset;
         let data = &mut self.nodes[node].data;
-        (data.slots, data.offset) = (slots, offset);
+        data.slots = slots;
+        data.offset = offset;
         if data.synced_at.replace(now).is_none() {
             self.input(node, Input::Replicated(Replicated::Snapshot(view.open_slots().collect())));
         }

@@ -49,7 +49,8 @@ impl World {
             let addr = primary.current_addr();
             let other = *agreed.get_or_insert(addr);
             if other != addr {
-                let (other, addr) = (other.key(), addr.key());
+                let other = other.key();
+                let addr = addr.key();
                 return Err(format!("sentinel {index} says {name} is {addr}, not {other}"));
             }
         }

@@ -82,8 +82,8 @@ impl World {
 
     /// Whether any running sentinel except `other_than` knows the server.
     fn is_known(&self, group: usize, server: usize, other_than: Option<usize>) -> bool {
-        let (name, key) =
-            (self.scenario.groups[group].name, format!("{}:{SERVER_PORT}", server_ip(server)));
+        let name = self.scenario.groups[group].name;
+        let key = format!("{}:{SERVER_PORT}", server_ip(server));
         self.sentinels.iter().enumerate().any(|(index, process)| {
             let primary = process.machine.as_ref().and_then(|one| one.primaries().get(name));
             let knows = primary.is_some_and(|primary| {
@@ -127,7 +127,10 @@ impl World {
         let mut rng = Rng::new(number);
         let mut servers = self.scenario.groups[0].servers.clone();
         let primary = servers.find(|at| self.servers[*at].follows.is_none());
-        let Some(primary) = primary.filter(|_| self.agreement().is_ok()) else { return };
+        let Some(primary) = primary else { return };
+        if self.agreement().is_err() {
+            return;
+        }
         let for_ms = match rng.below(4) {
             // Last until a second leader has attempted the failover.
             _ if self.scenario.leader_crashes => 18_000 + rng.below(6000) as Time,

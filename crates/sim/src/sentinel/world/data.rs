@@ -51,7 +51,8 @@ impl World {
 
     /// Whether a replica keeps its data from a primary that has lost it, as Ochre does for 30 seconds.
     fn keeps_history(&mut self, index: usize, primary: usize) -> bool {
-        let (now, theirs) = (self.now(), &self.servers[primary]);
+        let now = self.now();
+        let theirs = &self.servers[primary];
         let is_lost = theirs.has_lost_data
             && self.servers[index].history.last().is_some_and(|last| !theirs.has(*last));
         is_lost && now < *self.servers[index].holds_until.get_or_insert(now + 30_000)
@@ -82,10 +83,11 @@ impl World {
             self.servers[index].handover = None;
         } else if demoted && reached {
             self.servers[index].handover = None;
-            match theirs {
-                true => self.servers[to].turn(None, now),
+            if theirs {
+                self.servers[to].turn(None, now);
+            } else {
                 // The target refuses, because it no longer follows this server.
-                false => self.servers[index].turn(None, now),
+                self.servers[index].turn(None, now);
             }
         }
     }

@@ -33,7 +33,8 @@ impl World {
 
     pub(super) fn connected(&mut self, id: ConnId) {
         let Some(conn) = self.net.conn(id) else { return };
-        let (node, link) = (conn.nodes[0], conn.tag);
+        let node = conn.nodes[0];
+        let link = conn.tag;
         if self.paused_until[node] > self.now() {
             self.queue.at(self.paused_until[node], Event::Connected(id));
             return;
@@ -96,7 +97,8 @@ impl World {
     /// Delivers replies and Pub/Sub messages to a sentinel.
     fn reply(&mut self, id: ConnId, bytes: &[u8]) {
         let Some(conn) = self.net.conn(id) else { return };
-        let (index, link) = (conn.nodes[0] - self.servers.len(), conn.tag);
+        let index = conn.nodes[0] - self.servers.len();
+        let link = conn.tag;
         let now = now_of(self.now());
         let mut bytes = bytes;
         let mut parser = ReplyParser::default();
@@ -137,7 +139,9 @@ impl World {
             Effect::KillClients => {
                 let others: Vec<ConnId> =
                     self.net.of(node).into_iter().filter(|conn| *conn != id).collect();
-                others.into_iter().for_each(|conn| self.close(conn));
+                for conn in others {
+                    self.close(conn);
+                }
             }
         }
     }

@@ -16,29 +16,46 @@ use crate::module::{Corrupt, NextPart, Part};
 use crate::sketch::codec::{Put, Reader, integers, put_integers};
 use crate::sketch::pages::Pages;
 
-/// The options of every filter that RedisBloom 2.8 creates. Others would need other hashes.
+/// The option bits of every filter that RedisBloom 2.8 creates. Other options would need different
+/// hash functions.
 const USUAL: u32 = 5;
 const NON_SCALING: u32 = 8;
 const OWN_TIGHTENING: u32 = 1 << 16;
 
+/// A filter's parameters in their saved form.
+struct SavedParameters {
+    /// A combination of [`USUAL`], [`NON_SCALING`] and [`OWN_TIGHTENING`].
+    options: u32,
+    /// The growth factor. A non-scaling filter saves the default.
+    expansion: u32,
+    /// The error rate and the tightening ratio with [`OWN_TIGHTENING`]; otherwise empty.
+    rates: Vec<f64>,
+}
+
 impl Bloom {
-    /// The saved options and expansion, and the fields that [`OWN_TIGHTENING`] adds.
-    fn head(&self) -> (u32, u32, Vec<f64>) {
+    fn saved_parameters(&self) -> SavedParameters {
         let usual = Options::default();
-        match self.expansion {
-            0 => (USUAL | NON_SCALING, usual.expansion, Vec::new()),
-            _ if self.tightening == usual.tightening => (USUAL, self.expansion, Vec::new()),
-            _ => (USUAL | OWN_TIGHTENING, self.expansion, vec![self.error, self.tightening]),
+        let mut saved =
+            SavedParameters { options: USUAL, expansion: self.expansion, rates: Vec::new() };
+        if self.expansion == 0 {
+            saved.options |= NON_SCALING;
+            saved.expansion = usual.expansion;
+        } else if self.tightening != usual.tightening {
+            saved.options |= OWN_TIGHTENING;
+            saved.rates = vec![self.error, self.tightening];
         }
+        saved
     }
 
     pub(in crate::sketch) fn save(&self, put: Put<'_>) {
-        let (options, expansion, own) = self.head();
+        let SavedParameters { options, expansion, rates } = self.saved_parameters();
         put_integers(
             put,
             &[self.items(), self.layers.len() as u64, options.into(), expansion.into()],
         );
-        own.into_iter().for_each(|x| put(Part::Double(x)));
+        for rate in rates {
+            put(Part::Double(rate));
+        }
         for layer in &self.layers {
             put(Part::Integer(layer.capacity));
             put(Part::Double(layer.error));
@@ -52,10 +69,10 @@ impl Bloom {
 
     /// The header of BF.SCANDUMP: everything but the bits.
     pub fn header(&self) -> Vec<u8> {
-        let (options, expansion, own) = self.head();
+        let SavedParameters { options, expansion, rates } = self.saved_parameters();
         let mut out = Vec::from(self.items().to_le_bytes());
         out.extend([self.layers.len() as u32, options, expansion].map(u32::to_le_bytes).concat());
-        out.extend(own.into_iter().flat_map(f64::to_le_bytes));
+        out.extend(rates.into_iter().flat_map(f64::to_le_bytes));
         for LayerFacts { capacity, items, bits, error, hashes } in self.layers() {
             out.extend([bits / 8, bits, items].map(u64::to_le_bytes).concat());
             out.extend([error, bits_each(error)].map(f64::to_le_bytes).concat());
@@ -65,15 +82,17 @@ impl Bloom {
     }
 
     pub(in crate::sketch) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
-        let [_, count, options, expansion] = integers(next)?.map(u32::try_from);
-        let (Ok(count), Ok(options), Ok(expansion)) = (count, options, expansion) else {
+        let [_, Ok(count), Ok(options), Ok(expansion)] = integers(next)?.map(u32::try_from) else {
             return Err(Corrupt);
         };
         let mut bloom = Self::without_layers(count, options, expansion, || next()?.double())?;
         for _ in 0..count {
-            let (capacity, error) = (next()?.integer()?, next()?.double()?);
+            let capacity = next()?.integer()?;
+            let error = next()?.double()?;
             let hashes = next()?.integer()?.try_into().map_err(|_| Corrupt)?;
-            let (_, [bits, zero], bytes) = (next()?.double()?, integers(next)?, next()?);
+            let _ = next()?.double()?;
+            let [bits, zero] = integers(next)?;
+            let bytes = next()?;
             let facts = LayerFacts { capacity, items: next()?.integer()?, bits, error, hashes };
             bloom.push(facts, zero)?.bits.load(bytes)?;
         }
@@ -83,17 +102,26 @@ impl Bloom {
     /// Creates a filter from the header of BF.SCANDUMP, with all bits clear.
     pub fn from_header(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut from = Reader::new(bytes);
-        let (_, count, options, expansion) = (from.u64()?, from.u32()?, from.u32()?, from.u32()?);
+        let _ = from.u64()?;
+        let count = from.u32()?;
+        let options = from.u32()?;
+        let expansion = from.u32()?;
         let mut bloom = Self::without_layers(count, options, expansion, || from.f64())?;
         for _ in 0..count {
-            let (_, bits, items, error) = (from.u64()?, from.u64()?, from.u64()?, from.f64()?);
-            let (_, hashes, capacity) = (from.f64()?, from.u32()?, from.u64()?);
+            let _ = from.u64()?;
+            let bits = from.u64()?;
+            let items = from.u64()?;
+            let error = from.f64()?;
+            let _ = from.f64()?;
+            let hashes = from.u32()?;
+            let capacity = from.u64()?;
             bloom.push(LayerFacts { capacity, items, bits, error, hashes }, from.u8()?.into())?;
         }
         if from.is_empty() { Ok(bloom) } else { Err(Corrupt) }
     }
 
-    /// Checks the head. An error rate of 0 means that the first layer will tell it.
+    /// Validates a saved header, and creates a filter without layers. An error rate of 0 is later
+    /// derived from the first layer.
     fn without_layers(
         count: u32,
         options: u32,

@@ -11,13 +11,15 @@ type Source<'a> = &'a dyn Fn(&mut Rng) -> f64;
 
 fn digest(compression: u64, numbers: impl IntoIterator<Item = f64>) -> TDigest {
     let mut digest = TDigest::new(compression).unwrap();
-    numbers.into_iter().for_each(|number| digest.add(number));
+    for number in numbers {
+        digest.add(number);
+    }
     digest
 }
 
 /// The examples of the commands' documentation.
 #[test]
-fn answers_the_documented_examples() {
+fn a_digest_answers_the_documented_examples() {
     let numbers = [1., 2., 2., 3., 3., 3., 4., 4., 4., 4., 5., 5., 5., 5., 5.];
     let sorted = digest(1000, numbers).sorted();
     let ranks: Vec<f64> = (0..16).map(|rank| sorted.by_rank(rank).unwrap()).collect();
@@ -43,7 +45,7 @@ fn answers_the_documented_examples() {
 }
 
 #[test]
-fn an_empty_digest_knows_nothing() {
+fn an_empty_digest_has_no_estimates() {
     let empty = TDigest::new(100).unwrap();
     let sorted = empty.sorted();
     assert_eq!((empty.min(), empty.max(), sorted.quantile(0.5)), (None, None, None));
@@ -55,7 +57,7 @@ fn an_empty_digest_knows_nothing() {
 
 /// Error in rank: at most 0.5 % in the middle, 0.1 % at p99, 0.03 % at p99.9, at compression 100.
 #[test]
-fn keeps_its_error_on_known_distributions() {
+fn the_error_bound_holds_on_known_distributions() {
     const COUNT: usize = 200_000;
     let uniform = |rng: &mut Rng| rng.unit_f64();
     let exponential = |rng: &mut Rng| -(1.0 - rng.unit_f64()).ln();
@@ -94,7 +96,7 @@ fn keeps_its_error_on_known_distributions() {
 
 /// Sorted input is the worst for digests that do not sort; merging parts is as good as one digest.
 #[test]
-fn sorted_input_and_merged_parts() {
+fn the_error_bound_holds_for_sorted_input_and_merged_parts() {
     let ascending = digest(100, (0..100_000).map(f64::from)).sorted();
     let parts: Vec<TDigest> = (0..8)
         .map(|part| digest(100, (0..100_000).filter(|n| n % 8 == part).map(f64::from)))
@@ -133,8 +135,11 @@ fn lopsided_weights_can_be_merged() {
         lopsided.centroids =
             weights.zip(0..).map(|(weight, n)| Centroid { mean: f64::from(n), weight }).collect();
         lopsided.weight = lopsided.centroids.iter().map(|centroid| centroid.weight).sum();
-        (lopsided.min, lopsided.max) = (0.0, 15.0);
-        (0..100).for_each(|n| lopsided.add(f64::from(n % 16)));
+        lopsided.min = 0.0;
+        lopsided.max = 15.0;
+        for n in 0..100 {
+            lopsided.add(f64::from(n % 16));
+        }
         assert!(lopsided.merged_nodes() + lopsided.unmerged_nodes() <= lopsided.capacity());
         assert!(lopsided.sorted().quantile(0.5).is_some());
     }
@@ -158,7 +163,7 @@ proptest! {
     /// Quantiles are exact until the buffer fills, then monotonic, in range and within the error
     /// bounds. A serialization round trip preserves them.
     #[test]
-    fn agrees_with_a_sorted_vector(
+    fn a_digest_agrees_with_a_sorted_vector(
         compression in 1u64..60,
         numbers in prop::collection::vec(-50i32..50, 1..900),
         asked in prop::collection::vec(-60i32..60, 1..10),
@@ -166,7 +171,8 @@ proptest! {
         let mut numbers: Vec<f64> = numbers.into_iter().map(f64::from).collect();
         let digest = digest(compression, numbers.iter().copied());
         numbers.sort_unstable_by(f64::total_cmp);
-        let (sorted, count) = (digest.sorted(), numbers.len());
+        let sorted = digest.sorted();
+        let count = numbers.len();
         prop_assert_eq!(digest.count(), count as u64);
         prop_assert!(digest.merged_nodes() + digest.unmerged_nodes() <= digest.capacity());
         prop_assert!(digest.merged_nodes() * 3 <= digest.capacity() * 2 + 3);
@@ -199,7 +205,7 @@ proptest! {
 
         // A loaded digest goes on as the original does, so a replica stays equal.
         let mut both = [loaded(&parts(|put| digest.save(put)), TDigest::load).unwrap(), digest];
-        both.iter_mut().for_each(|one| numbers.iter().for_each(|number| one.add(*number)));
+        for one in &mut both { for number in &numbers { one.add(*number); } }
         prop_assert_eq!(parts(|put| both[0].save(put)), parts(|put| both[1].save(put)));
     }
 }

@@ -10,7 +10,7 @@ use crate::support::write_script;
 
 /// Ochre and each family start with the same ACL file and change it in the same way.
 #[test]
-fn the_file_of_users() {
+fn the_acl_file_is_loaded_and_saved_as_in_redis_and_valkey() {
     for (compat, program) in families() {
         let files = ["ours.acl", "theirs.acl"].map(|name| {
             std::env::temp_dir().join(format!("ochre-{}-{compat}-{name}", std::process::id()))
@@ -69,7 +69,9 @@ fn the_file_of_users() {
             both("ACL LOAD");
             both("ACL LIST");
         }
-        files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+        for file in &files {
+            std::fs::remove_file(file).unwrap();
+        }
         both("ACL LOAD");
     }
 }
@@ -82,14 +84,15 @@ fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, Pa
     let file = folder.join("redis.conf");
     std::fs::write(&file, text).unwrap();
     let launcher = folder.join("launch.sh");
-    let (binary, file_name) = (program.find().unwrap(), file.display());
+    let binary = program.find().unwrap();
+    let file_name = file.display();
     let compat = compat.map(|name| format!(" --compat {name}")).unwrap_or_default();
     write_script(&launcher, &format!("exec {} {file_name} \"$@\"{compat}", binary.display()));
     (Server::start(&Program::At(launcher), &[]), file)
 }
 
 #[test]
-fn users_of_the_configuration_file() {
+fn users_of_the_configuration_file_are_loaded_and_rewritten() {
     const TEXT: &str = "# first\nuser default on nopass ~* &* +@all -flushdb\nmaxclients 50\n\
                         user b on >pw (~a +get)\n";
     for (compat, program) in families() {

@@ -10,7 +10,7 @@ fn user(server: &Server, rules: &str) -> Client {
 }
 
 #[test]
-fn a_selector_for_another_database_opens_no_key_of_this_one() {
+fn a_selector_for_another_database_grants_no_key_in_the_selected_one() {
     let server = Server::ochre(&[]);
     sample::fill(&mut server.client(), 1);
     let mut eve = user(&server, "db=0 ~ok:* +@all (db=1 ~* +@all)");
@@ -63,7 +63,7 @@ fn monitor_shows_no_password() {
 }
 
 #[test]
-fn a_replica_forges_no_line_of_info() {
+fn a_replica_cannot_inject_a_line_into_info() {
     let server = Server::ochre(&[]);
     for address in ["a\r\nrole:slave", "a,port=1"] {
         let reply = line::show(&server.client().cmd(&["REPLCONF", "ip-address", address]));

@@ -8,7 +8,7 @@ use crate::peers::personality::same;
 
 /// Redis 8.8 does not check the keys of a transaction again at EXEC. Ochre does in every mode.
 #[test]
-fn what_users_may_do() {
+fn command_and_key_permissions_match_redis_and_valkey() {
     same(
         &[],
         r#"
@@ -86,7 +86,7 @@ fn what_users_may_do() {
 }
 
 #[test]
-fn channels() {
+fn channel_permissions_match_redis_and_valkey() {
     same(
         &[],
         r#"
@@ -118,7 +118,7 @@ fn channels() {
 }
 
 #[test]
-fn logging_in() {
+fn auth_matches_redis_and_valkey() {
     same(
         &NO_PASSWORD,
         r#"
@@ -180,7 +180,7 @@ fn logging_in() {
 }
 
 #[test]
-fn dry_runs() {
+fn acl_dryrun_matches_redis_and_valkey() {
     same(
         &[],
         r#"
@@ -241,7 +241,7 @@ fn dry_runs() {
 }
 
 #[test]
-fn databases_of_valkey() {
+fn database_permissions_match_valkey() {
     same(
         &[],
         r#"
@@ -300,7 +300,7 @@ fn databases_of_valkey() {
 }
 
 #[test]
-fn the_log_of_refusals() {
+fn acl_log_matches_redis_and_valkey() {
     same(
         &[],
         r#"
@@ -337,7 +337,7 @@ fn the_log_of_refusals() {
 
 /// An ACL change applies on all event loops by the time ACL SETUSER replies.
 #[test]
-fn a_change_holds_for_all_loops_at_once() {
+fn an_acl_change_applies_to_all_event_loops_at_once() {
     let server = Server::ochre(&["--io-threads", "4"]);
     let mut operator = server.client();
     operator.line("ACL SETUSER u on nopass +get ~*");
@@ -360,15 +360,17 @@ fn a_change_holds_for_all_loops_at_once() {
 }
 
 #[test]
-fn who_waits_gets_nothing_that_is_forbidden_by_then() {
+fn a_blocked_client_is_not_served_after_it_loses_its_permission() {
     let server = Server::ochre(&["--io-threads", "2"]);
-    let (mut admin, mut first, mut second) = (server.client(), server.client(), server.client());
+    let mut admin = server.client();
+    let mut first = server.client();
+    let mut second = server.client();
     admin.line("ACL SETUSER u on nopass +@all allkeys");
     first.line("AUTH u x");
     first.send(&["BLPOP", "list", "0"]);
-    wait_until("one waits", || (admin.info("clients", "blocked_clients") == "1").then_some(()));
+    wait_until("one waits", || admin.info("clients", "blocked_clients") == "1");
     second.send(&["BLPOP", "list", "0"]);
-    wait_until("two wait", || (admin.info("clients", "blocked_clients") == "2").then_some(()));
+    wait_until("two wait", || admin.info("clients", "blocked_clients") == "2");
     admin.line("ACL SETUSER u resetkeys");
     admin.line("RPUSH list x");
     assert_eq!(show(&first.reply()), "(err) NOPERM No permissions to access a key");
@@ -378,12 +380,13 @@ fn who_waits_gets_nothing_that_is_forbidden_by_then() {
 #[test]
 fn a_login_ends_subscriptions_that_the_new_user_may_not_have() {
     let server = Server::ochre(&[]);
-    let (mut admin, mut subscriber) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut subscriber = server.client();
     assert_eq!(admin.shown("ACL SETUSER bob on nopass resetchannels +@all"), "OK");
     subscriber.send_raw(b"HELLO 3\r\nSUBSCRIBE news\r\n");
     let mut await_receivers = |count: i64| {
         ochre_testkit::raw::wait_until("the number of subscribers", || {
-            (admin.integer("PUBLISH news x") == count).then_some(())
+            admin.integer("PUBLISH news x") == count
         });
     };
     await_receivers(1);

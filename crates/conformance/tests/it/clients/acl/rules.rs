@@ -4,7 +4,7 @@ use crate::peers::personality::same;
 use crate::redis7_pair;
 
 #[test]
-fn rules_and_their_text() {
+fn rules_are_parsed_and_printed_as_in_redis_and_valkey() {
     same(
         &[],
         r#"

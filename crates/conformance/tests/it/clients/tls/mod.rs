@@ -1,4 +1,4 @@
-//! TLS for clients: conversations, certificates, users, reloading, and what goes wrong: R3.7.
+//! TLS for clients: conversations, certificates, users, reloading, and what goes wrong: R9.3.
 //!
 //! Certificates are made here; the client is rustls over a blocking socket. Expected replies are bytes, so
 //! that nothing between them and the wire can hide a difference.
@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use ochre_base::rng::Rng;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{NO_PASSWORD, Program, Value, free_port, push_command};
 
 use self::setup::{Setup, TlsClient};
@@ -28,14 +28,16 @@ fn bulk(bytes: &[u8]) -> Vec<u8> {
 
 /// Small and large requests work with both RESP and TLS versions, on one or several event loops.
 #[test]
-fn conversations() {
+fn requests_work_with_both_tls_versions() {
     let setup = Setup::new("conversations");
     for (threads, protocol) in [("1", "TLSv1.3"), ("3", "TLSv1.2"), ("3", "")] {
         let server = setup.server(&["--io-threads", threads, "--tls-protocols", protocol]);
         let own = setup.issue("client");
         thread::scope(|scope| {
             for index in 0..4 {
-                let (server, own, setup) = (&server, &own, &setup);
+                let server = &server;
+                let own = &own;
+                let setup = &setup;
                 scope.spawn(move || {
                     let mut client = setup.client(server, Some(own));
                     converse(&mut client, index);
@@ -50,7 +52,8 @@ fn converse(client: &mut TlsClient, index: usize) {
     client.talk(b"PING\r\n", b"+PONG\r\n");
     client.talk(b"*2\r\n$4\r\nECHO\r\n$5\r\nhello\r\n", b"$5\r\nhello\r\n");
     // Many at once: the replies fill many records.
-    let (key, count) = (format!("n{index}"), 20_000);
+    let key = format!("n{index}");
+    let count = 20_000;
     let mut asked = Vec::new();
     let mut expected = Vec::new();
     for at in 1..=count {
@@ -79,7 +82,7 @@ fn converse(client: &mut TlsClient, index: usize) {
 
 /// Pushes and replies to blocked clients work over TLS.
 #[test]
-fn pushes_and_waits() {
+fn pushes_and_blocking_commands_work_over_tls() {
     let setup = Setup::new("pushes");
     let server = setup.server(&["--io-threads", "2"]);
     let own = setup.issue("client");
@@ -89,9 +92,7 @@ fn pushes_and_waits() {
     // The next command arrives in the same TLS record as the blocking one.
     waits.send(b"BLPOP list 0\r\nPING\r\n");
     let mut plain = server.plain.client();
-    wait_until("a client waits", || {
-        (plain.info("clients", "blocked_clients") == "1").then_some(())
-    });
+    wait_until("a client waits", || plain.info("clients", "blocked_clients") == "1");
     plain.line("RPUSH list v");
     waits.expect(b"*2\r\n$4\r\nlist\r\n$1\r\nv\r\n+PONG\r\n");
     plain.line("PUBLISH c m");
@@ -103,7 +104,7 @@ fn pushes_and_waits() {
 
 /// Replies are the same wherever TLS records or plaintext are split.
 #[test]
-fn a_conversation_in_random_pieces() {
+fn replies_do_not_depend_on_how_records_are_split() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let mut rng = Rng::new(seed);
@@ -112,7 +113,8 @@ fn a_conversation_in_random_pieces() {
     let own = setup.issue("client");
     for round in 0..5 {
         let mut client = setup.client(&server, Some(&own));
-        let (mut asked, mut expected) = (Vec::new(), Vec::new());
+        let mut asked = Vec::new();
+        let mut expected = Vec::new();
         for at in 0..400 {
             let bytes = vec![b'a' + (at % 26) as u8; rng.below(600) as usize];
             let key = format!("k{round}-{at}");
@@ -142,10 +144,11 @@ fn a_conversation_in_random_pieces() {
 }
 
 #[test]
-fn certificates_of_clients() {
+fn client_certificates_are_checked_as_configured() {
     let setup = Setup::new("clients");
     let server = setup.server(&[]);
-    let (good, strange) = (setup.issue("good"), Setup::new("strange").issue("strange"));
+    let good = setup.issue("good");
+    let strange = Setup::new("strange").issue("strange");
     let mut plain = server.plain.client();
     for (mode, with_good, with_none, with_strange) in
         [("yes", true, false, false), ("optional", true, true, false), ("no", true, true, true)]
@@ -270,12 +273,12 @@ fn certificates_are_reloaded() {
     // Automatic reloading checks the files once a second.
     assert!(plain.shown("CONFIG SET tls-auto-reload-interval 1").contains("OK"));
     setup.restore_server();
-    wait_until("the files are read again", || setup.try_client(&server, Some(&own)).ok());
+    wait_for("the files are read again", || setup.try_client(&server, Some(&own)).ok());
     old.talk(b"GET k\r\n", b"$1\r\nv\r\n");
 }
 
 #[test]
-fn ports_come_and_go() {
+fn config_set_opens_and_closes_the_tls_port() {
     let setup = Setup::new("ports");
     let mut server = setup.server(&[]);
     let own = setup.issue("client");
@@ -302,7 +305,7 @@ fn ports_come_and_go() {
 
 /// The server starts with only a TLS port, and reports missing settings with Redis' messages.
 #[test]
-fn the_start() {
+fn startup_reports_missing_tls_settings() {
     let setup = Setup::new("start");
     let binary = Program::Ochre.find().expect("cargo build -p ochre-server first");
     let run = |options: &[(&str, &str)]| {
@@ -339,7 +342,7 @@ fn the_start() {
     let (port, mut child) = run(&with(&[("tls-ca-cert-file", "ca.crt")]));
     let own = setup.issue("client");
     let config = setup.client_config(Some(&own));
-    let mut client = wait_until("it answers", || TlsClient::connect(port, &config).ok());
+    let mut client = wait_for("it answers", || TlsClient::connect(port, &config).ok());
     client.talk(b"PING\r\n", b"+PONG\r\n");
     client.send(b"SHUTDOWN NOSAVE\r\n");
     assert!(client.is_closed());
@@ -348,7 +351,7 @@ fn the_start() {
 
 /// A client that disconnects during the handshake leaks nothing.
 #[test]
-fn a_handshake_that_is_cut_anywhere() {
+fn the_server_survives_a_handshake_that_is_cut_anywhere() {
     let setup = Setup::new("cut");
     let server = setup.server(&["--io-threads", "2"]);
     let own = setup.issue("client");
@@ -365,7 +368,7 @@ fn a_handshake_that_is_cut_anywhere() {
 fn await_failures(server: &setup::TlsServer, count: usize) {
     let mut plain = server.plain.client();
     wait_until("all handshakes have failed", || {
-        (plain.info("stats", "tls_handshake_failures") == count.to_string()).then_some(())
+        plain.info("stats", "tls_handshake_failures") == count.to_string()
     });
     drop(plain);
     await_clients(server, 0);
@@ -375,14 +378,12 @@ fn await_failures(server: &setup::TlsServer, count: usize) {
 fn await_clients(server: &setup::TlsServer, count: usize) {
     let mut plain = server.plain.client();
     let wanted = (count + 1).to_string();
-    wait_until("the others have gone", || {
-        (plain.info("clients", "connected_clients") == wanted).then_some(())
-    });
+    wait_until("the others have gone", || plain.info("clients", "connected_clients") == wanted);
 }
 
 /// Non-TLS input closes only that connection.
 #[test]
-fn garbage_at_the_door() {
+fn input_that_is_not_tls_closes_only_its_connection() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let mut rng = Rng::new(seed);
@@ -419,7 +420,7 @@ fn garbage_at_the_door() {
 
 /// A handshake may arrive byte by byte, but a stalled one times out.
 #[test]
-fn slow_handshakes() {
+fn a_slow_handshake_succeeds_and_a_stalled_one_times_out() {
     let setup = Setup::new("slow");
     let server = setup.server(&[]);
     let own = setup.issue("client");
@@ -446,22 +447,20 @@ fn maxclients_bounds_handshakes() {
     let server = setup.server(&["--maxclients", "3", "--io-threads", "1"]);
     let mut plain = server.plain.client();
     wait_until("the probe of the start is gone", || {
-        (plain.info("clients", "connected_clients") == "1").then_some(())
+        plain.info("clients", "connected_clients") == "1"
     });
     let waiting: Vec<TcpStream> =
         (0..2).map(|_| TcpStream::connect(("127.0.0.1", server.port)).unwrap()).collect();
-    wait_until("both are clients", || {
-        (plain.info("clients", "connected_clients") == "3").then_some(())
-    });
+    wait_until("both are clients", || plain.info("clients", "connected_clients") == "3");
     let own = setup.issue("client");
     assert!(setup.try_client(&server, Some(&own)).is_err());
     drop(waiting);
-    wait_until("there is room", || setup.try_client(&server, Some(&own)).ok());
+    wait_for("there is room", || setup.try_client(&server, Some(&own)).ok());
 }
 
 /// redis-cli and redis-benchmark work over TLS.
 #[test]
-fn redis_cli_and_redis_benchmark() {
+fn redis_cli_and_redis_benchmark_work_over_tls() {
     let setup = Setup::new("tools");
     let server = setup.server(&["--io-threads", "2"]);
     setup.write(&setup.issue("client"));
@@ -488,7 +487,7 @@ fn redis_cli_and_redis_benchmark() {
 
 /// A replica receives a diskless snapshot and the replication stream over TLS.
 #[test]
-fn a_real_replica_follows_by_tls() {
+fn a_redis_replica_replicates_over_tls() {
     let setup = Setup::new("replica");
     let options = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
     let primary = setup.server(&[&options[..], &["--compat", "redis-7.0"]].concat());
@@ -496,7 +495,9 @@ fn a_real_replica_follows_by_tls() {
     crate::replication::replica::write(&mut client, 1, 1000);
     client.cmd(&["SET", "big", &"x".repeat(5_000_000)]);
     let path = |file: &str| setup.folder().join(file).display().to_string();
-    let (cert, key, ca) = (path("server.crt"), path("server.key"), path("ca.crt"));
+    let cert = path("server.crt");
+    let key = path("server.key");
+    let ca = path("ca.crt");
     let with_tls = [
         &options[..],
         &NO_PASSWORD,
@@ -523,15 +524,11 @@ fn commands_run_after_their_client_has_gone() {
         admin.line("CLIENT PAUSE 600000 WRITE");
         let mut client = setup.client(&server, Some(&setup.issue("client")));
         client.send(b"GET large\r\nINCR other\r\n");
-        wait_until("it is paused", || {
-            (admin.info("clients", "blocked_clients") == "1").then_some(())
-        });
+        wait_until("it is paused", || admin.info("clients", "blocked_clients") == "1");
         client.send(("INCR n\r\n".repeat(1000) + last).as_bytes());
         drop(client);
         admin.line("CLIENT UNPAUSE");
-        wait_until("it is closed", || {
-            (admin.info("clients", "connected_clients") == "1").then_some(())
-        });
+        wait_until("it is closed", || admin.info("clients", "connected_clients") == "1");
         assert_eq!(admin.shown("GET n"), format!("\"{round}000\""));
     }
 }

@@ -101,7 +101,9 @@ impl Setup {
     /// Starts a server with the files of the directory.
     pub(crate) fn server(&self, options: &[&str]) -> TlsServer {
         let path = |file: &str| self.folder.join(file).display().to_string();
-        let (cert, key, ca) = (path("server.crt"), path("server.key"), path("ca.crt"));
+        let cert = path("server.crt");
+        let key = path("server.key");
+        let ca = path("ca.crt");
         // These clients send only the test's bytes and do not log in.
         let mut all = NO_PASSWORD.to_vec();
         all.extend(["--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &ca]);

@@ -23,7 +23,7 @@ fn fail_over(admin: &mut Client, writer: &mut Client, replica: &Server) {
     assert_eq!(admin.shown("CLIENT PAUSE 600000 WRITE"), "OK");
     let paused_at = offset(admin, "master_repl_offset");
     wait_until("the replica has caught up", || {
-        (offset(&mut promoted, "slave_repl_offset") >= paused_at).then_some(())
+        offset(&mut promoted, "slave_repl_offset") >= paused_at
     });
     assert_eq!(promoted.shown("REPLICAOF NO ONE"), "OK");
     if promoted.integer("EXISTS result") == 1 {
@@ -33,14 +33,14 @@ fn fail_over(admin: &mut Client, writer: &mut Client, replica: &Server) {
     wait_until("the write is paused", || {
         let reply = writer.reply_within(MOMENT).unwrap();
         assert_eq!(reply, None, "the promoted replica lacks an acknowledged write");
-        (admin.info("clients", "blocked_clients") == "1").then_some(())
+        admin.info("clients", "blocked_clients") == "1"
     });
 }
 
 /// R2.4, G5: after CLIENT PAUSE WRITE, the replication offset includes a SUNIONSTORE that was
 /// running.
 #[test]
-fn a_failover_keeps_a_slow_write_that_the_pause_met() {
+fn a_failover_keeps_a_slow_write_that_began_before_the_pause() {
     let primary = server("2", &[]);
     let [mut admin, mut writer] = clients(&primary);
     fill(&mut writer, "SADD a", 0..30_000, element);
@@ -64,7 +64,7 @@ fn a_failover_keeps_a_slow_write_that_the_pause_met() {
 
 /// R2.4, G5: after CLIENT PAUSE WRITE, the replication offset includes a script that was running.
 #[test]
-fn a_failover_keeps_a_slow_script_that_the_pause_met() {
+fn a_failover_keeps_a_slow_script_that_began_before_the_pause() {
     let primary = server("2", &[]);
     let replica = replica_of(&primary, &[]);
     let [mut admin, mut writer] = clients(&primary);
@@ -156,6 +156,6 @@ fn a_pause_stops_a_batch_of_the_primary() {
     assert_eq!(admin.shown("GET count"), format!("\"{WRITES}\""));
     wait_until("the offsets are equal", || {
         let offsets = [&mut admin, &mut writer].map(|client| offset(client, "master_repl_offset"));
-        (offsets[0] == offsets[1]).then_some(())
+        offsets[0] == offsets[1]
     });
 }

@@ -1,7 +1,7 @@
 //! All effects of a command become visible together, or none does: R2.4, G4.
 
 use ochre_testkit::line::show;
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Folder, Server};
 
 use super::{MOMENT, NEVER_BUSY, Pause, clients, replica_of, send_lines, server, signal, suspend};
@@ -24,7 +24,7 @@ fn stop_during_a_transfer(stop: impl Fn(&Server, &mut Client)) {
     pause.await_start(&server);
     wait_until("the script is busy or has ended", || {
         let is_busy = admin.line("PING").error().is_some();
-        (is_busy || script.reply_within(MOMENT).unwrap().is_some()).then_some(())
+        is_busy || script.reply_within(MOMENT).unwrap().is_some()
     });
     stop(&server, &mut admin);
     server.await_exit();
@@ -125,7 +125,7 @@ fn expires_on_a_writable_replica(write: impl Fn(&mut Client)) {
     let replica = replica_of(&primary, &["--replica-read-only", "no"]);
     let [mut client] = clients(&replica);
     write(&mut client);
-    wait_until("the key expires", || (client.integer("DBSIZE") == 0).then_some(()));
+    wait_until("the key expires", || client.integer("DBSIZE") == 0);
 }
 
 /// R2.4, G4: a write in a transaction has all the effects of a plain write, including its expiry.
@@ -184,7 +184,7 @@ fn beside_a_temporary_key(command: &str) -> String {
     pause.await_start(&server);
     // The server treats a script as slow only after some time, so the test asks until it ends.
     let first = reader.shown(command);
-    wait_until("the script ends", || {
+    wait_for("the script ends", || {
         assert_eq!(reader.shown(command), first, "{command} changed during the script");
         writer.reply_within(MOMENT).unwrap()
     });

@@ -35,7 +35,7 @@ fn no_message_follows_the_reply_to_unsubscribe() {
 
 /// R2.4, G6: a write that waits for a SORT of its key runs although its client has disconnected.
 #[test]
-fn a_write_behind_a_sort_runs_after_its_client_has_closed() {
+fn a_write_pipelined_after_a_sort_runs_although_its_client_has_closed() {
     const LENGTH: usize = 100_000;
     let server = server("1", &[]);
     let [mut sorter] = clients(&server);
@@ -50,7 +50,7 @@ fn a_write_behind_a_sort_runs_after_its_client_has_closed() {
         sleep(Duration::from_millis(2));
     }
     assert_eq!(sorter.reply().error(), None);
-    wait_until("all writes have run", || (sorter.integer("LLEN list") == expected).then_some(()));
+    wait_until("all writes have run", || sorter.integer("LLEN list") == expected);
 }
 
 /// R2.4, G6: clients that wait for a script, and send more meanwhile, get all replies although the
@@ -70,7 +70,9 @@ fn waiting_clients_are_answered_after_the_server_has_stalled() {
         std::thread::scope(|scope| {
             scope.spawn(|| suspend(&server));
             for _ in 0..BURST {
-                readers.iter_mut().for_each(|reader| reader.send(&["GET", "key"]));
+                for reader in &mut readers {
+                    reader.send(&["GET", "key"]);
+                }
             }
         });
         sleep(Duration::from_millis(50));

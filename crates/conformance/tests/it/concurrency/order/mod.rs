@@ -54,11 +54,11 @@ fn replica_of(primary: &Server, options: &[&str]) -> Server {
     let mut follower = replica.client();
     assert_eq!(follower.shown(&format!("REPLICAOF 127.0.0.1 {}", primary.port())), "OK");
     wait_until("the replica is connected", || {
-        (follower.info("replication", "master_link_status") == "up").then_some(())
+        follower.info("replication", "master_link_status") == "up"
     });
     client.line("SET probe 1");
     client.line("DEL probe");
-    wait_until("the replica acknowledges", || (client.integer("WAIT 1 100") == 1).then_some(()));
+    wait_until("the replica acknowledges", || client.integer("WAIT 1 100") == 1);
     replica
 }
 
@@ -96,7 +96,7 @@ impl Pause {
 
     /// Waits until a script has reached this pause.
     fn await_start(&self, server: &Server) {
-        wait_until("the script runs", || server.log().contains(&self.line).then_some(()));
+        wait_until("the script runs", || server.log().contains(&self.line));
     }
 }
 
@@ -111,11 +111,10 @@ fn suspend(server: &Server) {
     signal(server, "-STOP");
     wait_until("all threads have stopped", || {
         let mut threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
-        let is_stopped = threads.all(|thread| {
+        threads.all(|thread| {
             let stat = std::fs::read_to_string(thread.unwrap().path().join("stat"));
             stat.is_ok_and(|stat| stat.contains(") T "))
-        });
-        is_stopped.then_some(())
+        })
     });
 }
 

@@ -41,7 +41,7 @@ fn gets_its_turn(command: &str) {
         let mark = format!("SADD readers {list}");
         send_lines(reader, &[&[mark.as_str()][..], &[&read, "INCR reads"].repeat(READS)].concat());
     }
-    wait_until("all clients read", || (client.integer("SCARD readers") == 3).then_some(()));
+    wait_until("all clients read", || client.integer("SCARD readers") == 3);
     for _ in 0..2 {
         let replies = pipeline(&mut client, &["INCRBY reads 0", &command, "INCRBY reads 0"]);
         assert_eq!(replies[1].error(), None);
@@ -109,7 +109,7 @@ fn script_kill_is_answered_behind_many_infos() {
     for asker in &mut askers {
         asker.send(&["INFO"]);
     }
-    wait_until("the script is killed", || (admin.shown("SCRIPT KILL") == "OK").then_some(()));
+    wait_until("the script is killed", || admin.shown("SCRIPT KILL") == "OK");
     assert!(text_of(&script.reply()).contains("killed"));
     for asker in &mut askers {
         asker.reply();
@@ -194,7 +194,7 @@ fn script_kill_is_answered_beside_many_endless_scripts() {
     wait_until("all scripts are killed or refused", || {
         admin.line("SCRIPT KILL");
         unanswered.retain_mut(|client| client.reply_within(MOMENT).unwrap().is_none());
-        unanswered.is_empty().then_some(())
+        unanswered.is_empty()
     });
 }
 
@@ -234,7 +234,7 @@ fn a_waiting_promotion_stops_no_other_client() {
 
 /// REPLICAOF splits a transaction. A slow script in its second half must leave no mark behind.
 #[test]
-fn walks_go_on_after_a_slow_script_behind_a_promotion() {
+fn keyspace_scans_resume_after_a_slow_script_queued_behind_a_promotion() {
     let server = server("1", &[]);
     let [mut client, mut other] = clients(&server);
     pipeline(&mut client, &["MULTI", "REPLICAOF NO ONE"]);

@@ -132,7 +132,8 @@ pub(super) struct Actor<'a> {
 
 impl<'a> Actor<'a> {
     pub(super) fn new(round: &'a Round, number: usize, seed: u64) -> Self {
-        let (memory, rng) = (BTreeMap::new(), Rng::new(seed));
+        let memory = BTreeMap::new();
+        let rng = Rng::new(seed);
         Actor { round, number, memory, rng, second: None, is_killable: false }
     }
 

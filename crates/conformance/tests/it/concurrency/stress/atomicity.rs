@@ -38,9 +38,11 @@ fn transfer(me: &mut Actor, c: &mut Connection) -> Outcome {
     me.allow_kill(c)?;
     let first = me.below(ACCOUNTS);
     let second = (first + 1 + me.below(ACCOUNTS - 1)) % ACCOUNTS;
-    let (from, to) = (format!("account:{first}"), format!("account:{second}"));
+    let from = format!("account:{first}");
+    let to = format!("account:{second}");
     let counter = format!("transfers:{}", me.number);
-    let (amount, work) = (1 + me.below(50) as i64, me.iterations());
+    let amount = 1 + me.below(50) as i64;
+    let work = me.iterations();
     let debit = format!("DECRBY {from} {amount}");
     let count = format!("INCR {counter}");
     let credit = format!("INCRBY {to} {amount}");
@@ -193,7 +195,8 @@ fn use_large_value(me: &mut Actor, c: &mut Connection) -> Outcome {
 fn watch_expiry(me: &mut Actor, c: &mut Connection) -> Outcome {
     /// Allowance for a server that reads a coarse clock.
     const CLOCK_TICK_MS: u64 = 12;
-    let (name, ttl) = (format!("brief:{}", me.below(9)), 1 + me.below(12));
+    let name = format!("brief:{}", me.below(9));
+    let ttl = 1 + me.below(12);
     let ask = if me.below(2) == 0 {
         c.call(&format!("SET {name} 1 PX {ttl}"))?;
         format!("EXISTS {name}")
@@ -278,8 +281,10 @@ fn run_random_commands(me: &mut Actor, c: &mut Connection) -> Outcome {
 }
 
 fn random_command(me: &mut Actor) -> String {
-    let (key, other) = (format!("noise:{}", me.below(14)), format!("noise:{}", me.below(14)));
-    let (n, ttl) = (me.below(30), me.pick(&[1, 3, 20, 10_000_000]));
+    let key = format!("noise:{}", me.below(14));
+    let other = format!("noise:{}", me.below(14));
+    let n = me.below(30);
+    let ttl = me.pick(&[1, 3, 20, 10_000_000]);
     match me.below(26) {
         0 => format!("SET {key} {n} PX {ttl}"),
         1 => format!("APPEND {key} {n}"),
@@ -320,7 +325,8 @@ fn write_volatile_keys(me: &mut Actor, c: &mut Connection) -> Outcome {
     c.set_up(&["SELECT 5"])?;
     let _no_pause = me.round.protect_large_pipeline();
     let set = |_| {
-        let (bytes, ttl) = (me.pick(&[40, 300, 9000]), me.pick(&[30, 10_000_000]));
+        let bytes = me.pick(&[40, 300, 9000]);
+        let ttl = me.pick(&[30, 10_000_000]);
         format!("SET volatile:{} <x*{bytes}> PX {ttl}", me.below(3000))
     };
     c.pipeline(&(0..12).map(set).collect::<Vec<_>>()).map(drop)

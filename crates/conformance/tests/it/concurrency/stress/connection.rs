@@ -100,9 +100,10 @@ pub(super) fn numbers(reply: &Value) -> Outcome<Vec<i64>> {
 pub(super) fn accept(command: &str, reply: Value) -> Outcome<Value> {
     let Some(error) = reply.error().map(String::from_utf8_lossy) else { return Ok(reply) };
     let text = format!("{command:.200} got {error}");
-    match REFUSALS.iter().any(|refusal| error.contains(refusal)) {
-        true => Err(Failure::NoEffect(text)),
-        false => Err(Failure::Violation(text)),
+    if REFUSALS.iter().any(|refusal| error.contains(refusal)) {
+        Err(Failure::NoEffect(text))
+    } else {
+        Err(Failure::Violation(text))
     }
 }
 
@@ -133,7 +134,9 @@ impl Connection {
     /// Runs the commands, unless this connection has been set up already.
     pub(super) fn set_up(&mut self, commands: &[&str]) -> Outcome {
         if !self.is_set_up {
-            commands.iter().try_for_each(|command| self.call(command).map(drop))?;
+            for command in commands {
+                self.call(command).map(drop)?;
+            }
             self.is_set_up = true;
         }
         Ok(())

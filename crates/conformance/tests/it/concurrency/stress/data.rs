@@ -115,13 +115,15 @@ pub(super) fn compare(truth: &Contents, server: &Server) -> Outcome {
     let keys: BTreeSet<_> = truth.keys().chain(copy.keys()).collect();
     let different: Vec<_> = keys.into_iter().filter(|k| truth.get(k) != copy.get(k)).collect();
     ensure(different.is_empty(), || {
-        let (ours, theirs) = (truth.get(different[0]), copy.get(different[0]));
+        let ours = truth.get(different[0]);
+        let theirs = copy.get(different[0]);
         let pairs = ours.zip(theirs).map(|(a, b)| a.items.iter().zip(&b.items));
         let equal = pairs.map_or(0, |pairs| pairs.take_while(|(a, b)| a == b).count());
         let show = |entry: Option<&Entry>| match entry {
             None => "missing".to_owned(),
             Some(Entry { type_name, expires_at, items }) => {
-                let (count, rest) = (items.len(), items[equal..].join(" "));
+                let count = items.len();
+                let rest = items[equal..].join(" ");
                 format!(
                     "a {type_name} (expiry {expires_at}, {count} items, from {equal}: {rest:.99})"
                 )
@@ -149,11 +151,13 @@ pub(super) fn read(port: u16) -> Outcome<Contents> {
                 let commands: Vec<_> = keys.iter().map(|key| format!("{name} {key}")).collect();
                 Ok(c.pipeline(&commands)?.iter().map(|reply| texts(reply).concat()).collect())
             };
-            let (types, expiries) = (ask("TYPE")?, ask("PEXPIRETIME")?);
+            let types = ask("TYPE")?;
+            let expiries = ask("PEXPIRETIME")?;
             let reads: Vec<_> = keys.iter().zip(&types).map(|(k, t)| read_command(k, t)).collect();
             let values = c.pipeline(&reads)?;
             for (at, key) in keys.iter().enumerate() {
-                let (type_name, expires_at) = (types[at].clone(), expiries[at].clone());
+                let type_name = types[at].clone();
+                let expires_at = expiries[at].clone();
                 let items = normalize(&mut c, key, &type_name, &values[at])?;
                 // A hash whose fields have all expired may not be deleted yet.
                 if !items.is_empty() {

@@ -48,7 +48,9 @@ impl Tokens {
 
     fn consumed(&self, tokens: &[i64]) {
         let mut balances = self.0.lock().unwrap();
-        tokens.iter().for_each(|&token| *balances.entry(token).or_default() -= 1);
+        for &token in tokens {
+            *balances.entry(token).or_default() -= 1;
+        }
     }
 
     fn check_each_consumed_once(&self) -> Outcome {
@@ -56,7 +58,8 @@ impl Tokens {
         let with_sign = |sign| -> Vec<_> {
             balances.iter().filter(|(_, n)| n.signum() == sign).map(|(t, _)| t).take(6).collect()
         };
-        let (lost, extra) = (with_sign(1), with_sign(-1));
+        let lost = with_sign(1);
+        let extra = with_sign(-1);
         ensure(lost.is_empty() && extra.is_empty(), || {
             format!("tokens were lost ({lost:?}) or consumed too often ({extra:?})")
         })
@@ -86,7 +89,8 @@ fn write_somehow(me: &mut Actor, c: &mut Connection, command: [&str; 3]) -> Outc
 
 /// Pushes a growing token to one of two queues.
 fn push(me: &mut Actor, c: &mut Connection) -> Outcome {
-    let (queue, token) = (me.pick(&["queue:0", "queue:1"]), next_token(me));
+    let queue = me.pick(&["queue:0", "queue:1"]);
+    let token = next_token(me);
     write_somehow(me, c, ["RPUSH", queue, &token.to_string()])?;
     me.round.delivery.queue.produced(token);
     Ok(())
@@ -109,7 +113,8 @@ fn pop(me: &mut Actor, c: &mut Connection) -> Outcome {
     ]);
     let reply = c.call(command)?;
     let [queue, tokens] = elements(&reply) else { return no_effect("the queues are empty") };
-    let (queue, tokens) = (texts(queue).concat(), numbers(tokens)?);
+    let queue = texts(queue).concat();
+    let tokens = numbers(tokens)?;
     me.round.delivery.queue.consumed(&tokens);
     for token in tokens {
         let previous = me.memory.insert(queue.clone(), token).unwrap_or(0);
@@ -171,7 +176,8 @@ fn drain_stream(round: &Round, c: &mut Connection) -> Outcome {
 
 /// Writes a growing version to one of the cached keys, sometimes with a short time to live.
 fn write_version(me: &mut Actor, c: &mut Connection) -> Outcome {
-    let (index, version) = (me.below(CACHED_KEYS as u64) as usize, next_token(me));
+    let index = me.below(CACHED_KEYS as u64) as usize;
+    let version = next_token(me);
     let expiry = if me.below(4) == 0 { format!("PX {}", 1 + me.below(20)) } else { String::new() };
     me.round.delivery.sent[index].store(version, SeqCst);
     write_somehow(me, c, ["SET", &format!("version:{index}"), &format!("{version} {expiry}")])?;
@@ -234,7 +240,8 @@ fn publish(me: &mut Actor, c: &mut Connection) -> Outcome {
     }
     let key = format!("published:{}", me.number);
     let n = me.memory.get(&key).unwrap_or(&0) + 1;
-    let (set, publish) = (format!("SET {key} {n}"), format!("PUBLISH news {key}={n}"));
+    let set = format!("SET {key} {n}");
+    let publish = format!("PUBLISH news {key}={n}");
     match me.below(3) {
         0 => c.exec(&[&set, &format!("PUBLISH news {key}"), &publish])?,
         1 => c.call(&format!(

@@ -204,7 +204,8 @@ fn call_if_ochre(round: &Round, c: &mut Connection, command: &str) -> Outcome {
 
 /// Stops the primary for some milliseconds, so that timers fire late and requests pile up.
 fn stall_process(me: &mut Actor, _: &mut Connection) -> Outcome {
-    let (pid, seconds) = (me.round.primary_pid, me.pick(&["0.002", "0.02", "0.05"]));
+    let pid = me.round.primary_pid;
+    let seconds = me.pick(&["0.002", "0.02", "0.05"]);
     let script = format!("kill -STOP {pid}; sleep {seconds}; kill -CONT {pid}");
     let status = Command::new("sh").args(["-c", &script]).status();
     ensure(status.as_ref().is_ok_and(|s| s.success()), || format!("{script} ended: {status:?}"))

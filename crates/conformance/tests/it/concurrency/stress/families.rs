@@ -27,7 +27,8 @@ fn search(me: &mut Actor, c: &mut Connection) -> Outcome {
         c.call("FT._CREATEIFNX docs PREFIX 1 doc: SCHEMA word TEXT owner TAG n NUMERIC")?;
         me.memory.insert("has index".into(), 1);
     }
-    let (owner, key) = (me.number, format!("doc:{}:{}", me.number, n % 20));
+    let owner = me.number;
+    let key = format!("doc:{}:{}", me.number, n % 20);
     let write = format!("HSET {key} word w{n} owner {owner} n {n}");
     if n % 3 == 0 {
         c.exec(&[&write])?
@@ -63,7 +64,8 @@ fn use_series(me: &mut Actor, c: &mut Connection) -> Outcome {
 
 fn use_vectors(me: &mut Actor, c: &mut Connection) -> Outcome {
     let Some(n) = next(me) else { return Ok(()) };
-    let (name, [x, y, z]) = (format!("e{}", n % 200), [(); 3].map(|()| 1 + me.below(100)));
+    let name = format!("e{}", n % 200);
+    let [x, y, z] = [(); 3].map(|()| 1 + me.below(100));
     c.call(&format!("VADD vectors VALUES 3 {x} {y} {z} {name} SETATTR {n}"))?;
     c.call(&format!("VREM vectors e{}", (n + 100) % 200))?;
     expect(c, &format!("VGETATTR vectors {name}"), &[n.to_string()])

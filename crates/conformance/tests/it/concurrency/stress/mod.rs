@@ -61,7 +61,7 @@ const ROUND_SECONDS: u64 = 12;
 const SHORT_TTL_MAX: Duration = Duration::from_millis(100);
 
 #[test]
-fn features_under_disturbances() {
+fn all_features_keep_their_guarantees_under_disturbances() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let is_second_tier = std::env::var("OCHRE_TIER").as_deref() == Ok("full");
@@ -160,7 +160,8 @@ fn run_round(plan: &Plan) -> Vec<String> {
         folder.start(&[&patient, &threads[..], options].concat())
     };
 
-    let (primary_folder, replica_folder) = (Folder::new("stress"), Folder::new("stress"));
+    let primary_folder = Folder::new("stress");
+    let replica_folder = Folder::new("stress");
     let with_aof = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
     let mut primary = start(&primary_folder, &with_aof);
     let port = primary.port().to_string();

@@ -30,7 +30,7 @@ fn during_rewrite(trial: &mut Trial, command: &str, meanwhile: impl FnOnce(&mut 
 }
 
 #[test]
-fn always_keeps_each_write_from_the_first_start_on() {
+fn appendfsync_always_keeps_every_write_since_the_first_startup() {
     let mut trial = Trial::new(ALWAYS);
     for command in ["SET a 1", &set_large("b"), SCRIPT, "DEL a"] {
         trial.run(command).confirmed();
@@ -39,7 +39,7 @@ fn always_keeps_each_write_from_the_first_start_on() {
 }
 
 #[test]
-fn everysec_keeps_what_waitaof_has_confirmed() {
+fn everysec_keeps_what_waitaof_has_acknowledged() {
     let mut trial = Trial::new(EVERYSEC);
     let first = trial.disk.moment_count();
     trial.run("SET a 1").run(&set_large("b")).wait_aof();
@@ -55,7 +55,7 @@ fn without_fsyncs_a_save_and_a_shutdown_keep_everything() {
 }
 
 #[test]
-fn a_rewrite_keeps_the_confirmed_writes_on_both_sides_of_its_cut() {
+fn a_rewrite_keeps_writes_acknowledged_before_and_after_it_began() {
     let mut trial = Trial::new(ALWAYS);
     let first = trial.run("INCR n").confirmed().disk.moment_count();
     during_rewrite(&mut trial, "BGREWRITEAOF", |trial| _ = trial.run("INCR n").confirmed());
@@ -63,7 +63,7 @@ fn a_rewrite_keeps_the_confirmed_writes_on_both_sides_of_its_cut() {
 }
 
 #[test]
-fn a_rewrite_as_commands_keeps_the_confirmed_writes() {
+fn a_rewrite_as_commands_keeps_the_acknowledged_writes() {
     let mut trial = Trial::new(&format!("{ALWAYS} --aof-use-rdb-preamble no"));
     trial.run("INCR n").confirmed();
     during_rewrite(&mut trial, "BGREWRITEAOF", |trial| _ = trial.run("INCR n").confirmed());
@@ -127,7 +127,7 @@ fn files_of_redis(folder: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn the_directory_of_a_peer_is_continued() {
+fn an_aof_directory_of_redis_is_continued() {
     let machine = Machine::new(ALWAYS);
     let mut image = machine.empty_image();
     for (path, bytes) in files_of_redis(&machine.folder.join("appendonlydir")) {

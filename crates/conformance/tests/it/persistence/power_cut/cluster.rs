@@ -3,7 +3,7 @@
 //! The moves run with `appendfsync no`. The keys were safe before, so no policy may lose them.
 
 use ochre_disk::testing::{Operation, TestDisk};
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Server, free_port};
 
 use super::NEVER;
@@ -60,7 +60,7 @@ fn join(nodes: &mut [&mut Client]) {
         wait_until("the node serves", || {
             let known = text_of(&node.line("CLUSTER NODES"));
             let is_ok = text_of(&node.line("CLUSTER INFO")).contains("cluster_state:ok");
-            (is_ok && ids.iter().all(|id| known.contains(id))).then_some(())
+            is_ok && ids.iter().all(|id| known.contains(id))
         });
     }
 }
@@ -90,8 +90,8 @@ fn migrate(port: u16) -> String {
 fn move_atomically(source: &mut Client, target: &mut Client) {
     ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(target)));
     let count = format!("CLUSTER COUNTKEYSINSLOT {SLOT}");
-    wait_until("the key has gone", || (source.integer(&count) == 0).then_some(()));
-    wait_until("the target has it", || (target.shown("GET b") == "\"precious\"").then_some(()));
+    wait_until("the key has gone", || source.integer(&count) == 0);
+    wait_until("the target has it", || target.shown("GET b") == "\"precious\"");
 }
 
 #[test]
@@ -184,11 +184,11 @@ fn a_node_remembers_its_vote() {
     await_link(&mut replica);
     let replicas = format!("CLUSTER REPLICAS {}", id(&mut primary));
     for voter in [trial.client(), &mut primary] {
-        wait_until("it knows the replica", || (voter.shown(&replicas) != "[]").then_some(()));
+        wait_until("it knows the replica", || voter.shown(&replicas) != "[]");
     }
     let first = trial.disk.moment_count();
     ok(&mut replica, "CLUSTER FAILOVER");
-    let line = wait_until("it has won", || Some(own_line(&mut replica)).filter(|it| it.len() > 8));
+    let line = wait_for("it has won", || Some(own_line(&mut replica)).filter(|it| it.len() > 8));
     for outcome in trial.disk.image().power_cuts() {
         let (_, text) = outcome.image.files().find(|it| it.0.ends_with("nodes.conf")).unwrap();
         assert!(String::from_utf8_lossy(text).contains(&format!("lastVoteEpoch {}", line[6])));
@@ -209,6 +209,6 @@ fn a_reset_replica_does_not_get_its_old_keys_back() {
     await_info(trial.client(), "aof_rewrites", "1");
     let client = trial.client();
     ok(client, "CLUSTER RESET HARD");
-    wait_until("it is empty", || (client.integer("DBSIZE") == 0).then_some(()));
+    wait_until("it is empty", || client.integer("DBSIZE") == 0);
     trial.run("SAVE").confirmed().cut_now("after the reset");
 }

@@ -55,7 +55,7 @@ fn a_sentinel_remembers_its_settings_and_its_vote() {
 }
 
 #[test]
-fn a_sentinel_tells_of_no_vote_that_it_could_not_store() {
+fn a_sentinel_announces_no_vote_that_it_could_not_store() {
     let mut trial = sentinel();
     fail(&trial.disk, |call| call.operation == Operation::Sync);
     for _ in 0..2 {

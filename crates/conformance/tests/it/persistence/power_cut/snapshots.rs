@@ -44,7 +44,7 @@ fn a_full_synchronization_leaves_the_old_data_or_the_new() {
 }
 
 #[test]
-fn a_replica_keeps_what_it_has_confirmed_to_waitaof() {
+fn a_replica_keeps_what_it_has_acknowledged_to_waitaof() {
     synchronize(ALWAYS);
 }
 
@@ -54,7 +54,7 @@ fn a_diskless_load_never_mixes_the_old_aof_with_the_new_stream() {
 }
 
 #[test]
-fn a_promoted_writable_replica_confirms_nothing_before_its_aof_has_its_own_writes() {
+fn a_promoted_writable_replica_acknowledges_nothing_until_its_aof_has_its_local_writes() {
     let mut trial = Trial::new(&format!("{ALWAYS} --replica-read-only no"));
     let primary = ochre(&[]);
     follow(trial.client(), &primary);
@@ -74,7 +74,7 @@ fn a_reported_backup_is_restored_through_any_power_cut() {
         let url = format!("file://{}/backups/daily", trial.machine.folder.path().display());
         trial.run("SET a 1").run(&format!("CONFIG SET backup-url {url}"));
         let client = trial.client();
-        wait_until("a backup", || (client.info("all", "backup_last_time") != "0").then_some(()));
+        wait_until("a backup", || client.info("all", "backup_last_time") != "0");
         await_idle(client);
         let first = trial.confirmed().disk.moment_count();
         trial.machine.options = format!("{options} --restore-url {url}");

@@ -22,7 +22,7 @@ fn keys_and_undo(client: &mut Client) -> String {
 }
 
 #[test]
-fn a_flush_never_survives_without_its_undo() {
+fn a_flush_that_survives_a_power_cut_can_be_undone() {
     let mut trial = Trial::observing(NEVER, keys_and_undo);
     let start = trial.run("MSET a 1 b 2").disk.moment_count();
     trial.run("FLUSHALL").finish("BGREWRITEAOF").confirmed();
@@ -44,7 +44,7 @@ fn each_record_of_a_deletion_can_be_undone() {
 }
 
 #[test]
-fn the_snapshot_is_held_before_a_flush_replaces_it() {
+fn the_snapshot_is_preserved_before_a_flush_replaces_it() {
     let mut trial = Trial::observing("--save 3600 1", |client| match client.integer("DBSIZE") {
         0 => keys_and_undo(client),
         count => format!("{count} keys"),

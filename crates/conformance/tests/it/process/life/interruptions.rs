@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder, Server};
 
@@ -11,13 +11,13 @@ use crate::replication::replica::{await_link, follow, ochre};
 const AOF: [&str; 4] = ["--appendonly", "yes", "--io-threads", "4"];
 
 fn await_info(client: &mut Client, field: &str, value: &str) {
-    wait_until(field, || (client.info("persistence", field) == value).then_some(()));
+    wait_until(field, || client.info("persistence", field) == value);
 }
 
 fn shut_down(server: &mut Server) {
     // SHUTDOWN is refused while the first AOF is being written.
     let mut client = server.client();
-    wait_until("the server exits", || client.try_cmd(&["SHUTDOWN"]).err());
+    wait_for("the server exits", || client.try_cmd(&["SHUTDOWN"]).err());
     assert_eq!(server.await_exit(), Some(0));
 }
 
@@ -29,7 +29,7 @@ fn with_unfinished_aof(folder: &Folder) -> (Server, Client) {
     client.line("CONFIG SET rdb-key-save-delay 100000");
     assert_eq!(client.shown("CONFIG SET appendonly yes"), "OK");
     let increment = folder.join("appendonlydir/appendonly.aof.1.incr.aof");
-    wait_until("writes are appended", || {
+    wait_for("writes are appended", || {
         client.line("INCR n");
         std::fs::metadata(&increment).ok().filter(|file| file.len() > 0)
     });
@@ -39,7 +39,8 @@ fn with_unfinished_aof(folder: &Folder) -> (Server, Client) {
 #[test]
 fn a_write_during_a_slow_promotion_is_logged() {
     simulate!();
-    let (folder, primary) = (Folder::new("promotion"), ochre(&[]));
+    let folder = Folder::new("promotion");
+    let primary = ochre(&[]);
     let mut replica = folder.server(&AOF);
     let [mut admin, mut reader, mut writer] = [(); 3].map(|()| replica.client());
     follow(&mut admin, &primary);
@@ -55,7 +56,7 @@ fn a_write_during_a_slow_promotion_is_logged() {
     source.line("DEL a");
     sleep(Duration::from_millis(20));
     admin.send(&["REPLICAOF", "NO", "ONE"]);
-    wait_until("a write is accepted", || writer.line("INCR n").integer());
+    wait_for("a write is accepted", || writer.line("INCR n").integer());
     admin.reply();
     replica.kill();
     assert_eq!(folder.server(&AOF).client().shown("GET n"), "\"1\"");
@@ -64,7 +65,8 @@ fn a_write_during_a_slow_promotion_is_logged() {
 #[test]
 fn a_shutdown_right_after_a_full_synchronization_keeps_all_writes() {
     simulate!();
-    let (folder, primary) = (Folder::new("synchronized"), ochre(&[]));
+    let folder = Folder::new("synchronized");
+    let primary = ochre(&[]);
     primary.client().line("SET old 1");
     let mut replica = folder.server(&AOF);
     let mut client = replica.client();
@@ -80,7 +82,8 @@ fn a_shutdown_right_after_a_full_synchronization_keeps_all_writes() {
 fn the_aof_can_be_switched_off_in_and_beside_a_transaction() {
     simulate!();
     let server = ochre(&AOF);
-    let (mut admin, mut other) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut other = server.client();
     for line in ["MULTI", "SET a 1", "CONFIG SET appendonly no", "EXEC"] {
         assert_eq!(admin.line(line).error(), None);
     }
@@ -96,7 +99,7 @@ fn the_aof_can_be_switched_off_in_and_beside_a_transaction() {
 }
 
 #[test]
-fn waitaof_confirms_nothing_before_the_first_aof_is_complete() {
+fn waitaof_acknowledges_nothing_before_the_first_aof_is_complete() {
     simulate!();
     let folder = Folder::new("first-aof");
     let (mut server, mut client) = with_unfinished_aof(&folder);
@@ -129,7 +132,7 @@ fn a_second_shutdown_lets_no_write_past_the_final_save() {
     first.line("DEBUG POPULATE 100");
     first.line("CONFIG SET rdb-key-save-delay 20000");
     first.send(&["SHUTDOWN"]);
-    wait_until("the save begins", || server.log().contains("Saving the final").then_some(()));
+    wait_until("the save begins", || server.log().contains("Saving the final"));
     second.send(&["SHUTDOWN"]);
     sleep(Duration::from_millis(300));
     assert!(!writer.try_cmd(&["SHUTDOWN", "ABORT"]).is_ok_and(|reply| reply.error().is_none()));
@@ -145,9 +148,9 @@ fn nosave_ends_a_final_save_that_takes_too_long() {
     let mut script = server.client();
     client.line("CONFIG SET busy-reply-threshold 10");
     script.send(&["EVAL", "redis.call('SET', 'a', 1) while true do end", "0"]);
-    wait_until("the script is busy", || client.line("PING").error().map(drop));
+    wait_for("the script is busy", || client.line("PING").error().map(drop));
     server.signal("-TERM");
-    wait_until("the save begins", || server.log().contains("Saving the final").then_some(()));
+    wait_until("the save begins", || server.log().contains("Saving the final"));
     client.send(&["SHUTDOWN", "NOSAVE"]);
     assert_eq!(server.await_exit(), Some(0));
 }
@@ -156,7 +159,8 @@ fn nosave_ends_a_final_save_that_takes_too_long() {
 fn an_interrupted_full_synchronization_leaves_the_files_alone() {
     simulate!();
     for files in [["--appendonly", "yes"], ["--save", "1 1"]] {
-        let (folder, mut primary) = (Folder::new("interrupted"), ochre(&[]));
+        let folder = Folder::new("interrupted");
+        let mut primary = ochre(&[]);
         primary.client().line("DEBUG POPULATE 20000 key 1000");
         primary.client().line("CONFIG SET rdbcompression no");
         let mut replica = folder.server(&files);
@@ -164,7 +168,7 @@ fn an_interrupted_full_synchronization_leaves_the_files_alone() {
         client.line("CONFIG SET repl-diskless-load flush-before-load key-load-delay 50");
         primary.client().line("CONFIG SET rdb-key-save-delay 500");
         client.line("SET old 1");
-        wait_until("the data is saved", || client.line("SAVE").error().is_none().then_some(()));
+        wait_until("the data is saved", || client.line("SAVE").error().is_none());
         follow(&mut client, &primary);
         await_info(&mut client, "loading", "1");
         primary.kill();
@@ -185,7 +189,7 @@ fn a_full_synchronization_does_not_cancel_the_final_save() {
     let mut client = replica.client();
     client.line("DEBUG POPULATE 100");
     follow(&mut client, &primary);
-    wait_until("the link is made", || replica.log().contains("sync started").then_some(()));
+    wait_until("the link is made", || replica.log().contains("sync started"));
     assert!(client.try_cmd(&["SHUTDOWN"]).is_err());
     assert_eq!(replica.await_exit(), Some(0));
 }
@@ -193,7 +197,8 @@ fn a_full_synchronization_does_not_cancel_the_final_save() {
 #[test]
 fn a_change_of_dir_does_not_leave_the_aof_behind() {
     simulate!();
-    let (old, new) = (Folder::new("old-dir"), Folder::new("new-dir"));
+    let old = Folder::new("old-dir");
+    let new = Folder::new("new-dir");
     let mut server = old.server(&["--appendonly", "yes", "--enable-protected-configs", "yes"]);
     let mut client = server.client();
     client.line("INCR n");
@@ -210,7 +215,8 @@ fn a_change_of_dir_does_not_leave_the_aof_behind() {
 #[test]
 fn a_promotion_saves_the_writes_of_a_writable_replica() {
     simulate!();
-    let (folder, primary) = (Folder::new("writable"), ochre(&[]));
+    let folder = Folder::new("writable");
+    let primary = ochre(&[]);
     let mut replica = folder.server(&["--appendonly", "yes", "--replica-read-only", "no"]);
     let mut client = replica.client();
     follow(&mut client, &primary);
@@ -237,12 +243,14 @@ fn a_shutdown_writes_the_aof_that_waits_for_a_snapshot() {
 
 #[test]
 fn overlapping_slow_commands_starve_neither_a_save_nor_replicaof() {
-    let (primary, server) = (ochre(&[]), ochre(&["--io-threads", "1"]));
+    let primary = ochre(&[]);
+    let server = ochre(&["--io-threads", "1"]);
     std::thread::scope(|scope| {
         // The readers stop when this is dropped, also by a panic.
         let running = std::sync::Arc::new(());
         for n in 0..12 {
-            let (running, mut reader) = (std::sync::Arc::downgrade(&running), server.client());
+            let running = std::sync::Arc::downgrade(&running);
+            let mut reader = server.client();
             reader.line(&format!("SETRANGE k{n} {} x", 2000 + 50 * n));
             scope.spawn(move || {
                 while running.strong_count() > 0 {

@@ -164,7 +164,7 @@ fn connect(server: &Server, setup: &Setup<'_>) -> Client {
     if let Some((user, password)) = setup.login {
         assert_eq!(client.shown(&format!("AUTH {user} {password}")), "OK", "{}", setup.name);
     }
-    wait_until("the data is loaded", || (client.shown("PING") == "PONG").then_some(()));
+    wait_until("the data is loaded", || client.shown("PING") == "PONG");
     client
 }
 
@@ -261,7 +261,7 @@ fn end(server: &mut Server, setup: &Setup<'_>, how: End, counts: &[Count]) {
         }
         wait_until("all have written", || {
             let has_written = |count: &Count| count.acknowledged.load(Ordering::SeqCst) > 9;
-            counts.iter().all(has_written).then_some(())
+            counts.iter().all(has_written)
         });
         match how {
             End::Shutdown => {
@@ -282,7 +282,7 @@ fn end(server: &mut Server, setup: &Setup<'_>, how: End, counts: &[Count]) {
     });
 }
 
-fn live(setup: &Setup<'_>, (files, options): (&str, &[&str]), how: End) {
+fn live(setup: &Setup<'_>, files: &str, options: &[&str], how: End) {
     let what = format!("{}, {files}, {how:?}", setup.name);
     let folder = Folder::new("life");
     let users = "user default off\nuser admin on >secret ~* &* +@all\n";
@@ -330,9 +330,9 @@ fn all(how: End) {
     let files = if keeps_all { FILES } else { &FILES[1..] };
     for (number, setup) in SETUPS.iter().enumerate() {
         let turn = (number + how as usize) % files.len();
-        for (at, files) in files.iter().enumerate() {
+        for (at, (name, options)) in files.iter().enumerate() {
             if is_whole || at == turn {
-                live(setup, *files, how);
+                live(setup, name, options, how);
             }
         }
     }
@@ -341,7 +341,7 @@ fn all(how: End) {
 /// The configuration file of Debian's redis-server package. The test changes only the port,
 /// directory, log and pid file.
 #[test]
-fn unchanged_configuration_files() {
+fn data_survives_restarts_with_unchanged_configuration_files() {
     const PATH: &str = "/etc/redis/redis.conf";
     // Only root and the group `redis` may read the file.
     if let Err(error) = std::fs::File::open(PATH) {
@@ -349,12 +349,12 @@ fn unchanged_configuration_files() {
         return;
     }
     let setup = Setup { name: PATH, options: &[PATH], later: &[], login: None };
-    live(&setup, ("its own files", &[]), End::Terminate);
+    live(&setup, "its own files", &[], End::Terminate);
 }
 
 /// Settings in the style of container images, Helm charts and files from Redis 6.2.
 #[test]
-fn configurations_of_images_and_charts() {
+fn data_survives_restarts_with_configurations_of_images_and_charts() {
     const IMAGE: &str = "protected-mode no\nsave 60 1\nloglevel warning\n";
     const CHART: &str = "appendonly yes\nsave \"\"\nrename-command FLUSHDB \"\"\n\
         rename-command FLUSHALL \"\"\nmasterauth secret\nreplica-announce-ip node-0.headless\n\
@@ -373,7 +373,7 @@ fn configurations_of_images_and_charts() {
         let options = [path.to_str().unwrap()];
         let setup =
             Setup { name, options: &options, later: &[], login: Some(("default", "secret")) };
-        live(&setup, ("its own files", &[]), how);
+        live(&setup, "its own files", &[], how);
     }
 }
 
@@ -389,26 +389,26 @@ fn a_pause_does_not_stop_the_replay() {
     let server = folder.start(&["--appendonly", "yes", "--key-load-delay", "10000"]);
     let mut client = server.client();
     assert_eq!(client.shown("CLIENT PAUSE 100000 WRITE"), "OK");
-    wait_until("the data is loaded", || (client.shown("GET n") == "\"100\"").then_some(()));
+    wait_until("the data is loaded", || client.shown("GET n") == "\"100\"");
 }
 
 #[test]
-fn shutdown_under_load() {
+fn data_survives_shutdown_under_load() {
     all(End::Shutdown);
 }
 
 #[test]
-fn sigterm_under_load() {
+fn data_survives_sigterm_under_load() {
     all(End::Terminate);
 }
 
 #[test]
-fn sigkill_under_load() {
+fn data_survives_sigkill_under_load() {
     all(End::Kill);
 }
 
 #[test]
-fn sigkill_during_a_rewrite() {
+fn data_survives_sigkill_during_a_rewrite() {
     all(End::KillDuringRewrite);
 }
 
@@ -433,7 +433,7 @@ fn the_append_only_file_begins_with_the_snapshot() {
 
 /// The keys of database 15 must not land in database 0.
 #[test]
-fn fewer_databases_than_the_file_needs_stop_the_start() {
+fn startup_fails_with_fewer_databases_than_the_file_needs() {
     let folder = Folder::new("databases");
     let options = ["--appendonly", "yes"];
     let mut server = folder.server(&options);

@@ -8,7 +8,8 @@ use crate::persistence::save_format::{digest, fill};
 
 /// The compared state: all values of all databases, an expiry, and a function.
 fn contents(client: &mut Client) -> String {
-    let (expiry, function) = (client.shown("PEXPIRETIME expires"), client.shown("FCALL one 0"));
+    let expiry = client.shown("PEXPIRETIME expires");
+    let function = client.shown("FCALL one 0");
     format!("{:?}, {expiry}, {function}", digest(client))
 }
 
@@ -48,16 +49,16 @@ fn there_and_back(peer: &Program) {
 }
 
 #[test]
-fn redis_7() {
+fn a_directory_of_redis_7_is_taken_over_and_given_back() {
     there_and_back(&Program::Redis7);
 }
 
 #[test]
-fn redis_8() {
+fn a_directory_of_redis_8_is_taken_over_and_given_back() {
     there_and_back(&Program::Redis8);
 }
 
 #[test]
-fn valkey_9() {
+fn a_directory_of_valkey_9_is_taken_over_and_given_back() {
     there_and_back(&Program::Valkey9);
 }

@@ -38,7 +38,8 @@ fn go_through(setup: &Setup<'_>, options: &[&str]) {
         let client = connect(&server, setup);
         (server, client)
     };
-    let ((mut primary, mut a), (replica, mut b)) = (begin(0), begin(1));
+    let (mut primary, mut a) = begin(0);
+    let (replica, mut b) = begin(1);
     fill(&mut a, setup);
     follow(&mut b, &primary);
     write(&mut a, 1, 300);
@@ -60,7 +61,7 @@ fn go_through(setup: &Setup<'_>, options: &[&str]) {
 }
 
 #[test]
-fn with_passwords() {
+fn a_failed_primary_returns_as_a_replica_with_passwords() {
     for (setup, (_, options)) in SETUPS.iter().zip([FILES[0], FILES[1]]) {
         go_through(setup, options);
     }

@@ -27,7 +27,7 @@ fn switch(client: &mut Client, value: &str) {
     wait_until("the append-only file is switched", || {
         let info = |field: &str, client: &mut Client| client.info("persistence", field);
         let state = [info("aof_enabled", client), info("aof_rewrite_in_progress", client)];
-        (state == expected).then_some(())
+        state == expected
     });
 }
 
@@ -61,12 +61,12 @@ fn go_through(is_written: bool) {
 }
 
 #[test]
-fn by_config_set_alone() {
+fn data_survives_switching_the_aof_by_config_set_alone() {
     go_through(false);
 }
 
 #[test]
-fn with_the_configuration_rewritten() {
+fn data_survives_switching_the_aof_with_the_configuration_rewritten() {
     go_through(true);
 }
 

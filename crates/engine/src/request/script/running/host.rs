@@ -28,13 +28,12 @@ impl Host for Box<Running> {
             }
         };
         let mut own_name = Vec::new();
-        let args = match row.is_renamed {
-            true => {
-                own_name.extend_from_slice(args);
-                own_name[0] = self.engine.registry.first_word(row).as_bytes();
-                &own_name[..]
-            }
-            false => args,
+        let args = if row.is_renamed {
+            own_name.extend_from_slice(args);
+            own_name[0] = self.engine.registry.first_word(row).as_bytes();
+            &own_name[..]
+        } else {
+            args
         };
         if monitor::is_on(self.engine) && token::has_room(0) {
             monitor::feed_script(&mut self.cx(), row, args);

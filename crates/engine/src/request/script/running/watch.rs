@@ -29,7 +29,8 @@ impl ScriptWatch {
             engine.scripts.change_slow(|all| all.push(Arc::clone(slow)));
         }
         let elapsed_ms = elapsed_ns / 1_000_000;
-        if (1..=elapsed_ms).contains(threshold_ms) && !slow.is_busy.load(Ordering::Relaxed) {
+        let is_overdue = *threshold_ms > 0 && elapsed_ms >= *threshold_ms;
+        if is_overdue && !slow.is_busy.load(Ordering::Relaxed) {
             self.become_busy(elapsed_ms);
         }
         if engine.is_stopping() {
@@ -54,7 +55,7 @@ impl ScriptWatch {
         ));
     }
 
-    /// Takes the script off the list.
+    /// Removes the script from the list of slow scripts.
     pub(super) fn end(&self) {
         if self.slow.is_listed.load(Ordering::Relaxed) {
             self.engine.scripts.change_slow(|all| all.retain(|it| !Arc::ptr_eq(it, &self.slow)));

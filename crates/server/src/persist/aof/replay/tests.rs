@@ -127,7 +127,7 @@ fn replayed(
     workers: usize,
 ) -> (Result<End, String>, String) {
     let commands = Commands { read: bytes, ahead: Vec::new(), at: 0, before: 0, stop: u64::MAX };
-    let result = replay(engine, commands, workers);
+    let result = replay(engine, commands, workers).map_err(|error| error.to_string());
     let digest = run_line(engine, "DEBUG DIGEST");
     assert!(digest.starts_with('+'), "{digest}");
     run_line(engine, "FLUSHALL");
@@ -135,13 +135,13 @@ fn replayed(
 }
 
 #[test]
-fn several_threads_leave_what_one_leaves() {
+fn parallel_replay_gives_the_data_of_sequential_replay() {
     let engine = server();
     let mut digests = BTreeSet::new();
     for seed in 0..24 {
         let mut rng = Rng::new(seed);
-        let (keys, rare) =
-            ([3, 40, 2000][(seed % 3) as usize], [1, 8, 300, 2000][(seed % 4) as usize]);
+        let keys = [3, 40, 2000][(seed % 3) as usize];
+        let rare = [1, 8, 300, 2000][(seed % 4) as usize];
         let bytes = file(&mut rng, 6000, keys, rare);
         let one = replayed(engine, &bytes, 1);
         // Commands after the last EXEC are queued and dropped.
@@ -157,7 +157,7 @@ fn several_threads_leave_what_one_leaves() {
 }
 
 #[test]
-fn a_cut_ends_where_it_ends_on_one_thread() {
+fn parallel_replay_of_a_torn_file_stops_at_the_same_offset() {
     let engine = server();
     let mut rng = Rng::new(99);
     let bytes = file(&mut rng, 1500, 50, 6);
@@ -170,7 +170,8 @@ fn a_cut_ends_where_it_ends_on_one_thread() {
         if let Some(byte) = changed.get_mut(end / 2) {
             *byte ^= 1 << rng.below(7);
         }
-        let (one, three) = (replayed(engine, &changed, 1), replayed(engine, &changed, 3));
+        let one = replayed(engine, &changed, 1);
+        let three = replayed(engine, &changed, 3);
         assert_eq!(one.0, three.0, "cut at {end}, and changed");
         if one.0.is_ok() {
             assert_eq!(one.1, three.1, "cut at {end}, and changed");
@@ -179,7 +180,7 @@ fn a_cut_ends_where_it_ends_on_one_thread() {
 }
 
 #[test]
-fn failures_come_after_all_before_them() {
+fn a_failure_is_reported_after_all_earlier_commands_have_run() {
     let engine = server();
     let mut bytes = Vec::new();
     for n in 0..20_000 {
@@ -202,7 +203,7 @@ fn failures_come_after_all_before_them() {
 
 /// Client permissions and limits do not apply to AOF replay.
 #[test]
-fn limits_of_clients_do_not_meet_the_file() {
+fn replay_ignores_the_limits_for_clients() {
     let engine = server();
     let long = "v".repeat(2 << 20);
     let lines =
@@ -238,7 +239,7 @@ fn limits_of_clients_do_not_meet_the_file() {
     for workers in [1, 3] {
         let commands =
             Commands { read: &bytes[..], ahead: Vec::new(), at: 0, before: 0, stop: u64::MAX };
-        assert_eq!(replay(engine, commands, workers), Ok(End::Whole));
+        assert_eq!(replay(engine, commands, workers).unwrap(), End::Whole);
         let mut locked = engine.shards.lock_all();
         let keys: usize = locked.each_mut().map(|shard| shard.db(0).len()).sum();
         assert_eq!(keys, 10, "{workers} threads");
@@ -247,7 +248,7 @@ fn limits_of_clients_do_not_meet_the_file() {
 }
 
 #[test]
-fn commands_that_a_server_did_not_write_are_refused_where_they_stand() {
+fn an_invalid_command_is_refused_with_its_offset() {
     let engine = server();
     let mut start = Vec::new();
     push_command(&mut start, &["SET".to_owned(), "a".to_owned(), "v".to_owned()]);
@@ -280,7 +281,7 @@ fn commands_that_a_server_did_not_write_are_refused_where_they_stand() {
 }
 
 #[test]
-fn commands_are_routed_by_what_they_touch() {
+fn commands_are_routed_to_replay_threads_by_their_keys() {
     let engine = server();
     ochre_os::thread::scope(|scope| {
         let router = Router::new(engine, Lanes::new(engine, scope, 4));

@@ -46,12 +46,12 @@ impl Kind {
 
 /// A lock's servers, name and kind.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct LockTarget {
     /// One server, or several for Redlock.
     pub(super) kits: Vec<Kit>,
     pub(super) name: String,
     pub(super) kind: Kind,
-    /// Number of replicas that must confirm the lock.
+    /// Number of replicas that must acknowledge the lock.
     pub(super) replicas: u32,
 }
 
@@ -65,13 +65,13 @@ pub(super) enum Taken {
 
 /// The result of releasing a lock.
 pub(super) enum Left {
-    /// The server still had the hold.
+    /// The caller still held the lock on the server.
     Had,
-    /// The hold was gone; `last` is the last token that was given out.
+    /// The caller no longer held the lock. `last` is the latest fencing token issued.
     Gone { last: u64 },
 }
 
-impl Place {
+impl LockTarget {
     pub(super) fn check(&self) -> Result<()> {
         match self.kind {
             Kind::Red if self.kits.len() < 3 => {
@@ -84,7 +84,7 @@ impl Place {
 
     /// The order in which locks are taken together, the same in all processes. Names come first,
     /// because processes may know one server by different addresses.
-    pub(super) fn compare(&self, other: &Place) -> Ordering {
+    pub(super) fn compare(&self, other: &LockTarget) -> Ordering {
         self.identity().cmp(&other.identity()).then_with(|| self.kind.cmp(&other.kind))
     }
 
@@ -94,7 +94,7 @@ impl Place {
     }
 
     /// Whether acquiring `other` while holding this lock would deadlock.
-    pub(super) fn excludes(&self, other: &Place) -> bool {
+    pub(super) fn excludes(&self, other: &LockTarget) -> bool {
         let can_share = match (self.kind, other.kind) {
             (Kind::Read, Kind::Read) => true,
             (Kind::Permits(one), Kind::Permits(two)) => one > 1 && two > 1,
@@ -137,9 +137,11 @@ impl Place {
         self.kits[0].names().main_key("lock", &self.name)
     }
 
-    /// The channel of this lock's waiters, and that of the waiters for the other kind of its name.
+    /// The two wake-up channels of this name: one for plain locks and one for queued locks. This
+    /// lock's own channel comes first.
     fn channels(&self, kit: &Kit) -> (String, String) {
-        let (line, plain) = (kit.names().channel(&self.name), kit.names().lock_channel(&self.name));
+        let line = kit.names().channel(&self.name);
+        let plain = kit.names().lock_channel(&self.name);
         if self.is_line() { (line, plain) } else { (plain, line) }
     }
 
@@ -194,8 +196,8 @@ impl Place {
                 Ok(Taken::Held { token: token.unsigned_abs(), since })
             }
             [0, lease_ms, ref rest @ ..] => {
-                if let [place] = rest {
-                    *ticket = place.unsigned_abs();
+                if let [position] = rest {
+                    *ticket = position.unsigned_abs();
                 }
                 Ok(Taken::Busy { look_in: free_in(lease_ms).min(look_in_most) })
             }
@@ -208,8 +210,8 @@ impl Place {
         call.key(self.key("seen")).key(self.key("token"))
     }
 
-    /// Waits until enough replicas have the lock. WAIT blocks its connection, and covers only that
-    /// connection's writes. So it has a link of its own, and a renewal goes with it.
+    /// Waits until enough replicas have the lock. WAIT blocks, so it uses a separate connection. A
+    /// renewal is sent with it, because WAIT covers only its own connection's writes.
     async fn await_replicas(&self, id: &str, lease: Duration, patience: Patience) -> Result<()> {
         let renewal = self.renewal(id, lease);
         let wait_ms = millis(self.kits[0].reply_timeout() * 4 / 5);
@@ -225,7 +227,8 @@ impl Place {
         };
         let replies = link.send(&request, patience).await?.replies;
         let (is_held, replicas): (bool, usize) = parse(Value::Array(replies))?;
-        let (granted, of) = (if is_held { replicas } else { 0 }, self.replicas as usize);
+        let granted = if is_held { replicas } else { 0 };
+        let of = self.replicas as usize;
         if granted < of {
             tracing::warn!(name = self.name, granted, of, "too few replicas confirmed a lock");
             return Err(Error::NoQuorum { granted, of });

@@ -1,0 +1,101 @@
+// The types that the console's scripts share. Only `tsc` reads this file; the page does not load it.
+
+/** @typedef {string | number | Uint8Array} Word An argument of a command. */
+/** @typedef {Word[]} Command */
+/** @typedef {any} Reply A reply of the server. Its shape depends on the command, and is not checked. */
+/** @typedef {Record<string, Reply>} Fields The fields of INFO, or of one of its lines. */
+/** @typedef {string[]} Phrase A sentence of the server: its English text, its template, and the values. */
+
+/** @typedef {Node | string | number | boolean | null | Contents} Content False, null and '' show nothing. */
+/** @typedef {Content[]} Contents */
+/** @typedef {Record<string, any>} Props The attributes, styles and listeners of an element. */
+/** @typedef {string | string[]} Column A title, or a title and a class. */
+/** @typedef {HTMLDivElement & { reload: () => Promise<void>, due: number }} Region */
+
+/**
+ * @typedef {object} State The state that all screens share. Times are Unix seconds.
+ * @property {string} lang
+ * @property {string} theme
+ * @property {?{ user: string, label: string, changesUntil: number }} session `changesUntil` is by performance.now().
+ * @property {string} screen
+ * @property {URLSearchParams} query
+ * @property {number} db
+ * @property {number} span The seconds that the timeline shows.
+ * @property {?number} cursor The time under the cursor; null while live.
+ * @property {?[number, number]} selection The start and the end of the selected period.
+ * @property {number} now The server's time at the last answer.
+ * @property {boolean} isLost Whether the server has stopped answering.
+ * @property {Sample[]} samples Oldest first.
+ * @property {ServerEvent[]} events Newest first.
+ * @property {?Finding[]} findings
+ * @property {?Error} recorderFailure The refusal of RECORDER for this user.
+ * @property {?string} refusal The error of the last poll, such as BUSY.
+ * @property {Fields} info
+ */
+
+/** @typedef {{ user?: string, addr?: string, name?: string }} Origin The client that caused something. */
+/** @typedef {Origin & { id: number, time: number, kind: string, text: Phrase }} ServerEvent */
+/** @typedef {{ rule: string, severity: string, title: Phrase, detail: Phrase, link: string }} Finding */
+/**
+ * @typedef {object} Deletion A row of RECOVER LIST.
+ * @property {number} id
+ * @property {number} keys
+ * @property {number} memory The bytes that a recovery needs.
+ * @property {'aof' | 'interrupted-aof' | 'snapshot' | 'none'} source
+ * @property {string} folder The directory of the held files.
+ * @property {Reply} [job] The last preview or recovery.
+ */
+
+/** @typedef {'commands' | 'writes' | 'hits' | 'misses' | 'netIn' | 'netOut' | 'evicted' | 'errors'} Counter */
+/**
+ * @typedef {object} Levels The parts of a sample that are not counters.
+ * @property {number} time The end of the period, in Unix seconds.
+ * @property {number} ms The length of the period.
+ * @property {number} slowest The longest command, in microseconds.
+ * @property {number} memory In bytes.
+ * @property {number} clients
+ * @property {number} blocked
+ * @property {number} lag The bytes that the slowest replica has not confirmed.
+ * @property {number[]} buckets Commands by latency. Bucket i ends at 2^i microseconds.
+ * @property {number[]} busy The busy milliseconds of each event loop.
+ */
+/** @typedef {Levels & Partial<Record<Counter, number>>} Sample */
+/** @typedef {{ g: CanvasRenderingContext2D, width: number, height: number, x: (time: number) => number }} Pen */
+
+/**
+ * @typedef {object} Search A SCAN in progress.
+ * @property {string} words The text of the search field.
+ * @property {Map<string, Uint8Array>} found The keys, by their escaped names.
+ * @property {number} visited
+ * @property {boolean} wantsMore Whether the next reload continues the scan.
+ * @property {string} [cursor]
+ */
+/** @typedef {{ prefix: ?string, type: string, search: ?Search }} KeyFilter */
+/**
+ * @typedef {object} KeyGroup A row of MEMORY PREFIXES.
+ * @property {Uint8Array} pattern
+ * @property {string} prefix The pattern up to its first colon.
+ * @property {Uint8Array} rest The pattern after the prefix.
+ * @property {string} kind
+ * @property {number} keys
+ * @property {number} bytes
+ */
+/** @typedef {{ keys: number, visited: number, complete: boolean, groups: KeyGroup[], largest: KeyGroup[] }} Usage */
+/** @typedef {(box: { prefix?: ?string, pattern?: Uint8Array }) => void} ChooseBox */
+/** @typedef {(key: ?Uint8Array) => void} OnKey */
+
+/** @typedef {Reply[]} Row An element of a collection. */
+/** @typedef {[Row[], Reply]} Page Rows, and the cursor of the next page or null. */
+/** @typedef {[Content, () => Command[] | Promise<Command[]>]} Form Fields, and the commands that store them. */
+/** @typedef {(isDone: boolean) => void} AfterEdit */
+/**
+ * @typedef {object} Collection The viewer and the editor of one type.
+ * @property {string} [count] The command that counts the elements.
+ * @property {boolean} [isAppendOnly] Whether an element cannot be edited.
+ * @property {(key: Uint8Array, cursor: Reply) => Command} read The command that reads a page.
+ * @property {(reply: Reply, key: Uint8Array, cursor: Reply) => Page | Promise<Page>} rows
+ * @property {() => Column[]} columns
+ * @property {(row: Row, page: Row[]) => Content[]} cells
+ * @property {(key: Uint8Array, row?: Row) => Form} form The editor of a row, or of a new one.
+ * @property {(key: Uint8Array, row: Row) => Command[] | Promise<Command[]>} remove
+ */
