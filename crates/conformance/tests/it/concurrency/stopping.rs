@@ -267,3 +267,11 @@ fn a_query_by_label_waits_for_a_script_that_has_deleted_its_key() {
     let reply = client.shown("TS.QUERYINDEX l=v");
     assert!(reply.starts_with("(err) BUSY"), "{reply}");
 }
+
+#[test]
+fn time_stands_still_for_a_busy_script_that_does_not_poll_it() {
+    let server = Server::ochre(&["--busy-reply-threshold", "1"]);
+    let script = "local began = redis.call('TIME')[2] for i = 1, 5e6 do end \
+                  return redis.call('TIME')[2] - began";
+    assert_eq!(server.client().cmd(&["EVAL", script, "0"]), Value::Integer(0));
+}

@@ -114,6 +114,8 @@ pub(crate) struct Running {
     declared: DeclaredKeys,
     /// The script has run for long enough to count as a slow command.
     is_long: bool,
+    /// Number of times that the script has called TIME.
+    time_calls: u64,
     /// The state of the declared keys before the script's first write. Only for a script that is
     /// confined to these keys.
     before: Before,
@@ -140,6 +142,7 @@ impl Running {
             watch: None,
             declared: Default::default(),
             is_long: false,
+            time_calls: 0,
             before: Before::default(),
             detached: None,
         }
@@ -152,6 +155,7 @@ impl Running {
         self.logged = true;
         self.read = false;
         self.is_long = false;
+        self.time_calls = 0;
         self.started_ns = None;
         if cx.engine.cluster.is_on() {
             self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
@@ -386,14 +390,12 @@ impl Running {
         }
         self.session.protocol = protocol;
         let held = Some(std::mem::replace(&mut self.locked, self.engine.shards.lock_none()));
-        // Time is frozen during a script, even across DEBUG SLEEP. Only TIME advances: once the
-        // script is busy, or always in Redis 7.0.
         let now = self.worker.now;
-        let is_busy = self.watch.as_ref().is_some_and(|it| it.slow.is_busy.load(Ordering::Relaxed));
-        if row.spec.flags.contains(Flags::SHOWS_TIME)
-            && (is_busy || self.worker.runtime.settings.compat == Compat::Redis70)
-        {
-            self.worker.now = self.engine.host.now();
+        if row.spec.flags.contains(Flags::SHOWS_TIME) {
+            self.time_calls += 1;
+            if self.sees_time_pass() {
+                self.worker.now = self.engine.host.now();
+            }
         }
         let mut cx = Context {
             engine: self.engine,
@@ -460,6 +462,17 @@ impl Running {
             survey::renew_held(self.engine, &self.worker, &self.locked, self.locked.ids());
         }
         Ok(())
+    }
+
+    /// Whether TIME shows the clock. It usually shows the script's start, even after DEBUG SLEEP.
+    /// But a busy script that polls TIME would then never end.
+    fn sees_time_pass(&self) -> bool {
+        // In Redis and Valkey a script becomes busy only after many instructions. So a few calls
+        // around one slow command still see the same time.
+        const POLLING_CALLS: u64 = 100;
+        let is_busy = self.watch.as_ref().is_some_and(|it| it.slow.is_busy.load(Ordering::Relaxed));
+        let is_polling = is_busy && self.time_calls > POLLING_CALLS;
+        is_polling || self.worker.runtime.settings.compat == Compat::Redis70
     }
 
     fn watch(&mut self) -> &Arc<ScriptWatch> {
