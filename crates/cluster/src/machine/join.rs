@@ -65,6 +65,9 @@ impl Machine {
         self.importing.retain(|_, other| *other != key);
         let Some(node) = self.nodes.remove(key) else { return };
         self.election.voters.remove(&key);
+        if let Some(manual) = &mut self.manual {
+            manual.forget(key);
+        }
         let id = node.facts.id;
         for replica in self.nodes.replicas(&id) {
             self.nodes[replica].facts.primary = None;

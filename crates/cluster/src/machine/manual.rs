@@ -24,12 +24,22 @@ pub(super) struct Manual {
     until: Millis,
     /// In a primary: the replica that takes over.
     replica: Option<Key>,
+    /// This node is the primary, and has asked the server to pause writes.
+    pauses_writes: bool,
     /// In a primary: all writes have stopped, and the offset is final.
     pub(super) is_paused: bool,
     /// In a replica: final offset of the primary.
     primary_offset: Option<u64>,
     /// In a replica: the election may start, because the replica has caught up or is forced.
     pub(super) can_start: bool,
+}
+
+impl Manual {
+    /// Drops the reference to a removed node. Writes stay paused until the deadline, because that
+    /// replica may still win its election.
+    pub(super) fn forget(&mut self, node: Key) {
+        self.replica.take_if(|replica| *replica == node);
+    }
 }
 
 impl Machine {
@@ -59,14 +69,15 @@ impl Machine {
         let text = format!("Manual failover requested by replica {}.", self.nodes[sender].shown());
         self.log(Level::Notice, text);
         let until = self.now + timeout;
-        self.manual = Some(Manual { until, replica: Some(sender), ..Manual::default() });
+        self.manual =
+            Some(Manual { until, replica: Some(sender), pauses_writes: true, ..Manual::default() });
         self.out.push(Output::PauseWrites { timeout: 2 * timeout });
     }
 
     /// Handles the server's confirmation that writes have stopped.
     pub(super) fn writes_paused(&mut self) {
         if let Some(manual) = &mut self.manual {
-            manual.is_paused = manual.replica.is_some();
+            manual.is_paused = manual.pauses_writes;
             self.tell_offset();
         }
     }
@@ -126,6 +137,6 @@ impl Machine {
 
     /// Ends the manual failover and resumes writes.
     pub(super) fn end_manual_failover(&mut self) {
-        self.resumes_writes |= self.manual.take().is_some_and(|manual| manual.replica.is_some());
+        self.resumes_writes |= self.manual.take().is_some_and(|manual| manual.pauses_writes);
     }
 }

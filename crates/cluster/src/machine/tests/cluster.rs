@@ -275,3 +275,17 @@ fn messages_arrive_as_soon_as_two_nodes_know_each_other() {
         }
     }
 }
+
+#[test]
+fn a_primary_may_forget_the_replica_of_a_running_manual_failover() {
+    let mut net = Net::cluster(1);
+    let drop_votes = format!("DROP-CLUSTER-PACKET-FILTER {}", Body::AuthAck.number());
+    assert_eq!(net.run(3, &drop_votes), Answer::Ok);
+    assert_eq!(net.run(3, "FAILOVER"), Answer::Ok);
+    net.pass(200);
+    assert!(net.hosts[0].machine.manual.as_ref().is_some_and(|manual| manual.is_paused));
+    assert_eq!(net.run(0, &format!("FORGET {}", net.id(3))), Answer::Ok);
+    net.pass(6000);
+    assert!(net.hosts[0].machine.manual.is_none());
+    assert_eq!(net.view(0).owner(0).unwrap().id, net.id(0));
+}
