@@ -299,7 +299,7 @@ impl Core {
 
     /// Resets a primary's replicas, failover state and links. `keep` decides whether its sentinels
     /// stay.
-    pub(crate) fn reset_primary(&mut self, primary: &mut Primary, keep: KeepPeers) {
+    fn clear_primary(&mut self, primary: &mut Primary, keep: KeepPeers) {
         for replica in std::mem::take(&mut primary.replicas).values() {
             self.release_node(&replica.node);
         }
@@ -315,6 +315,11 @@ impl Core {
         primary.failover = Failover { epoch: primary.failover.epoch, ..fresh.failover };
         primary.odown_since = None;
         primary.rebooted_at = None;
+    }
+
+    /// Runs SENTINEL RESET for one primary.
+    pub(crate) fn reset_primary(&mut self, primary: &mut Primary) {
+        self.clear_primary(primary, KeepPeers::No);
         primary.leader.clear();
         let text = self.describe_primary(primary);
         let script = primary.options.notification_script.clone();
@@ -334,7 +339,7 @@ impl Core {
             // The report was about the old address.
             peer.says_down = false;
         }
-        self.reset_quietly(primary);
+        self.clear_primary(primary, KeepPeers::Yes);
         for replica in replicas {
             if self.add_replica(primary, &replica) {
                 let text = self.describe_replica(primary, &replica.key());
@@ -342,18 +347,6 @@ impl Core {
             }
         }
         self.persist();
-    }
-
-    /// Resets a primary without an event, because the switch was already announced.
-    fn reset_quietly(&mut self, primary: &mut Primary) {
-        let before = self.out.len();
-        let leader = std::mem::take(&mut primary.leader);
-        self.reset_primary(primary, KeepPeers::Yes);
-        primary.leader = leader;
-        let told = |output: &Output| matches!(output, Output::Event { name, .. } if name == "+reset-master");
-        if let Some(at) = self.out[before..].iter().position(told) {
-            self.out.remove(before + at);
-        }
     }
 
     pub(crate) fn describe_primary(&self, primary: &Primary) -> String {

@@ -14,7 +14,7 @@ use ochre_resp::Reply;
 use crate::election;
 use crate::failover;
 use crate::hello;
-use crate::machine::{KeepPeers, Sentinel};
+use crate::machine::Sentinel;
 use crate::output::Level;
 use crate::primary::{Cause, Primary};
 
@@ -172,7 +172,7 @@ impl Sentinel {
                     hello::announce_switch(&mut self.core, primary, &to);
                     primary.node.addr = to;
                 }
-                self.core.reset_primary(primary, KeepPeers::No);
+                self.core.reset_primary(primary);
                 count += 1;
             }
         }

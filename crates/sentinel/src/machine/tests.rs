@@ -261,3 +261,13 @@ fn a_flood_of_hello_messages_causes_one_config_write() {
     one.tick(later);
     assert_eq!(written(&mut one), 0);
 }
+
+#[test]
+fn a_switch_of_the_primary_reports_no_reset_to_the_notification_script() {
+    let mut one = sentinel();
+    one.primaries.get_mut("m").unwrap().options.notification_script = Some("notify".into());
+    hello(&mut one, "bbbb", 5, "10.0.0.2", 5);
+    let reports = |event: &str| one.core.scripts.jobs().any(|job| job.argv[1] == event);
+    assert!(reports("+switch-master"));
+    assert!(!reports("+reset-master"));
+}
