@@ -74,6 +74,8 @@ fn the_log_hides_the_names_of_keys_on_request() {
     let replica = Server::ochre(&[&NO_PASSWORD[..], &options].concat());
     let _link = serve(&listener, &rdb("0012", JSON));
     await_log(&replica, "'*redacted*' in DB 0");
+    let _link = serve(&listener, &rdb("0012", &[STRING, STRING].concat()));
+    await_log(&replica, "duplicated key '*redacted*'");
     assert!(!replica.log().contains("'doc'"), "{}", replica.log());
 }
 

@@ -520,7 +520,7 @@ impl Decoder<'_> {
         let db = shard.db_mut(index);
         let slot = db.find(key);
         if slot.is_some() && self.options.duplicates == Duplicates::Refused {
-            let key = String::from_utf8_lossy(key.name).into_owned();
+            let key = log::key(key.name);
             return Err(RdbError::DuplicateKey { key, db: index });
         }
         let access = self.clock.restored(meta.idle_s, meta.frequency);
@@ -535,7 +535,7 @@ fn locate(batch: &Batch, records: &Records<'_>, error: LoadError) -> RdbError {
     let offset = batch.offset(records.offset());
     match records.failed_key() {
         Some((key, kind)) => {
-            let key = String::from_utf8_lossy(key).into_owned();
+            let key = log::key(key);
             RdbError::Value { offset, key, kind, error }
         }
         None => RdbError::Key { offset, error },
