@@ -279,9 +279,9 @@ fn log_denial(
     let Denial { reason, context, object, username } = denial;
     let acl = &engine.acl;
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
-    let now = now.unix_ms;
     let mut client = String::new();
-    describe(engine, info, now / 1000, &mut client);
+    describe(engine, info, now.steady_ms / 1000, &mut client);
+    let now = now.unix_ms;
     let entry = Entry {
         count: 1,
         reason,

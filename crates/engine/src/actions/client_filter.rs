@@ -303,7 +303,7 @@ fn flags_of(info: &ClientInfo) -> String {
     flags
 }
 
-/// Appends a client's CLIENT LIST line. `now` is in Unix seconds.
+/// Appends a client's CLIENT LIST line. `now` is in seconds of the steady clock.
 pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut String) {
     let load = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
     let names = info.names();
