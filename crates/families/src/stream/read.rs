@@ -487,7 +487,7 @@ impl Reader<'_, '_> {
         let mut last_id = group.last_id;
         let mut entries_read = group.entries_read;
         let is_new = self.stream.last().is_some_and(|last| last.id > last_id);
-        let room = self.request.count.saturating_sub(due.len());
+        let room = if is_new { self.request.count.saturating_sub(due.len()) } else { 0 };
         if due.is_empty() && !is_new {
             return;
         }

@@ -257,3 +257,13 @@ fn released_entries_are_counted_as_nacked() {
     let info = bench.run("XINFO STREAM s FULL");
     assert!(info.contains("pel-count|:3|$12|nacked-count|:1|"), "{info}");
 }
+
+#[test]
+fn a_claimed_entry_with_the_largest_id_is_not_also_delivered_as_new() {
+    let mut bench = Bench::new();
+    bench.run(&format!("XADD s {0}-{0} field 1", u64::MAX));
+    bench.run("XGROUP CREATE s g 0");
+    bench.run("XREADGROUP GROUP g c STREAMS s >");
+    let reply = bench.run("XREADGROUP GROUP g d CLAIM 0 STREAMS s >");
+    assert_eq!(reply.matches("field").count(), 1, "{reply}");
+}
