@@ -116,12 +116,15 @@ impl Group {
         let consumer =
             Some(Consumer { name: name.into(), seen_ms, active_ms: -1, pending: IdMap::default() });
         // Vacancies are rare, because consumers are only removed explicitly, one at a time.
-        let at = match self.consumers.iter().position(Option::is_none) {
-            Some(hole) if self.consumers.len() > self.names.len() => {
+        let has_vacancy = self.consumers.len() > self.names.len();
+        let vacancy =
+            if has_vacancy { self.consumers.iter().position(Option::is_none) } else { None };
+        let at = match vacancy {
+            Some(hole) => {
                 self.consumers[hole] = consumer;
                 hole
             }
-            _ => {
+            None => {
                 self.consumers.push(consumer);
                 self.consumers.len() - 1
             }
