@@ -1,7 +1,7 @@
 //! The changes of the replication history. Each one changes the log and the lineage together.
 //!
 //! The caller of a change holds all shard locks or is in exclusive mode, so no write is half
-//! logged. Only [`forget`] does not assert that: DEBUG CHANGE-REPL-ID calls it without locks.
+//! logged.
 //!
 //! Invariant: only one server ever writes under an ID. So each start as a primary and each promotion
 //! takes a new one.
@@ -99,6 +99,7 @@ pub fn stop_log(engine: &Engine) {
 /// Begins a replication history without ancestors, because the data has changed in a way that is
 /// not logged.
 pub fn forget(engine: &Engine) {
+    assert_no_command_runs(engine);
     change(engine, |lineage| {
         *lineage = Lineage {
             idle: lineage.idle,

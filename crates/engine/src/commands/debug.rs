@@ -66,7 +66,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "change-repl-id",
             2,
-            NONE,
+            ALL,
             change_history,
             "Gives the history of the data a new name.",
             "",
@@ -312,7 +312,8 @@ fn holds_anything(cx: &mut Context<'_>) -> bool {
 
 fn change_history(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     cx.engine.host.log("Changing replication IDs after receiving change-repl-id");
-    crate::actions::history::forget(cx.engine);
+    let engine = cx.engine;
+    under_all_locks(cx, |_| crate::actions::history::forget(engine));
     cx.reply().ok();
     Ok(())
 }
