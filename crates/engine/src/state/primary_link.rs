@@ -101,8 +101,7 @@ pub struct LinkView {
     pub freshness: Freshness,
     /// The primary has said that this replica is ahead, and waits for a failover.
     pub holds_out: bool,
-    /// The [`Freshness::Unrelated`] data needs no safety copy, because other nodes have it or it
-    /// was dropped.
+    /// The [`Freshness::Unrelated`] data needs no safety copy, because other nodes have it.
     pub has_left_data: bool,
 }
 
@@ -204,7 +203,8 @@ impl PrimaryLink {
     pub(crate) fn forget_data(&self) {
         let mut view = self.view.lock();
         view.freshness = Freshness::Unrelated;
-        view.has_left_data = true;
+        // Whatever is loaded next is other data.
+        view.has_left_data = false;
     }
 
     /// Waits up to `patience` for the version to differ from `known`. Returns the primary and the

@@ -526,7 +526,7 @@ impl Conversation<'_> {
                     transfer::receive(self, id, offset, total)?;
                     let now_ms = self.now_ms();
                     self.link.loaded(self.progress(), now_ms, &mut self.out);
-                    return self.send();
+                    return Ok(());
                 }
                 Event::Continue { id } => {
                     failover::complete(self.wire.engine, self.version);
@@ -571,6 +571,9 @@ impl Conversation<'_> {
         });
         // Disconnected sub-replicas may now reconnect; event loops close those of an older epoch.
         wire.engine.send_to_all(|| Message::Wake);
+        // The first acknowledgement comes only now. If it fails, the data must count as this
+        // primary's all the same.
+        self.send()?;
         let mut fresh = self.input.len();
         let mut waits = false;
         loop {

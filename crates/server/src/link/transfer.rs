@@ -201,7 +201,12 @@ struct Source<'t, 'w> {
 
 impl Source<'_, '_> {
     fn try_read(&mut self, into: &mut [u8]) -> Result<usize, Broken> {
-        self.talk.pulse()?;
+        match self.talk.pulse() {
+            // The old data is gone, so a snapshot that has arrived is loaded even if the primary
+            // has died. The next read from the link reports its failure.
+            Ok(()) | Err(Broken::Io(_) | Broken::Killed) => {}
+            Err(other) => return Err(other),
+        }
         match &mut self.from {
             Payload::File(file) => Ok(file.read(into)?),
             Payload::Link { ready, at, is_complete } => {

@@ -482,3 +482,24 @@ fn a_replica_that_is_loading_refuses_to_reload() {
     await_link(&mut client);
     assert_eq!(client.integer("DBSIZE"), 2000);
 }
+
+#[test]
+fn a_replica_finishes_its_load_and_protects_that_data_when_the_primary_dies() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let mut writer = primary.server.client();
+    assert_eq!(writer.shown("CONFIG SET rdbcompression no"), "OK");
+    for key in 0..500 {
+        writer.cmd(&["SET", &key.to_string(), &"v".repeat(4000)]);
+    }
+    let options = ["--repl-diskless-load", "disabled", "--key-load-delay", "20000"];
+    let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, &options].concat());
+    follow(&mut replica.client(), &primary.server);
+    wait_until("it is loading", || replica.log().contains("Loading DB in memory"));
+    primary.restart();
+    sleep(Duration::from_secs(15));
+    await_keys(&replica, 0);
+    let folder = Folder::new("kept");
+    std::fs::copy(replica.dir().join("dump.rdb.before-resync"), folder.join("dump.rdb")).unwrap();
+    assert_eq!(folder.server(&[]).client().integer("DBSIZE"), 500);
+}
