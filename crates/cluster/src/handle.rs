@@ -13,7 +13,7 @@ use ochre_base::clock::Millis;
 use ochre_os::sync::Mutex;
 
 use crate::input::{Facts, Order, Replicated};
-use crate::output::{Answer, PubSub};
+use crate::output::{Answer, PubSub, ShardChange};
 use crate::view::View;
 
 /// Maximum bytes of published messages that wait for the thread. Further messages are dropped, as
@@ -178,9 +178,9 @@ pub trait Server: Send {
     /// The replication state. Called in each iteration of the bus thread, so it must be cheap.
     fn facts(&self) -> Facts;
 
-    /// Starts replicating from a primary. Unless `is_same_shard`, the present data must not count in
+    /// Starts replicating from a primary. After a change of shard, the present data must not count in
     /// [`Server::facts`].
-    fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool);
+    fn follow(&mut self, ip: &str, port: u16, shard_change: ShardChange);
 
     /// Blocks until earlier writes are as durable as they must be before a reply, because a
     /// published message may reveal them.

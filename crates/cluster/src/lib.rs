@@ -42,7 +42,7 @@ pub use machine::Machine;
 pub use mutation::Mutation;
 pub use ochre_base::slot::SLOTS;
 pub use ochre_base::slot_set::SlotSet;
-pub use output::{Answer, Level, Output};
+pub use output::{Answer, Level, Output, ShardChange};
 pub use view::View;
 
 /// Unique ID of a bus connection. The machine assigns odd IDs to outbound connections, and the

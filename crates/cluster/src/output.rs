@@ -80,9 +80,8 @@ pub enum Output {
         ip: String,
         /// The primary's client port; its TLS port if `tls-replication` is on.
         port: u16,
-        /// Whether the primary is in the same shard, so that a partial synchronization may be
-        /// tried.
-        is_same_shard: bool,
+        /// Whether the primary is in another shard, and why.
+        shard_change: ShardChange,
     },
     /// Stop replicating, keep the data, and accept writes.
     Lead,
@@ -126,4 +125,16 @@ pub enum Output {
         /// Text of the log line.
         text: String,
     },
+}
+
+/// The way in which a node changes its shard when it gets a new primary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ShardChange {
+    /// The node stays in its shard, so a partial synchronization may be tried.
+    #[default]
+    None,
+    /// CLUSTER REPLICATE or a replica migration moves the node. Its old shard keeps the data.
+    Deliberate,
+    /// The node follows its slots or its primary. It may have the only copy of its data.
+    Forced,
 }

@@ -253,7 +253,7 @@ impl Machine {
             return Err(CommandError::NotEmpty);
         }
         if self.my_primary() != Some(key) {
-            self.follow(key);
+            self.follow_deliberately(key);
         }
         Ok(Answer::Ok)
     }

@@ -62,7 +62,7 @@ impl Machine {
         if keys.into_iter().find(is_candidate) == Some(self.me) {
             let text = format!("Migrating to orphaned primary {}", self.nodes[orphan].shown());
             self.log(Level::Notice, text);
-            self.follow(orphan);
+            self.follow_deliberately(orphan);
         }
     }
 }

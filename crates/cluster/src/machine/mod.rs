@@ -51,7 +51,7 @@ use crate::file::{FileError, Saved};
 use crate::id::NodeId;
 use crate::input::{Facts, Input};
 use crate::mutation::Mutation;
-use crate::output::{Level, Output};
+use crate::output::{Level, Output, ShardChange};
 use crate::setslot::Action;
 use crate::view::{self, Stats, View};
 use election::Election;
@@ -132,7 +132,7 @@ pub struct Machine {
     /// Address of the primary that the server was instructed to replicate from.
     told_to_follow: Option<(String, u16)>,
     /// Whether the next primary to replicate from belongs to another shard.
-    leaves_shard: bool,
+    shard_change: ShardChange,
     stats: Stats,
     out: Vec<Output>,
     mutation: Option<Mutation>,
@@ -209,7 +209,7 @@ impl Machine {
             is_view_stale: true,
             published_at: now_ms,
             told_to_follow: None,
-            leaves_shard: false,
+            shard_change: ShardChange::None,
             stats: Stats::default(),
             out: Vec::new(),
             mutation: None,
@@ -360,8 +360,8 @@ impl Machine {
         }
         let place = (facts.ip.clone(), port);
         if self.told_to_follow.as_ref() != Some(&place) {
-            let is_same_shard = !std::mem::take(&mut self.leaves_shard);
-            self.out.push(Output::Follow { ip: place.0.clone(), port, is_same_shard });
+            let shard_change = std::mem::take(&mut self.shard_change);
+            self.out.push(Output::Follow { ip: place.0.clone(), port, shard_change });
             self.told_to_follow = Some(place);
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Key, Machine};
 use crate::mutation::Mutation;
-use crate::output::Level;
+use crate::output::{Level, ShardChange};
 use crate::view::Health;
 use crate::wire::Header;
 
@@ -142,6 +142,14 @@ impl Machine {
         self.announce();
     }
 
+    /// Makes this node a replica, by an operator's order or to help an orphaned primary.
+    pub(super) fn follow_deliberately(&mut self, primary: Key) {
+        self.follow(primary);
+        if self.shard_change == ShardChange::Forced {
+            self.shard_change = ShardChange::Deliberate;
+        }
+    }
+
     /// Makes this node a replica.
     pub(super) fn follow(&mut self, primary: Key) {
         debug_assert_ne!(primary, self.me);
@@ -157,7 +165,7 @@ impl Machine {
         let text = format!("I am a replica of node {} now", self.nodes[primary].shown());
         self.log(Level::Notice, text);
         if shard != self.my().facts.shard {
-            self.leaves_shard = true;
+            self.shard_change = ShardChange::Forced;
             self.close_all_slots();
         }
         self.announce();

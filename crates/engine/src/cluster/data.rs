@@ -11,7 +11,7 @@ use std::time::Duration;
 use ochre_base::clock::{Millis, Now};
 use ochre_base::slot::stretch;
 use ochre_cluster::output::PubSub;
-use ochre_cluster::{Facts, Handle, Server, View};
+use ochre_cluster::{Facts, Handle, Server, ShardChange, View};
 use ochre_command::Key;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Locked;
@@ -38,7 +38,7 @@ const IDLE: Duration = Duration::from_secs(3600);
 
 /// A request to the `cluster-data` thread.
 enum Job {
-    Follow { primary: Primary, is_same_shard: bool },
+    Follow { primary: Primary, shard_change: ShardChange },
     Lead,
     DropAll(Now),
     Pause(Duration),
@@ -85,9 +85,9 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             Err(RecvTimeoutError::Disconnected) => return,
         };
         match job {
-            Job::Follow { primary, is_same_shard } => {
-                if !is_same_shard {
-                    let is_leaving = engine.primary_link.is_on()
+            Job::Follow { primary, shard_change } => {
+                if shard_change != ShardChange::None {
+                    let is_leaving = shard_change == ShardChange::Deliberate
                         || !engine.cluster.running(Side::Export).is_empty();
                     let relocation =
                         if is_leaving { Relocation::Leaving } else { Relocation::Displaced };
@@ -156,10 +156,10 @@ impl Server for NodeData {
         }
     }
 
-    fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool) {
+    fn follow(&mut self, ip: &str, port: u16, shard_change: ShardChange) {
         let primary = Primary { host: ip.to_owned(), port };
         self.wanted = Some(primary.clone());
-        self.ask(Job::Follow { primary, is_same_shard });
+        self.ask(Job::Follow { primary, shard_change });
     }
 
     fn secure_writes(&mut self) {

@@ -80,7 +80,7 @@ pub(crate) enum Relocation {
     /// The node leaves its cluster shard. The old shard, or the target of a slot migration, still
     /// has the data.
     Leaving,
-    /// A primary has lost its slots without moving them. It may have the only copy of the data.
+    /// The node's slots have gone to another shard. It may have the only copy of the data.
     Displaced,
 }
 

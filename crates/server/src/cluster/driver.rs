@@ -444,7 +444,7 @@ const WAKER_NUMBER: usize = WAKER.0;
 /// Forwards a keyspace-related output to the server.
 fn instruct(server: &mut dyn Server, output: Output) {
     match output {
-        Output::Follow { ip, port, is_same_shard } => server.follow(&ip, port, is_same_shard),
+        Output::Follow { ip, port, shard_change } => server.follow(&ip, port, shard_change),
         Output::Lead => server.lead(),
         Output::DropSlots(ranges) => server.drop_slots(&ranges),
         Output::DropAll => server.drop_all(),

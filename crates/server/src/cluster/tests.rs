@@ -28,7 +28,7 @@ impl ochre_cluster::Server for Empty {
         Facts { offset: 1, link_is_up: true, data_age: Some(0), ..Facts::default() }
     }
 
-    fn follow(&mut self, ip: &str, port: u16, _: bool) {
+    fn follow(&mut self, ip: &str, port: u16, _: ochre_cluster::ShardChange) {
         self.tell(format!("follow {ip}:{port}"));
     }
 

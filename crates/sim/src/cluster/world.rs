@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ochre_base::clock::Now;
 use ochre_base::rng::Rng;
-use ochre_cluster::{Answer, Config, Input, LinkId, Machine, Mutation, Output};
+use ochre_cluster::{Answer, Config, Input, LinkId, Machine, Mutation, Output, ShardChange};
 
 use super::Outcome;
 use super::invariants::Seen;
@@ -298,9 +298,9 @@ impl World {
                 process.saved_epoch = vars.and_then(epoch).unwrap_or(0);
                 process.disk = text;
             }
-            Output::Follow { ip, is_same_shard, .. } => {
+            Output::Follow { ip, shard_change, .. } => {
                 if let Some(primary) = node_at(&ip) {
-                    process.data.follow(primary, is_same_shard);
+                    process.data.follow(primary, shard_change == ShardChange::None);
                 }
             }
             Output::Lead => {

@@ -503,3 +503,16 @@ fn a_replica_finishes_its_load_and_protects_that_data_when_the_primary_dies() {
     std::fs::copy(replica.dir().join("dump.rdb.before-resync"), folder.join("dump.rdb")).unwrap();
     assert_eq!(folder.server(&[]).client().integer("DBSIZE"), 500);
 }
+
+#[test]
+fn a_replica_whose_slots_another_shard_has_taken_sets_its_data_aside() {
+    simulate!();
+    let mut cluster = Cluster::start(&[&Program::Ochre; 3], 2);
+    confirm(&mut cluster.0[0].client(), "b", 1);
+    cluster.0[0].kill();
+    sleep(Duration::from_millis(100));
+    cluster.0[1].ok("CLUSTER DELSLOTSRANGE 0 8191");
+    cluster.0[1].ok("CLUSTER ADDSLOTSRANGE 0 8191");
+    cluster.0[1].client().line("CLUSTER BUMPEPOCH");
+    eventually("it has kept a copy", || cluster.0[2].log().contains("The old data is in"));
+}
