@@ -31,7 +31,8 @@ pub fn note_start(engine: &Engine) {
     let at_ms = engine.host.now().steady_ms;
     let mut descent = history::descent(engine);
     let loaded = descent.lineage.clone();
-    descent.start = Some(Start { loaded, at_ms, cleared_offset: engine.log.end() });
+    descent.start =
+        Some(Start { loaded, at_ms, cleared_offset: engine.log.end(), yielded_volume: None });
 }
 
 /// Compares a replica's data with this primary's. If the replica is ahead, the primary may refuse
@@ -41,7 +42,12 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     let Descent { lineage, start, .. } = &mut *descent;
     let relation = replica.compare(lineage);
     let Some(start) = start else { return relation };
-    let is_worth_it = now_ms - start.at_ms < RECENT_MS && replica.volume() > lineage.volume();
+    let until_ms = &engine.history.yields_until_ms;
+    let is_worth_it = match start.yielded_volume {
+        // Keys still expire during the wait. That must not change the verdict.
+        Some(volume) if now_ms < until_ms.load(Ordering::Acquire) => replica.volume() > volume,
+        _ => now_ms - start.at_ms < RECENT_MS && replica.volume() > lineage.volume(),
+    };
     let was_ahead = replica.compare(&start.loaded) == Relation::Ahead;
     let mut is_ahead = match relation {
         Relation::Behind => false,
@@ -53,17 +59,17 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
         let known = [Some(&lineage.current), lineage.ancestors.first()];
         is_ahead |= known.into_iter().flatten().all(|it| it.id != replica.current.id);
     }
-    let until_ms = &engine.history.yields_until_ms;
     if is_ahead && holds_out && until_ms.load(Ordering::Acquire) == 0 {
         until_ms.store(now_ms + YIELD_MS, Ordering::Release);
+        start.yielded_volume = Some(lineage.volume());
         drop(descent);
         // Batches that are running read the gate again.
         engine.shards.raise_version();
         engine.host.log(&format!(
-"This primary has restarted without writes that a replica has. It refuses writes until a \
+            "This primary has restarted without writes that a replica has. It refuses writes until a \
              replica takes over, at most for {} seconds. 'CONFIG SET restart-protection no' ends that.",
-YIELD_MS / 1000
-));
+            YIELD_MS / 1000
+        ));
     } else if let Point::Logged(offset) = replica.current.end {
         start.cleared_offset = start.cleared_offset.max(offset);
         drop(descent);

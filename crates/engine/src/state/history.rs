@@ -43,6 +43,8 @@ pub(crate) struct Start {
     /// The highest replication offset of the loaded data, or of any replica that was found not to
     /// be ahead.
     pub(crate) cleared_offset: u64,
+    /// The [`Lineage::volume`] at which the primary began to wait for a failover, if it has.
+    pub(crate) yielded_volume: Option<u64>,
 }
 
 /// A file with the data that a full synchronization has replaced.

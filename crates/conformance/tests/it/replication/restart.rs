@@ -516,3 +516,20 @@ fn a_replica_whose_slots_another_shard_has_taken_sets_its_data_aside() {
     cluster.0[1].client().line("CLUSTER BUMPEPOCH");
     eventually("it has kept a copy", || cluster.0[2].log().contains("The old data is in"));
 }
+
+#[test]
+fn keys_that_expire_on_a_yielding_primary_do_not_call_off_the_failover() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let replica = primary.replica(&[]);
+    let _sentinel = watch(&replica);
+    let mut client = primary.server.client();
+    for key in 0..100 {
+        client.line(&format!("SET brief:{key} v EX 5"));
+    }
+    assert_eq!(client.shown("SAVE"), "OK");
+    primary.write("precious", 1);
+    primary.restart();
+    sleep(Duration::from_secs(10));
+    assert_eq!(replica.client().info("replication", "master_lost_history"), "yes");
+}
