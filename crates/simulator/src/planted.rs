@@ -16,7 +16,7 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("WaitOutLostElection", Cluster, &["protection"]),
     ("AwaitDiverged", Replicas, &["shutdown"]),
     ("LeaveDivergedBehind", Cluster, &["migration"]),
-    ("ElectAnyReplica", Sentinel, &["protection"]),
+    ("ElectAnyReplica", Sentinel, &["protection", "choice"]),
     ("VoteTwice", Sentinel, &["vote", "majority"]),
     ("ForgetVotes", Sentinel, &["vote", "majority"]),
     ("LeadByPlurality", Sentinel, &["majority"]),

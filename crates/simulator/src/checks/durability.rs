@@ -63,7 +63,9 @@ fn promises(plan: &Plan, history: &History, life: &Life) -> Vec<Promise> {
         // Such a server has no save points.
         Persistence::Always => !is_switched,
     };
-    if life.exit == Some(Exit::Code(0)) && keeps_files {
+    // A load may finish between the signal and the exit. No client has seen that data.
+    let was_loading = last_time("shutdown signal during loading").is_some();
+    if life.exit == Some(Exit::Code(0)) && keeps_files && !was_loading {
         // A replica may apply more during its last save.
         let is_primary = life.states.last().is_some_and(|state| state.role == Role::Primary);
         let since = if is_primary { end } else { last_time("Received SIGTERM").unwrap_or(end) };

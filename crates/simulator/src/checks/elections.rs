@@ -110,7 +110,15 @@ fn check_sentinel(
                 }
             }
             "+switch-master" => {
-                let earlier = history.configurations.range(..=line.time);
+                // A power cut may undo a file that was in place, but not yet durable.
+                let lost_power =
+                    |it: &&Life| it.node == node && it.lost_power && it.span.end < line.time;
+                let since = history
+                    .lives
+                    .iter()
+                    .rfind(lost_power)
+                    .map_or(Duration::ZERO, |it| it.span.end + crate::millis(1));
+                let earlier = history.configurations.range(since.min(line.time)..=line.time);
                 let epochs = earlier.map(|(_, files)| stored(&files[node], "config-epoch main"));
                 if !epochs.is_sorted() {
                     let text = format!("node {node} has gone back to an older configuration");

@@ -48,7 +48,10 @@ impl Check<'_> {
         let Some(suspect) = subject(line) else { return };
         // TILT mode can put the verdict off for a minute.
         let span = before(line.time, seconds(80));
-        let has_changed = self.history.life_at(suspect, line.time).is_some_and(|it| {
+        // The sentinel may not have heard of a restart in the last moments.
+        let is_recent = |it: &&Life| it.node == suspect && line.time < it.span.end + seconds(2);
+        let lives = self.history.lives.iter().filter(is_recent);
+        let has_changed = lives.chain(self.history.life_at(suspect, line.time)).any(|it| {
             ["Connecting to MASTER", "refuses writes", "FAILOVER requested"]
                 .iter()
                 .any(|text| it.logs(text, span.clone()))
