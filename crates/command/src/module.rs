@@ -86,14 +86,15 @@ pub trait Service: Any + Send + Sync {
     /// Whether a definition has expired by this time of the steady clock. None does on a replica.
     fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool;
 
-    /// Deletes the definitions that have expired, and logs that. The caller holds all shards.
+    /// Deletes expired definitions, such as temporary indexes, and replicates their deletion. The
+    /// caller holds all shards.
     fn expire(&self, data: &mut Data<'_>);
 
     /// Calls `each` with the commands that recreate the service's definitions. These commands leave
     /// existing definitions unchanged. The caller holds all shard locks.
     fn as_commands(&self, each: &mut dyn FnMut(&[&[u8]]));
 
-    /// Whether so much work is left that writers should wait.
+    /// Whether background work, such as indexing, lags so far that writers should wait.
     fn is_behind(&self) -> bool;
 
     /// Whether a write to this key causes background work for the service.

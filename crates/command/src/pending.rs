@@ -43,7 +43,7 @@ pub struct Deleted {
     pub bytes: u64,
     /// The database of the flush, or else of the first key.
     pub db: DbIndex,
-    /// The widest flush, if there was one.
+    /// The flush that has run, if any. FLUSHALL takes precedence over FLUSHDB.
     pub flush: Option<Flush>,
     /// The start of the first key's name.
     pub example: Vec<u8>,

@@ -35,7 +35,7 @@ impl Record {
         crate::connection::field(&self.0, name)
     }
 
-    /// The field `name` as text. A translatable sentence gives its English form.
+    /// The field `name` as text, in English.
     pub(super) fn text(&self, name: &str) -> String {
         let value = self.get(name).map(|it| it.items().and_then(<[Value]>::first).unwrap_or(it));
         harmless_line(value.and_then(Value::bytes).unwrap_or_default())

@@ -131,7 +131,7 @@ fn broken_replies_are_errors() {
 }
 
 #[test]
-fn no_reply_crashes_a_mode() {
+fn every_mode_survives_any_reply() {
     let parts = [
         ":-9223372036854775808",
         ":9223372036854775807",

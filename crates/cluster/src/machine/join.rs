@@ -121,12 +121,13 @@ impl Machine {
         key
     }
 
-    /// Handles a handshake that led to a known node. The handshake's address is known to work.
-    fn meet_again(&mut self, known: Key, shaken: Key, header: &Header) {
-        let facts = &self.nodes[shaken].facts;
+    /// Handles a handshake that has reached a node which is already a member. The handshake has
+    /// shown that its address works.
+    fn meet_again(&mut self, known: Key, handshake_node: Key, header: &Header) {
+        let facts = &self.nodes[handshake_node].facts;
         let ip = facts.ip.clone();
         let bus_port = facts.bus_port;
-        self.remove_node(shaken);
+        self.remove_node(handshake_node);
         let old = &self.nodes[known].facts;
         if known != self.me && (old.ip != ip || old.bus_port != bus_port) {
             self.move_node(known, &ip, header.ports(), bus_port);

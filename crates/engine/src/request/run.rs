@@ -120,7 +120,8 @@ fn attempt<'a>(
     Some(Step::Done)
 }
 
-/// Runs a command within its budget. Only the memory that outlives it counts towards `maxmemory`.
+/// Runs a command under its limit on working memory. Only memory that is still allocated after the
+/// command counts towards `maxmemory`.
 #[inline(always)]
 fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> R) -> R {
     let _budget = Budget::begin(cx.worker.budget(cx.engine));

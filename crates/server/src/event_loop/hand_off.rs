@@ -215,7 +215,7 @@ fn own_thread_id() -> i32 {
 }
 
 impl EventLoop {
-    /// Starts a thread that serves this loop, or that waits for one to take over.
+    /// Starts a thread. It serves its event loop, or waits as a spare until it is given a loop.
     pub(crate) fn start(self) -> io::Result<()> {
         let pool = &self.shared.pool;
         let name =

@@ -314,7 +314,7 @@ impl EventLoop {
             EventLoop::accept_rest,
             EventLoop::take_intake,
             EventLoop::take_messages,
-            EventLoop::look_after,
+            EventLoop::update_waiting,
             EventLoop::run_timers,
         ];
         let began = self.shared.clock.ticks_ns();

@@ -104,8 +104,8 @@ impl EventLoop {
         self.resume_paused();
     }
 
-    /// Applies changes of the role, the slot map and pauses to the clients that wait.
-    pub(super) fn look_after(&mut self) {
+    /// Updates the waiting clients after the role, the slot map or a pause has changed.
+    pub(super) fn update_waiting(&mut self) {
         // A FAILOVER may still be aborted, and its target would send the clients back.
         if self.worker.role_version != self.io.role_version
             && !self.engine.failover.is_in_progress()

@@ -70,7 +70,8 @@ struct Parts {
     encoded: Vec<Encoded>,
     /// Encoder for keys captured whole.
     whole: KeysEncoder,
-    /// Scan steps since writers' captures were last collected.
+    /// The number of scan steps since the last collection of the old values that writers have
+    /// saved.
     steps: u32,
 }
 

@@ -37,7 +37,7 @@ const VOTE_CRASH_ONE_IN: u64 = 4;
 /// Downtime of a leader that crashes after a promotion. It outlasts the delay until the next
 /// attempt.
 const LEADER_AWAY: Time = 30_000;
-/// Intervals between replication rounds and between convergence checks.
+/// The interval between replication rounds, in milliseconds.
 const SERVER_TICK: Time = 250;
 
 enum Event {

@@ -61,8 +61,8 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
             && std::ptr::eq(&history.lives[entry.life], primary)
             && time < entry.sent
             && confirmed < time + seconds(1)
-// It may have stepped down and been promoted again.
-&& !primary.logs("Connecting to MASTER", time..confirmed)
+            // It may have stepped down and been promoted again.
+            && !primary.logs("Connecting to MASTER", time..confirmed)
         {
             let entry = journals.describe(id);
             let text =

@@ -81,7 +81,8 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     begin(cx, true)
 }
 
-/// Compares the replica's data with this server's. Fails if the replica is to wait for a failover.
+/// Compares the replica's data with this server's. Refuses the synchronization if the replica has
+/// more data, and this server waits for it to take over.
 fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
     if !cx.worker.runtime.settings.restart_protection {
         return Ok(());

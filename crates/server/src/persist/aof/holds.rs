@@ -385,7 +385,7 @@ fn give_up(hold: &Hold, error: &io::Error) {
     remove(&hold.folder);
 }
 
-/// Removes a directory of files retained to undo a deletion.
+/// Removes a directory of AOF files that are no longer needed for an undo.
 pub(crate) fn remove(folder: &Path) {
     // `about` is removed first and durably, so that a partly removed hold never looks whole.
     let ended = match disk::remove(&folder.join(ABOUT)) {

@@ -347,8 +347,8 @@ impl Aof {
         size > settings.aof_rewrite_min_bytes && growth_percent >= settings.aof_rewrite_percentage
     }
 
-    /// Syncs the AOF once a second until shutdown. Under `appendfsync always`, this only records
-    /// the last sync in the file.
+    /// Syncs the AOF once a second until shutdown. Under `appendfsync always` the writes are
+    /// already synced, and this only appends a note that says so.
     pub(crate) fn sync_forever(&self, engine: &'static Engine) {
         loop {
             // An embedded server's shutdown unparks the thread early.
