@@ -147,7 +147,7 @@ fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
         bench.step_date(step_s);
         assert_eq!(saved(&mut bench), before + step_s);
         let refusals = bench.pipeline("admin", &["AUTH nobody wrong", "ACL LOG"]);
-        assert!(refusals[1].contains(" age=0 "), "{refusals:?}");
+        assert!(refusals[1].contains(" age=1 "), "{refusals:?}");
         assert_eq!(
             bench.pipeline("admin", &["EXISTS k"]),
             [format!("(int) {}", i64::from(step_s < 0))]
