@@ -469,7 +469,7 @@ impl Running {
     fn sees_time_pass(&self) -> bool {
         // In Redis and Valkey a script becomes busy only after many instructions. So a few calls
         // around one slow command still see the same time.
-        const POLLING_CALLS: u64 = 100;
+        const POLLING_CALLS: u64 = 10;
         let is_busy = self.watch.as_ref().is_some_and(|it| it.slow.is_busy.load(Ordering::Relaxed));
         let is_polling = is_busy && self.time_calls > POLLING_CALLS;
         is_polling || self.worker.runtime.settings.compat == Compat::Redis70
