@@ -33,8 +33,6 @@ use super::copies::{Captured, Copies, Run, SharedValue};
 const LOOK_EVERY: u32 = 16;
 /// Number of queued bytes from which the snapshot thread is no longer throttled.
 const PRESSING: usize = 16 << 20;
-/// Maximum bytes of a key name shown in an error message.
-const KEY_SHOWN: usize = 128;
 
 /// Consecutive encoded records of one database.
 #[derive(Debug)]
@@ -168,7 +166,7 @@ impl Records {
         self.give_up();
         let mut refusal = self.refusal.lock();
         refusal.get_or_insert_with(|| {
-            let key = String::from_utf8_lossy(&key[..key.len().min(KEY_SHOWN)]).into_owned();
+            let key = crate::process::log::key(key);
             format!("save-format {format} cannot represent key '{key}' of type {what}")
         });
     }
