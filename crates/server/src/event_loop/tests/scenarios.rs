@@ -147,7 +147,8 @@ fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
         bench.step_date(step_s);
         assert_eq!(saved(&mut bench), before + step_s);
         let refusals = bench.pipeline("admin", &["AUTH nobody wrong", "ACL LOG"]);
-        assert!(refusals[1].contains(" age=1 "), "{refusals:?}");
+        // The step takes 1.1 s, which spans one or two changes of the second.
+        assert!([" age=1 ", " age=2 "].iter().any(|age| refusals[1].contains(age)), "{refusals:?}");
         assert_eq!(
             bench.pipeline("admin", &["EXISTS k"]),
             [format!("(int) {}", i64::from(step_s < 0))]
