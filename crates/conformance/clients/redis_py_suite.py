@@ -1,8 +1,9 @@
 """Runs redis-py's own tests of the bundled data types on Ochre and on the references.
 
-Usage: redis_py_suite.py OCHRE_PORT STACK_PORT OCHRE_AS_REDIS_8_PORT REDIS_8_PORT
+Usage: redis_py_suite.py OCHRE_PORT STACK_PORT OCHRE_AS_REDIS_7_PORT REDIS_8_PORT
 
-Every test that passes on a reference must pass on Ochre. The tests come from redis-py's source
+Every test that passes on a reference must pass on Ochre. So must the tests that need Redis 8, which
+Redis Stack skips. The tests come from redis-py's source
 archive, which is downloaded into the Python environment.
 """
 
@@ -16,6 +17,8 @@ from xml.etree import ElementTree
 import redis
 
 SOURCE = Path(sys.prefix) / f"redis-{redis.__version__}"
+# INFO has no section `search`: docs/types/search.md.
+KNOWN_FAILURES = {"tests.test_search.test_info_exposes_search_info"}
 
 
 def download():
@@ -40,15 +43,15 @@ def run(family, port, *selection):
 
 if not SOURCE.exists():
     download()
-ochre, stack, ochre_8, redis_8 = sys.argv[1:]
+ochre, stack, ochre_7, redis_8 = sys.argv[1:]
 pairs = {family: (ochre, stack) for family in ["bloom", "json", "search", "timeseries"]}
 missing = []
-for family, ports in {**pairs, "vsets": (ochre_8, redis_8)}.items():
-    (ours, skipped), (theirs, _) = (run(family, port) for port in ports)
-    # Some tests need Redis 7.4, and Ochre calls itself 7.2 by default.
-    if newer := skipped & theirs:
-        ours |= run(family, ochre_8, "-k", " or ".join(name.split(".")[-1] for name in newer))[0]
+for family, ports in {**pairs, "vsets": (ochre, redis_8)}.items():
+    (ours, skipped), (theirs, too_new) = (run(family, port) for port in ports)
+    # Some tests are only for versions before Redis 8.
+    if older := skipped & theirs:
+        ours |= run(family, ochre_7, "-k", " or ".join(name.split(".")[-1] for name in older))[0]
     print(f"passed of {family}: {len(ours)} on Ochre, {len(theirs)} on the reference", flush=True)
     assert len(theirs) > 50, "too few tests ran to say anything"
-    missing += sorted(theirs - ours)
+    missing += sorted((theirs | (too_new - skipped)) - ours - KNOWN_FAILURES)
 assert not missing, missing

@@ -69,7 +69,7 @@ fn aggregate(ctx: &mut Ctx<'_>) -> Result {
 /// Runs FT.AGGREGATE for FT.PROFILE, with the query in argument `at`.
 pub(super) fn profiled(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
     match begin(ctx, at, profile)? {
-        (mut pipeline, None) => write_all(ctx, &mut pipeline, 1),
+        (mut pipeline, None) => write_all(ctx, &mut pipeline, super::profile::added_pairs(ctx)),
         (_, Some(_)) => Err(error!("FT.PROFILE does not support cursor")),
     }
 }

@@ -229,6 +229,7 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
     let mut request = common.request(&index, query, is_scored, values);
     request.wanted.explains = options.explains;
     let mut found = find(ctx, &mut request, &options, profile)?;
+    let added_pairs = if profile.is_some() { super::profile::added_pairs(ctx) } else { 0 };
 
     let yields = &request.query.yields;
     let sorted_field =
@@ -262,7 +263,7 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
     }
     let extras = [options.with_scores, options.with_payloads, options.with_sort_keys, has_content];
     let elements = 1 + extras.iter().filter(|is_shown| **is_shown).count();
-    results::begin(&mut ctx.reply, found.total, shown.len(), elements, profile.is_some().into());
+    results::begin(&mut ctx.reply, found.total, shown.len(), elements, added_pairs);
     for one in &shown {
         if ctx.reply.is_resp3() {
             ctx.reply.map(elements + 1);

@@ -2,6 +2,7 @@
 //!
 //! TS.INFO reports the blocks in memory and the tail as chunks, so its sizes are Ochre's own.
 
+use ochre_base::compat::Compat;
 use ochre_command::args::is;
 use ochre_command::outcome::wrong_arity;
 use ochre_command::{Ctx, Data, Key, Reply, Result};
@@ -15,7 +16,7 @@ use crate::block::Encoding;
 use crate::query::Order;
 use crate::sample::Time;
 use crate::samples::Samples;
-use crate::series::Series;
+use crate::series::{Policy, Series};
 
 fn existing<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<&'d Series> {
     data.module(key).or(Err(WRONG_TYPE))?.ok_or(NO_KEY)
@@ -52,6 +53,10 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
     }
     let key = ctx.key(1);
     let is_debug = Options::new(ctx, 2).has("DEBUG");
+    // Redis 8 shows the policy that applies. Redis Stack shows only the series' own.
+    let env = &ctx.data.env;
+    let default_policy =
+        (env.compat == Compat::Redis8).then(|| Policy::ALL[env.limits.modules.duplicate_policy]);
     let live = Live::of(&mut ctx.data, key)?.unwrap_or_default();
     let series = existing(&mut ctx.data, key)?;
     let reply = &mut ctx.reply;
@@ -74,7 +79,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
         Encoding::Uncompressed => "uncompressed",
     });
     reply.status("duplicatePolicy");
-    match settings.policy {
+    match settings.policy.or(default_policy) {
         Some(policy) => reply.status(policy.name()),
         None => reply.null(),
     }

@@ -36,7 +36,7 @@ fn redis_py_passes_the_tests_that_it_passes_on_the_references() {
     let servers = [
         Server::ochre(&options(&[])),
         Server::start(&STACK, &options(&[])),
-        Server::ochre(&options(&["--compat", "redis-8"])),
+        Server::ochre(&options(&["--compat", "redis-7.2"])),
         Server::start(&Program::Redis("redis88"), &options(&[])),
     ];
     let programs = python_programs("redis-py", "requirements-redis-py.txt");

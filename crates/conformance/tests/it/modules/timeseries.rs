@@ -304,6 +304,12 @@ fn state(client: &mut Client) -> Vec<Value> {
             other => panic!("{other:?}"),
         };
         fields.retain(|[name, _]| !["memoryUsage", "chunkCount"].contains(&show(name).as_str()));
+        for [name, value] in &mut fields {
+            // Redis Stack shows null for the default policy.
+            if show(name) == "duplicatePolicy" && show(value) == "block" {
+                *value = Value::Null;
+            }
+        }
         state.extend(fields.concat());
     }
     state
