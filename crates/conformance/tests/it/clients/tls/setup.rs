@@ -3,11 +3,11 @@
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_testkit::{NO_PASSWORD, Server, free_port};
+use ochre_testkit::{Folder, NO_PASSWORD, Server, free_port};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -40,7 +40,7 @@ pub(crate) struct Identity {
 
 /// A directory with `ca.crt`, `server.crt` and `server.key`, removed on drop.
 pub(crate) struct Setup {
-    folder: PathBuf,
+    folder: Folder,
     authority: CertifiedIssuer<'static, KeyPair>,
     server: Identity,
 }
@@ -53,8 +53,7 @@ pub(crate) struct TlsServer {
 
 impl Setup {
     pub(crate) fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("ochre-tls-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let folder = Folder::new(&format!("tls-{name}"));
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, format!("authority of {name}"));
@@ -68,7 +67,7 @@ impl Setup {
     }
 
     pub(crate) fn folder(&self) -> &Path {
-        &self.folder
+        self.folder.path()
     }
 
     /// Issues a certificate for `name`.
@@ -182,13 +181,6 @@ impl Setup {
             }
         }
         TlsClient(StreamOwned::new(tls, tcp))
-    }
-}
-
-impl Drop for Setup {
-    fn drop(&mut self) {
-        // A leftover temporary directory is harmless.
-        drop(fs::remove_dir_all(&self.folder));
     }
 }
 
