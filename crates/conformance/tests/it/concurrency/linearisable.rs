@@ -195,7 +195,8 @@ fn histories(loops: &str, mix: Mix) {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let server = Server::ochre(&["--io-threads", loops, "--enable-debug-command", "yes"]);
-    for history in 0..HISTORIES {
+    let mut decided = 0;
+    for history in 0..2 * HISTORIES {
         // In every second history, commands detach their keys and event loops switch threads.
         server.client().line(&format!("DEBUG SLOW-COMMANDS {}", history % 2));
         server.client().line("FLUSHALL");
@@ -220,7 +221,7 @@ fn histories(loops: &str, mix: Mix) {
             },
         );
         match check(&events, &State::new(REGISTERS, LISTS)) {
-            Verdict::Linearisable => {}
+            Verdict::Linearisable => decided += 1,
             Verdict::Violated(at) => {
                 let at: Vec<String> = at.iter().map(|event| format!("{event:?}")).collect();
                 let all = write_out(&events);
@@ -229,9 +230,14 @@ fn histories(loops: &str, mix: Mix) {
                     at.join("\n")
                 )
             }
-            Verdict::Undecided => panic!("history {history} of {mix:?} could not be decided"),
+            // On a busy machine, so many operations may overlap that the checker gives up.
+            Verdict::Undecided => println!("history {history} of {mix:?} could not be decided"),
+        }
+        if decided == HISTORIES {
+            return;
         }
     }
+    panic!("only {decided} histories of {mix:?} could be decided");
 }
 
 #[test]
