@@ -142,6 +142,8 @@ pub struct ReplicaSays {
     pub lineage: Option<Box<Lineage>>,
     /// If the replica is ahead of this primary, it waits for a failover.
     pub holds_out: bool,
+    /// The replica has marked a slot as migrating or importing, and this server has not.
+    pub has_extra_open_slot: bool,
     /// The result of comparing the replica's replication history with this server's, for the reply
     /// to PSYNC.
     pub relation: Option<Relation>,

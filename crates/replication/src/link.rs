@@ -12,8 +12,9 @@
 //! <- the stream                               -> REPLCONF ACK offset, each second and when asked
 //! ```
 //!
-//! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT` and `holds-out`, the
-//! replica's [`Relation`] after +FULLRESYNC, and `capa diverged` in an acknowledgement.
+//! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT`, `holds-out` and
+//! `open-slot=N`, the replica's [`Relation`] after +FULLRESYNC, and `capa diverged` in an
+//! acknowledgement.
 //!
 //! [`Link::connected`] starts the handshake, [`Link::receive`] consumes input, and [`Link::tick`]
 //! runs a few times a second. Outgoing bytes are appended to `out`. A busy primary sends empty
@@ -58,6 +59,8 @@ pub struct Introduction {
     pub lineage: Option<Lineage>,
     /// The replica would wait for a failover if its data is ahead of the primary's.
     pub holds_out: bool,
+    /// The slots that the replica has marked as migrating or importing.
+    pub open_slots: Vec<u16>,
     /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
 }
@@ -378,6 +381,11 @@ impl Link {
         }
         if self.who.holds_out {
             capabilities.extend([&b"capa"[..], b"holds-out"]);
+        }
+        let open_slots: Vec<String> =
+            self.who.open_slots.iter().map(|slot| format!("open-slot={slot}")).collect();
+        for slot in &open_slots {
+            capabilities.extend([&b"capa"[..], slot.as_bytes()]);
         }
         request(out, &capabilities);
         // Send this option separately: a primary that does not know it rejects the whole command.

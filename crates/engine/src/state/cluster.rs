@@ -87,6 +87,18 @@ impl Cluster {
         self.handle().is_some_and(|handle| !handle.view().me().ranges.is_empty())
     }
 
+    /// The slots that this node has marked as migrating or importing.
+    pub fn open_slots(&self) -> Vec<u16> {
+        let Some(handle) = self.handle() else { return Vec::new() };
+        handle.view().open_slots().map(|step| step.slot).collect()
+    }
+
+    /// Whether this node has marked `slot` as migrating or importing.
+    pub(crate) fn is_open(&self, slot: u16) -> bool {
+        let Some(view) = self.handle().map(|handle| handle.view()) else { return false };
+        view.migrating.contains_key(&slot) || view.importing.contains_key(&slot)
+    }
+
     /// Number of this node's replicas that are not suspected of failure.
     pub(crate) fn replicas_up(&self) -> u64 {
         let Some(view) = self.handle().map(|handle| handle.view()) else { return 0 };

@@ -305,6 +305,7 @@ impl LinkThread {
             takes_over: wire.engine.failover.is_in_progress(),
             lineage: Some(lineage.clone()),
             holds_out,
+            open_slots: wire.engine.cluster.open_slots(),
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");

@@ -101,6 +101,22 @@ fn no_slot_moves_while_a_replica_is_unresponsive() {
     );
 }
 
+#[test]
+fn a_replica_closes_a_slot_that_its_restarted_primary_never_opened() {
+    simulate!();
+    let mut cluster = Cluster::start_with(&[&Ochre; 3], 2, "appendonly yes\nappendfsync always\n");
+    cluster.up().for_each(|node| node.ok("CONFIG SET cluster-node-timeout 60000"));
+    let source = cluster.0[1].id();
+    write_confirmed(&cluster.0[0], "{hello}a");
+    cluster.0[0].ok(&format!("DEBUG REPLICATE CLUSTER SETSLOT 12182 IMPORTING {source}"));
+    write_confirmed(&cluster.0[0], "{hello}b");
+    await_open(&cluster.0[2], &format!("[12182-<-{source}]"));
+
+    cluster.0[0].restart();
+    await_open(&cluster.0[2], "");
+    assert_eq!(cluster.0[2].client().shown("CLUSTER COUNTKEYSINSLOT 866"), "(int) 2");
+}
+
 /// A replay of SETSLOT would change the cluster, and once stopped the start.
 #[test]
 fn the_aof_omits_the_steps_of_a_migration() {

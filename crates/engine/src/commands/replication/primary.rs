@@ -60,7 +60,12 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         engine.host.log(&line);
         return Err(NOT_INTEGER);
     };
+    // A primary replicates SETSLOT before it runs it, and may end in between. The log of the next
+    // history never closes such a slot, so the replica needs the open slots of a snapshot.
+    let has_stale_slot =
+        cx.session.replica_says.has_extra_open_slot && args[1] != lineage.current.id.as_bytes();
     if let Some(from) = from
+        && !has_stale_slot
         && lineage.passes(args[1], from)
         && engine.log.pin_if_held(cx.session.id(), from)
     {
@@ -249,6 +254,10 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             says.holds_out |= is(value, "holds-out");
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 says.lineage = str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
+            }
+            if let Some(slot) = value.strip_prefix(b"open-slot=").and_then(parse_i64) {
+                let is_open = u16::try_from(slot).is_ok_and(|it| cx.engine.cluster.is_open(it));
+                says.has_extra_open_slot |= !is_open;
             }
             if let Some(state) = cx.session.replica.as_ref().filter(|_| is(value, "diverged")) {
                 state.replica.has_diverged.store(true, Ordering::Relaxed);
