@@ -51,8 +51,10 @@ impl Machine {
             self.disown(sender);
             return true;
         };
-        let known = [sender, successor].map(|key| self.nodes[key].facts.config_epoch);
-        if known.into_iter().any(|epoch| epoch > claimed_epoch) {
+        let is_newer = |key: Key| self.nodes[key].facts.config_epoch > claimed_epoch;
+        // The epoch of a sender without slots may come from a late UPDATE about its former shard.
+        // Its new primary may never reach that epoch.
+        if is_newer(successor) || (is_newer(sender) && self.nodes[sender].votes()) {
             let text = format!("Ignoring a stale message from node {}", self.nodes[sender].shown());
             self.log(Level::Debug, text);
             return false;

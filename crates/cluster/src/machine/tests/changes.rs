@@ -135,6 +135,24 @@ fn a_replica_ends_an_import_whose_source_has_joined_its_shard() {
 }
 
 #[test]
+fn a_late_update_does_not_turn_a_migrated_replica_into_a_primary() {
+    let mut net = Net::cluster(1);
+    let former = net.id(3);
+    assert_eq!(net.run(3, "FAILOVER"), Answer::Ok);
+    net.pass(5000);
+    let epoch = net.hosts[3].machine.my().facts.config_epoch;
+    let slots = net.hosts[3].machine.my().slots.clone();
+    assert_eq!(net.run(0, "FAILOVER"), Answer::Ok);
+    net.pass(5000);
+    assert_eq!(net.run(3, &format!("REPLICATE {}", net.id(1))), Answer::Ok);
+    net.pass(3000);
+
+    net.hosts[2].machine.take_update(epoch, &former, &slots);
+    net.pass(5000);
+    net.agree();
+}
+
+#[test]
 fn all_nodes_ban_a_forgotten_node_for_a_minute() {
     let mut net = Net::cluster(1);
     let id = net.id(3);
