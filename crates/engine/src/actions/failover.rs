@@ -121,8 +121,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
     let log_end = engine.log.end();
     let fits = |replica: &Replica| {
         is_settled
-            && replica.online.load(Ordering::Relaxed)
-            && replica.acknowledged.load(Ordering::Relaxed) >= log_end
+            && replica.has_applied(log_end)
             && request.target.as_ref().is_none_or(|target| *target == server_of(replica))
     };
     let all = engine.replicas.all();

@@ -123,8 +123,7 @@ impl AckWait {
             return (0, 0);
         }
         let reached = |replica: &Arc<Replica>| {
-            let at = if is_disk { &replica.synced } else { &replica.acknowledged };
-            replica.online.load(Ordering::Relaxed) && at.load(Ordering::Relaxed) >= self.offset
+            if is_disk { replica.has_synced(self.offset) } else { replica.has_applied(self.offset) }
         };
         let replicas = engine.replicas.all().iter().filter(|replica| reached(replica)).count();
         let local = is_disk

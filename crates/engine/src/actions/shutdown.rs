@@ -220,7 +220,7 @@ fn promote_replica(engine: &'static Engine, end: u64) {
         let has_caught_up = linked.iter().any(|replica| {
             replica.ip == node.ip
                 && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
-                && replica.acknowledged.load(Ordering::Relaxed) >= end
+                && replica.has_applied(end)
         });
         if has_caught_up {
             match ask_to_take_over(engine, &node.id) {

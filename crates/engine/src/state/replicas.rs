@@ -45,6 +45,8 @@ pub struct Replica {
     pub acknowledges: bool,
     /// The replica resumed the stream, or has acknowledged since its snapshot.
     pub has_loaded: AtomicBool,
+    /// The replica has reported an offset of its AOF.
+    pub has_aof: AtomicBool,
     /// The replica has said that it lacks a write, so it will never catch up.
     pub has_diverged: AtomicBool,
     /// The replica takes CLUSTER FAILOVER from the stream, as Valkey 9 and Ochre do.
@@ -58,6 +60,23 @@ impl Replica {
             return "online";
         }
         if self.in_bulk.load(Ordering::Relaxed) { "send_bulk" } else { "wait_bgsave" }
+    }
+
+    /// Whether the replica has confirmed all writes up to `offset`.
+    ///
+    /// Writes from before the first replica have the offset 0. So a replica that has confirmed
+    /// nothing has not even reached that offset.
+    pub(crate) fn has_applied(&self, offset: u64) -> bool {
+        self.online.load(Ordering::Relaxed)
+            && self.has_loaded.load(Ordering::Relaxed)
+            && self.acknowledged.load(Ordering::Relaxed) >= offset
+    }
+
+    /// Whether the replica has confirmed that all writes up to `offset` are on its disk.
+    pub(crate) fn has_synced(&self, offset: u64) -> bool {
+        self.online.load(Ordering::Relaxed)
+            && self.has_aof.load(Ordering::Relaxed)
+            && self.synced.load(Ordering::Relaxed) >= offset
     }
 
     /// Whether the replica is online and has acknowledged since `since`, in steady milliseconds.

@@ -134,6 +134,24 @@ fn a_diskless_snapshot_ends_with_its_eof_mark_and_commands_wait_for_an_ack() {
 }
 
 #[test]
+fn a_write_from_before_the_first_replica_is_confirmed_only_by_an_acknowledgement() {
+    simulate!();
+    let primary = primary("0", &[]);
+    let mut client = primary.client();
+    assert_eq!(client.shown("SET early 1"), "OK");
+    let mut link = bare(&primary, &["eof", "psync2"]);
+    assert!(line(&mut link).ends_with(" 0"));
+    wait_until("it counts as online", || state(&mut client) == "online");
+    assert_eq!(client.shown("WAIT 1 100"), "(int) 0");
+
+    link.send(&["REPLCONF", "ACK", "0"]);
+    assert_eq!(client.shown("WAIT 1 30000"), "(int) 1");
+    assert!(client.shown("WAITAOF 0 1 100").ends_with("(int) 0]"));
+    link.send(&["REPLCONF", "ACK", "0", "FACK", "0"]);
+    assert!(client.shown("WAITAOF 0 1 30000").ends_with("(int) 1]"));
+}
+
+#[test]
 fn replicas_that_cannot_take_a_stream_get_a_file() {
     let primary = primary("0", &[]);
     let mut client = primary.client();

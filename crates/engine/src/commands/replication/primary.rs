@@ -207,6 +207,7 @@ fn become_replica(
         acknowledged_ms: cx.worker.now.steady_ms.into(),
         acknowledges,
         has_loaded: from.is_some().into(),
+        has_aof: false.into(),
         has_diverged: false.into(),
         obeys_failover: says.wants.reader.reads_valkey(),
     });
@@ -327,6 +328,7 @@ fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {
     state.replica.acknowledged.fetch_max(offset, Ordering::Relaxed);
     if let Some(synced) = synced {
         state.replica.synced.fetch_max(synced, Ordering::Relaxed);
+        state.replica.has_aof.store(true, Ordering::Relaxed);
     }
     state.replica.acknowledged_ms.store(cx.worker.now.steady_ms, Ordering::Relaxed);
     replication::serve_waiting(cx.engine);
