@@ -31,8 +31,9 @@ pub fn note_start(engine: &Engine) {
     let at_ms = engine.host.now().steady_ms;
     let mut descent = history::descent(engine);
     let loaded = descent.lineage.clone();
+    let offset = engine.log.end();
     descent.start =
-        Some(Start { loaded, at_ms, cleared_offset: engine.log.end(), yielded_volume: None });
+        Some(Start { loaded, offset, at_ms, cleared_offset: offset, yielded_volume: None });
 }
 
 /// Compares a replica's data with this primary's. If the replica is ahead, the primary may refuse
@@ -85,9 +86,18 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
 
 /// Whether this primary waits for a replica to take over.
 #[inline]
-pub(crate) fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
+pub fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
     now_ms < engine.history.yields_until_ms.load(Ordering::Acquire)
         && engine.runtime().0.settings.restart_protection
+}
+
+/// The offset that a successor must have reached; `None` unless this primary yields.
+///
+/// It is the offset at the start. The log has grown since, if only by expired keys, but under a
+/// replication ID that no replica which is ahead knows.
+pub(crate) fn yielded_offset(engine: &Engine, now_ms: i64) -> Option<u64> {
+    let offset = engine.history.descent.lock().start.as_ref()?.offset;
+    is_yielding(engine, now_ms).then_some(offset)
 }
 
 /// The offset up to which a replica does not count as ahead of this restarted primary; `None` if no

@@ -129,10 +129,12 @@ impl Server for NodeData {
             return Facts::default();
         }
         if !primary_link.is_on() {
+            let now_ms = (self.clock)().steady_ms;
+            let yielded = restart::yielded_offset(self.engine, now_ms);
             return Facts {
-                offset: self.engine.log.end(),
+                offset: yielded.unwrap_or_else(|| self.engine.log.end()),
                 cleared_offset: restart::cleared_offset(self.engine),
-                awaits_failover: restart::is_yielding(self.engine, (self.clock)().steady_ms),
+                awaits_failover: restart::is_yielding(self.engine, now_ms),
                 ..Facts::default()
             };
         }

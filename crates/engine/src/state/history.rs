@@ -38,6 +38,8 @@ pub(crate) struct Descent {
 pub(crate) struct Start {
     /// The replication IDs and offsets of the data loaded at startup.
     pub(crate) loaded: Lineage,
+    /// The replication offset of the loaded data.
+    pub(crate) offset: u64,
     /// The end of the load, in steady milliseconds.
     pub(crate) at_ms: i64,
     /// The highest replication offset of the loaded data, or of any replica that was found not to

@@ -13,8 +13,7 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_config::special::CLASS_REPLICA;
-use ochre_engine::actions::history;
-use ochre_engine::actions::replication;
+use ochre_engine::actions::{history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{ReplicaState, Supply};
 use ochre_engine::state::mailbox::{Form, Snapshot};
@@ -262,15 +261,19 @@ impl EventLoop {
 pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
     let alone_ms = engine.replicas.alone_for(worker.now.steady_ms);
     let ttl_ms = worker.runtime.settings.backlog_ttl_ms;
-    let exports = || !engine.cluster.running(Side::Export).is_empty();
-    let wanted = ttl_ms == 0 || alone_ms <= ttl_ms || worker.follows || exports();
-    if wanted || shared.aof.is_on() || !engine.log.is_on() {
+    let is_needed = || {
+        // The history ends with the log. A yielding primary still compares it with its replicas'.
+        restart::is_yielding(engine, worker.now.steady_ms)
+            || shared.aof.is_on()
+            || !engine.cluster.running(Side::Export).is_empty()
+    };
+    if ttl_ms == 0 || alone_ms <= ttl_ms || worker.follows || !engine.log.is_on() || is_needed() {
         return;
     }
     worker.runner.enter();
     // If commands are in the way, the next call tries again.
     let is_alone = worker.runner.lock_exclusive().is_ok();
-    if is_alone && engine.replicas.count() == 0 && !shared.aof.is_on() && !exports() {
+    if is_alone && engine.replicas.count() == 0 && !is_needed() {
         log::notice("Replication backlog freed: no replica connected within repl-backlog-ttl");
         history::stop_log(engine);
     }

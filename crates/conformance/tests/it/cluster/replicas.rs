@@ -256,3 +256,22 @@ fn failure_reports_can_be_counted_in_a_transaction() {
     }
     assert_eq!(client.shown("EXEC"), "[OK, (int) 0]");
 }
+
+#[test]
+fn keys_that_expire_on_a_yielding_primary_do_not_block_the_election() {
+    simulate!();
+    let mut cluster = Cluster::start(&[&Ochre; 4], 3);
+    let ids = cluster.ids();
+    write_confirmed(&cluster.0[0], "{hello}a");
+    let mut client = cluster.0[0].client();
+    for key in 0..100 {
+        assert_eq!(client.shown(&format!("SET {{hello}}{key} v PX 1700")), "OK");
+    }
+    cluster.0[0].ok("SAVE");
+    write_confirmed(&cluster.0[0], "{hello}precious");
+
+    cluster.0[0].restart();
+    cluster.taken_over(&ids[0], &ids[3]);
+    let read = || cluster.0[3].client().shown("GET {hello}precious");
+    eventually("the successor serves the last write", || read() == "\"1\"");
+}

@@ -533,3 +533,16 @@ fn keys_that_expire_on_a_yielding_primary_do_not_call_off_the_failover() {
     sleep(Duration::from_secs(10));
     assert_eq!(replica.client().info("replication", "master_lost_history"), "yes");
 }
+
+#[test]
+fn a_yielding_primary_keeps_its_backlog() {
+    simulate!();
+    let mut primary = Primary::start(Program::Ochre, &["--repl-backlog-ttl", "3"]);
+    let replica = primary.replica(&[]);
+    let _sentinel = watch(&replica);
+    assert_eq!(primary.server.client().shown("SAVE"), "OK");
+    primary.write("precious", 1);
+    primary.restart();
+    sleep(Duration::from_secs(10));
+    assert_eq!(replica.client().info("replication", "master_lost_history"), "yes");
+}
