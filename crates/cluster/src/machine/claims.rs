@@ -25,6 +25,7 @@ impl Machine {
             },
         };
         if header.primary.is_none() {
+            self.nodes[sender].claim_epoch = Some(header.config_epoch);
             self.review_acquired(sender, &header.slots);
             self.drop_confirmed(sender, &header.slots);
         }
@@ -91,8 +92,18 @@ impl Machine {
         self.send_update(sender, owner);
     }
 
+    /// Tells a node of the claims of another.
+    ///
+    /// A node of another shard deletes the keys of the slots that it loses, so it is told only what
+    /// the owner has claimed in its present epoch. An epoch can arrive without the claims: from the
+    /// former primary, in a message that is no heartbeat, or from nodes.conf. The slots beside it
+    /// may have moved on.
     pub(super) fn send_update(&mut self, to: Key, about: Key) {
         let node = &self.nodes[about];
+        let is_first_hand = about == self.me || node.claim_epoch == Some(node.facts.config_epoch);
+        if !is_first_hand && node.facts.shard != self.nodes[to].facts.shard {
+            return;
+        }
         let mut slots = node.slots.clone();
         for slot in self.nodes.unclaimed.iter() {
             slots.remove(slot);

@@ -43,6 +43,8 @@ pub(crate) struct Node {
     pub(crate) failed_at: Option<Millis>,
     /// Time at which the node last reported itself as failed, to yield to a replica that is ahead.
     pub(crate) yielded_at: Option<Millis>,
+    /// The configuration epoch in the last heartbeat in which the node has claimed slots itself.
+    pub(crate) claim_epoch: Option<u64>,
     /// The time of each voting primary's last failure report about the node.
     pub(crate) reports: BTreeMap<Key, Millis>,
     /// The outbound connection.
@@ -79,6 +81,7 @@ impl Node {
             heard_at: None,
             failed_at: None,
             yielded_at: None,
+            claim_epoch: None,
             reports: BTreeMap::new(),
             link: None,
             inbound: None,

@@ -93,6 +93,7 @@ impl Machine {
         let node = &mut self.nodes[key];
         node.facts.is_replica = false;
         node.facts.primary = None;
+        node.claim_epoch = None;
         // A failure from before the promotion would make its replicas depose a working primary.
         if node.failed_at.take().is_some() {
             node.facts.health = Health::Up;

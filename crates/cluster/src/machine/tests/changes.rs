@@ -153,6 +153,20 @@ fn a_late_update_does_not_turn_a_migrated_replica_into_a_primary() {
 }
 
 #[test]
+fn a_claim_that_its_owner_never_made_takes_no_slot_from_another_shard() {
+    let mut net = Net::cluster(0);
+    let absent = net.id(0);
+    let slot = net.hosts[2].machine.my().slots.iter().next().unwrap();
+    let mut outdated = net.hosts[0].machine.my().slots.clone();
+    outdated.insert(slot);
+    net.kill(0);
+
+    net.hosts[1].machine.take_update(100, &absent, &outdated);
+    net.pass(5000);
+    assert!(net.view(2).is_mine(slot));
+}
+
+#[test]
 fn all_nodes_ban_a_forgotten_node_for_a_minute() {
     let mut net = Net::cluster(1);
     let id = net.id(3);
