@@ -21,6 +21,8 @@ const LOOK: Duration = millis(25);
 const GRACE: Duration = seconds(30);
 /// Maximum number of faults in one run.
 const FAULTS_MAX: usize = 30;
+/// A sentinel and a cluster node log these texts when they act on a won election.
+const WINS: [&str; 2] = ["+failover-state-wait-promotion", "after successful failover"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -138,11 +140,15 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
     let mut threads = Vec::new();
     let mut old_images = Vec::from_iter(run.plan.nodes().map(|node| world.image(node)));
     let mut victims = vec![0];
+    if run.plan.strikes_winners {
+        let mut dice = dice.split();
+        threads.push(spawn(move || strike_winner(run, end, &mut dice)));
+    }
     thread::sleep(dice.time(run.plan.length));
     while world.now() < end && threads.len() < FAULTS_MAX {
         choose_victims(run, dice, &mut victims);
         let fault = dice.pick(&run.plan.faults);
-        let length = dice.time(seconds(8) + 3 * run.plan.node_timeout);
+        let length = choose_length(run, dice);
         for &node in &victims {
             let old = old_images[node].clone();
             let blow = Blow { run, node, length, victims: victims.clone(), old };
@@ -154,6 +160,27 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
         thread::sleep(dice.time(run.plan.gap).min(end.saturating_sub(world.now())));
     }
     join(threads);
+}
+
+/// Causes a fault on the first node that wins an election before `end`, while it acts on its win.
+fn strike_winner(run: &'static Run, end: Duration, dice: &mut Dice) {
+    let world = run.world;
+    while world.now() < end {
+        let since = world.now();
+        let node = world.await_line(end - since);
+        let life = world.life(node);
+        if !WINS.iter().any(|text| world.history().lives[life].logs(text, since..end)) {
+            continue;
+        }
+        thread::sleep(dice.time(millis(5) + run.plan.distance));
+        let length = choose_length(run, dice);
+        let blow = Blow { run, node, length, victims: vec![node], old: world.image(node) };
+        return blow.deal(dice.pick(&run.plan.faults), dice);
+    }
+}
+
+fn choose_length(run: &Run, dice: &mut Dice) -> Duration {
+    dice.time(seconds(8) + 3 * run.plan.node_timeout)
 }
 
 /// Chooses the nodes for the next fault: new ones, or those of the last fault again.
@@ -205,8 +232,8 @@ impl Blow {
                 self.endure(Cause::Stopped);
                 world.simulation.continue_process(process);
             }
-            Fault::Isolation => self.partition(|| true),
-            Fault::Partition => self.partition(|| dice.one_in(3)),
+            Fault::Isolation => self.partition(dice.time(millis(200)), || true),
+            Fault::Partition => self.partition(Duration::ZERO, || dice.one_in(3)),
             Fault::SlowDisk => {
                 let delay = dice.time(seconds(2));
                 world.change_disk(node, |disk| disk.delay = delay);
@@ -264,21 +291,24 @@ impl Blow {
     }
 
     /// Blocks each direction between this node and the other side for which `is_blocked` says so.
-    fn partition(&self, mut is_blocked: impl FnMut() -> bool) {
+    /// The routes fail one after another, `step` apart, and all come back at once.
+    fn partition(&self, step: Duration, mut is_blocked: impl FnMut() -> bool) {
         let world = self.run.world;
         let others = self.run.plan.nodes().filter(|other| !self.victims.contains(other));
         let routes = others.flat_map(|other| [(self.node, other), (other, self.node)]);
         let routes = Vec::from_iter(routes.filter(|_| is_blocked()));
         world.note(format!("the routes {routes:?} are blocked"));
+        let end = world.now() + step * routes.len() as u32 + self.length;
         for &(from, to) in &routes {
             world.simulation.block(host(from), host(to));
-            let span = world.now()..world.now() + self.length;
-            world.history().blocks.push(Block { from, to, span });
+            world.history().blocks.push(Block { from, to, span: world.now()..end });
             // The held packets arrive only with the next retransmission.
-            world.note_trouble(from, Cause::CutOff, self.length + seconds(1));
-            world.note_trouble(to, Cause::CutOff, self.length + seconds(1));
+            let length = end.saturating_sub(world.now()) + seconds(1);
+            world.note_trouble(from, Cause::CutOff, length);
+            world.note_trouble(to, Cause::CutOff, length);
+            thread::sleep(step);
         }
-        thread::sleep(self.length);
+        thread::sleep(end.saturating_sub(world.now()));
         for (from, to) in routes {
             world.simulation.unblock(host(from), host(to));
         }

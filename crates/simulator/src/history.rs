@@ -165,6 +165,12 @@ impl History {
         self.troubles_in(span).any(|it| it.node == node && causes.contains(&it.cause))
     }
 
+    /// Whether one block has held the packets from one node to another during all of `span`.
+    pub(crate) fn is_blocked(&self, from: NodeId, to: NodeId, span: Range<Duration>) -> bool {
+        let mut blocks = self.blocks.iter().filter(|it| it.from == from && it.to == to);
+        blocks.any(|it| it.span.start < span.start && span.end < it.span.end)
+    }
+
     /// An upper bound on the time within `span` in which two nodes did not answer each other.
     pub(crate) fn silence(&self, pair: [NodeId; 2], span: Range<Duration>) -> Duration {
         const CAUSES: [Cause; 3] = [Cause::Down, Cause::Stopped, Cause::SlowDisk];

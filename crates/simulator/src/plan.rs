@@ -84,6 +84,12 @@ pub(crate) struct Plan {
     pub(crate) shards: usize,
     /// The silence after which a node counts as failed.
     pub(crate) node_timeout: Duration,
+    /// The `failover-timeout` of the sentinels.
+    pub(crate) failover_timeout: Duration,
+    /// The longest time that a route between two nodes adds to the latency.
+    pub(crate) distance: Duration,
+    /// A fault also strikes the first node that wins an election.
+    pub(crate) strikes_winners: bool,
     /// SIGTERM makes a primary of a cluster hand over to a replica.
     pub(crate) hands_over: bool,
     /// The directives that all servers have.
@@ -147,6 +153,9 @@ impl Plan {
             orders: some_of(&Order::all(topology), dice),
             length: seconds(dice.pick(&[5, 15, 30])),
             gap: seconds(dice.pick(&[3, 10, 30])),
+            failover_timeout: seconds(dice.pick(&[2, 6])),
+            distance: millis(dice.pick(&[0, 40])),
+            strikes_winners: dice.one_in(2),
         }
     }
 
@@ -203,9 +212,10 @@ impl Plan {
              sentinel monitor {SERVICE} {} {PORT} 2\n\
              sentinel auth-pass {SERVICE} {PASSWORD}\n\
              sentinel down-after-milliseconds {SERVICE} {}\n\
-             sentinel failover-timeout {SERVICE} 6000",
+             sentinel failover-timeout {SERVICE} {}",
             host(0),
             self.node_timeout.as_millis(),
+            self.failover_timeout.as_millis(),
         )
     }
 }

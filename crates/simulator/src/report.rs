@@ -32,6 +32,7 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a restarted primary yields", "Asking the replicas to take over"),
     ("it yields in vain", "No replica has taken over"),
     ("a replica migrates", "Migrating to orphaned"),
+    ("an imported slot is defended", "still claims slots that it has migrated"),
     ("keys of a lost slot are deleted", "Deleting keys in dirty slot"),
 ];
 

@@ -20,7 +20,7 @@ use crate::faults::{self, Restart};
 use crate::history::{Line, Role};
 use crate::plan::{PASSWORD, Plan};
 use crate::report::{Detail, Report};
-use crate::world::{NodeId, World};
+use crate::world::{NodeId, World, host};
 use crate::{checks, millis, operator, seconds, workload};
 
 /// The time from the end of the last fault in which all nodes must agree and serve.
@@ -73,6 +73,11 @@ pub(crate) fn join(threads: impl IntoIterator<Item = JoinHandle>) {
 
 impl Run {
     fn play(&'static self, dice: &mut Dice) -> Result<()> {
+        for from in self.plan.nodes().map(host) {
+            for to in self.plan.nodes().map(host) {
+                self.world.simulation.set_distance(from, to, dice.time(self.plan.distance));
+            }
+        }
         for node in self.plan.server_nodes() {
             self.world.add(&self.plan.server_file(node));
         }
@@ -87,6 +92,7 @@ impl Run {
         spawn(|| faults::supervise(self));
         let clients = [(); CLIENTS].map(|()| self.spawn(dice, workload::work));
         thread::sleep(millis(500));
+        spawn(|| checks::reports::watch(self));
         join([self.spawn(dice, faults::strike), self.spawn(dice, operator::give_orders)]);
 
         operator::correct_configuration(self);

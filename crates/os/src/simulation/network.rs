@@ -94,6 +94,8 @@ pub(crate) struct Network {
     pub(super) listeners: BTreeMap<SocketAddr, EndpointId>,
     /// Number of active blocks on packets, by source and destination host.
     blocked: BTreeMap<(IpAddr, IpAddr), usize>,
+    /// The time that packets take beyond the usual latency, by source and destination host.
+    distances: BTreeMap<(IpAddr, IpAddr), Duration>,
     pub(super) without_power: BTreeSet<IpAddr>,
 }
 
@@ -188,7 +190,10 @@ impl Kernel {
         let latency = self.settings.latency;
         // Now and then a packet is far slower than the others.
         let spread = if self.agenda.random(200) == 0 { 20 * latency } else { latency };
-        let delay = latency / 2 + self.agenda.random_time(spread);
+        let sender = &self.network.endpoints[from];
+        let route = (sender.local.ip(), sender.remote.ip());
+        let distance = self.network.distances.get(&route).copied().unwrap_or_default();
+        let delay = distance + latency / 2 + self.agenda.random_time(spread);
         let sent = &mut self.network.endpoints[from].sent;
         sent.push_back((self.agenda.now + delay, packet));
         // Only the oldest packet is on the agenda, which keeps the packets in order.
@@ -256,6 +261,11 @@ impl Kernel {
 }
 
 impl Simulation {
+    /// Makes each packet from one host to another take this much longer.
+    pub fn set_distance(self, from: IpAddr, to: IpAddr, distance: Duration) {
+        self.kernel().network.distances.insert((from, to), distance);
+    }
+
     /// Blocks packets from one host to another. Each call needs one [`Simulation::unblock`].
     pub fn block(self, from: IpAddr, to: IpAddr) {
         *self.kernel().network.blocked.entry((from, to)).or_default() += 1;

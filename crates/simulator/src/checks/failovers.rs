@@ -78,7 +78,12 @@ impl Check<'_> {
         let Some(has) = chosen.state_at(line.time) else { return };
         let span = before(line.time, seconds(15));
         let is_automatic = life.logs("+elected-leader", before(line.time, seconds(2)));
+        // A promotion by another leader closes this sentinel's links to the replicas.
+        let has_rival = history.lives.iter().any(|other| {
+            other.node != life.node && other.logs("+selected-slave", before(line.time, seconds(2)))
+        });
         if !is_automatic
+            || has_rival
             || self.plan.servers[chosen.node].is_preferred
             || !history.silence([life.node, chosen.node], before(line.time, seconds(1))).is_zero()
         {
@@ -90,7 +95,9 @@ impl Check<'_> {
                 && !history.suffers(node, &[Cause::FailingDisk], span.clone())
                 && !other.logs("Full resync", down.time..line.time)
                 && !self.plan.servers[node].is_misconfigured;
-            if let Some(had) = other.state_at(down.time)
+            // A replica that an earlier leader has promoted may have taken writes since.
+            let known_at = down.time.max(line.time.saturating_sub(seconds(2)));
+            if let Some(had) = other.state_at(known_at)
                 && is_sound
                 && let Some(entry) = history.missing(has, had)
                 && other.state_at(line.time).is_some_and(|now| history.missing(now, has).is_none())
@@ -162,11 +169,8 @@ impl Check<'_> {
             let Outcome::Confirmed { time, .. } = entry.outcome else { continue };
             let node = history.lives[entry.life].node;
             let span = before(entry.sent, self.plan.node_timeout + seconds(1));
-            let is_cut_off = |other| {
-                let mut blocks =
-                    history.blocks.iter().filter(|it| it.from == other && it.to == node);
-                other == node || blocks.any(|it| it.span.start < span.start && time < it.span.end)
-            };
+            let is_cut_off =
+                |other| other == node || history.is_blocked(other, node, span.start..time);
             // A stopped process finds old packets when it goes on.
             let was_slow = history.suffers(node, &[Cause::Stopped, Cause::SlowDisk], span.clone());
             if !was_slow && self.plan.server_nodes().all(is_cut_off) {

@@ -8,6 +8,7 @@ mod losses;
 mod processes;
 mod protection;
 mod replies;
+pub(crate) mod reports;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

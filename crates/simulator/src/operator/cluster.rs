@@ -67,7 +67,7 @@ fn own_lines(run: &Run) -> Result<Vec<Member>> {
     run.plan.server_nodes().map(|node| Ok(view(run, node)?.swap_remove(node))).collect()
 }
 
-pub(super) fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<String> {
+pub(super) fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<()> {
     let id = run.ask(primary, "CLUSTER MYID")?;
     tell(run, replica, &format!("CLUSTER REPLICATE {id}"))
 }
@@ -108,21 +108,50 @@ fn plan_move(run: &Run, target: NodeId, dice: &mut Dice) -> Result<Move> {
     Ok(Move { slot, source: source.clone(), target: members[target].clone() })
 }
 
-pub(super) fn move_slot(run: &Run, target: NodeId, dice: &mut Dice) -> Result<String> {
-    let Move { slot, source, target } = plan_move(run, target, dice)?;
-    let command = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", target.id);
-    tell(run, source.node, &command)
+/// Plans a move to `target`. Often its source gets another slot at the same time.
+fn plan_moves(run: &Run, target: NodeId, dice: &mut Dice) -> Result<Vec<Move>> {
+    let mut moves = vec![plan_move(run, target, dice)?];
+    moves.extend(plan_move(run, moves[0].source.node, dice).ok());
+    Ok(moves)
 }
 
-pub(super) fn move_keys(run: &Run, target: NodeId, dice: &mut Dice) -> Result<String> {
-    plan_move(run, target, dice)?.key_by_key(run, || thread::sleep(dice.time(seconds(1))))
+pub(super) fn move_slots(run: &Run, target: NodeId, dice: &mut Dice) -> Result<()> {
+    for Move { slot, source, target } in plan_moves(run, target, dice)? {
+        let command = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", target.id);
+        tell(run, source.node, &command)?;
+        thread::sleep(dice.time(millis(100)));
+    }
+    Ok(())
+}
+
+/// Moves slots key by key. The operator may leave at any step.
+pub(super) fn move_keys(run: &Run, target: NodeId, dice: &mut Dice) -> Result<()> {
+    key_by_key(run, &plan_moves(run, target, dice)?, || {
+        ensure!(!dice.one_in(20), "the operator interrupts the move");
+        thread::sleep(dice.time(seconds(1)));
+        Ok(())
+    })
+}
+
+fn key_by_key(run: &Run, moves: &[Move], mut pause: impl FnMut() -> Result<()>) -> Result<()> {
+    for one in moves {
+        one.send_keys(run, &mut pause)?;
+    }
+    for one in moves {
+        one.assign(run, &one.target)?;
+    }
+    pause()?;
+    for one in moves {
+        one.assign(run, &one.source)?;
+    }
+    Ok(())
 }
 
 impl Move {
-    fn key_by_key(&self, run: &Run, mut pause: impl FnMut()) -> Result<String> {
+    fn send_keys(&self, run: &Run, mut pause: impl FnMut() -> Result<()>) -> Result<()> {
         let Self { slot, source, target } = self;
         tell(run, target.node, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id))?;
-        pause();
+        pause()?;
         tell(run, source.node, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.id))?;
         for db in [0, 2] {
             loop {
@@ -131,7 +160,7 @@ impl Move {
                 if keys.is_empty() {
                     break;
                 }
-                pause();
+                pause()?;
                 let to = host(target.node);
                 let command = format!(
                     "MIGRATE {to} {PORT} \"\" {db} 2000 REPLACE AUTH {PASSWORD} KEYS {keys}"
@@ -139,10 +168,12 @@ impl Move {
                 tell(run, source.node, &format!("SELECT {db}\n{command}"))?;
             }
         }
-        let assign = format!("CLUSTER SETSLOT {slot} NODE {}", target.id);
-        tell(run, target.node, &assign)?;
-        pause();
-        tell(run, source.node, &assign)
+        Ok(())
+    }
+
+    /// Tells one end of the move that the slot has its new owner.
+    fn assign(&self, run: &Run, end: &Member) -> Result<()> {
+        tell(run, end.node, &format!("CLUSTER SETSLOT {} NODE {}", self.slot, self.target.id))
     }
 }
 
@@ -161,13 +192,29 @@ pub(super) fn repair(run: &Run) -> Result<()> {
             member.mark(slot, "-<-").is_some() || source.mark(slot, "->-") == Some(&member.id)
         };
         if let Some(target) = primaries().filter(|it| it.node != source.node).find(is_target) {
+            check_import(run, &members, target, slot)?;
             run.world.note_trouble(source.node, crate::history::Cause::Operator, super::AFTERMATH);
-            Move { slot, source: source.clone(), target: target.clone() }.key_by_key(run, || ())?;
+            let open = Move { slot, source: source.clone(), target: target.clone() };
+            key_by_key(run, &[open], || Ok(()))?;
             continue;
         }
         for member in primaries().filter(|member| member.mark(slot, "-").is_some()) {
             tell(run, member.node, &format!("CLUSTER SETSLOT {slot} STABLE"))?;
         }
+    }
+    Ok(())
+}
+
+/// Checks that the replicas of `target` know why it has keys of a foreign slot. Otherwise a failover
+/// would lose those keys.
+fn check_import(run: &Run, members: &[Member], target: &Member, slot: u16) -> Result<()> {
+    let has_keys = run.ask(target.node, &format!("CLUSTER COUNTKEYSINSLOT {slot}"))? != "0";
+    if !has_keys || target.mark(slot, "-<-").is_none() {
+        return Ok(());
+    }
+    for replica in members.iter().filter(|member| member.primary == target.id) {
+        let node = replica.node;
+        ensure!(replica.mark(slot, "-<-").is_some(), "node {node} does not import slot {slot}");
     }
     Ok(())
 }

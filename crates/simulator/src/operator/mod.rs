@@ -35,9 +35,9 @@ pub(crate) enum Order {
     Force,
     /// Points a replica at another server.
     Reattach,
-    /// Moves a slot atomically.
+    /// Moves slots atomically.
     MoveSlot,
-    /// Moves a slot key by key.
+    /// Moves slots key by key.
     MoveKeys,
 }
 
@@ -55,12 +55,13 @@ impl Order {
 }
 
 /// Records and runs commands that change something.
-fn tell(run: &Run, node: NodeId, lines: &str) -> Result<String> {
+fn tell(run: &Run, node: NodeId, lines: &str) -> Result<()> {
     run.world.note(format!("the operator tells node {node}: {}", lines.replace('\n', "; ")));
-    run.ask(node, lines)
+    run.ask(node, lines)?;
+    Ok(())
 }
 
-fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<String> {
+fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<()> {
     tell(run, replica, &format!("REPLICAOF {} {PORT}\nCONFIG REWRITE", host(primary)))
 }
 
@@ -95,7 +96,7 @@ pub(crate) fn give_orders(run: &'static Run, dice: &mut Dice) {
     }
 }
 
-fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<String> {
+fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<()> {
     let node = dice.below(run.plan.servers.len());
     match order {
         Order::Save => tell(run, node, dice.pick(&["SAVE", "BGSAVE SCHEDULE"])),
@@ -120,7 +121,7 @@ fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<String> {
 }
 
 /// Performs an operator action that concerns several servers. `node` is an arbitrary server.
-fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<String> {
+fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<()> {
     let primary = dice.any(&run.with_role(Role::Primary)).context("no primary runs");
     let replica = dice.any(&run.with_role(Role::Replica)).context("no replica runs");
     let sentinel = run.plan.sentinels.start + dice.below(run.plan.sentinels.len());
@@ -128,7 +129,7 @@ fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<S
         (Order::KillLinks, _) => {
             tell(run, node, "CLIENT KILL TYPE replica\nCLIENT KILL TYPE master")
         }
-        (Order::MoveSlot, _) => cluster::move_slot(run, primary?, dice),
+        (Order::MoveSlot, _) => cluster::move_slots(run, primary?, dice),
         (Order::MoveKeys, _) => cluster::move_keys(run, primary?, dice),
         (Order::HandOver, Topology::Cluster) => tell(run, replica?, "CLUSTER FAILOVER"),
         (Order::Force, Topology::Cluster) => {
@@ -140,12 +141,12 @@ fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<S
         }
         (_, Topology::Sentinel) => tell(run, sentinel, &format!("SENTINEL FAILOVER {SERVICE}")),
         (Order::HandOver, _) => {
-            let reply = tell(run, primary?, "FAILOVER TIMEOUT 2000")?;
+            tell(run, primary?, "FAILOVER TIMEOUT 2000")?;
             thread::sleep(dice.time(seconds(1)));
             for node in run.plan.server_nodes() {
                 tell(run, node, "CONFIG REWRITE")?;
             }
-            Ok(reply)
+            Ok(())
         }
         (Order::Force, _) => lead(run, replica?),
         // This makes chains of replicas, and even circles.
@@ -154,8 +155,9 @@ fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<S
 }
 
 /// Makes a server the primary of all others that answer.
-fn lead(run: &Run, primary: NodeId) -> Result<String> {
-    let mut result = Ok(tell(run, primary, "REPLICAOF NO ONE\nCONFIG REWRITE")?);
+fn lead(run: &Run, primary: NodeId) -> Result<()> {
+    tell(run, primary, "REPLICAOF NO ONE\nCONFIG REWRITE")?;
+    let mut result = Ok(());
     for node in run.plan.server_nodes().filter(|node| *node != primary) {
         result = result.and(attach(run, node, primary));
     }
@@ -193,7 +195,7 @@ fn repair_roles(run: &Run) -> Result<()> {
     }
     let Some(primary) = followed.iter().position(Option::is_none) else {
         run.world.note_trouble(0, Cause::Forced, AFTERMATH);
-        return lead(run, 0).map(drop);
+        return lead(run, 0);
     };
     for node in run.plan.server_nodes() {
         if node != primary && followed[node] != Some(primary) {
