@@ -9,6 +9,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_keyspace::log::Effects;
 use ochre_observe::events::{Kind, Who};
 use ochre_observe::phrase;
 use ochre_os::simulation::is_planted;
@@ -36,6 +37,12 @@ pub fn note_start(engine: &Engine) {
         Some(Start { loaded, offset, at_ms, cleared_offset: offset, yielded_volume: None });
 }
 
+/// Records deletions of expired data that are about to be logged. A successor makes the same
+/// deletions, so they are no reason against a failover.
+pub fn note_expiry(engine: &Engine, deletions: &Effects) {
+    engine.history.expiry_bytes.fetch_add(deletions.bytes() as u64, Ordering::Relaxed);
+}
+
 /// Compares a replica's data with this primary's. If the replica is ahead, the primary may refuse
 /// writes and wait for a failover. `holds_out` means that the replica would wait for that failover.
 pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms: i64) -> Relation {
@@ -44,10 +51,12 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     let relation = replica.compare(lineage);
     let Some(start) = start else { return relation };
     let until_ms = &engine.history.yields_until_ms;
+    let expiry_bytes = engine.history.expiry_bytes.load(Ordering::Relaxed);
+    let own_volume = lineage.volume().saturating_sub(expiry_bytes);
     let is_worth_it = match start.yielded_volume {
-        // Keys still expire during the wait. That must not change the verdict.
+        // Reads still delete expired keys during the wait. That must not change the verdict.
         Some(volume) if now_ms < until_ms.load(Ordering::Acquire) => replica.volume() > volume,
-        _ => now_ms - start.at_ms < RECENT_MS && replica.volume() > lineage.volume(),
+        _ => now_ms - start.at_ms < RECENT_MS && replica.volume() > own_volume,
     };
     let was_ahead = replica.compare(&start.loaded) == Relation::Ahead;
     let mut is_ahead = match relation {
@@ -62,7 +71,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     }
     if is_ahead && holds_out && until_ms.load(Ordering::Acquire) == 0 {
         until_ms.store(now_ms + YIELD_MS, Ordering::Release);
-        start.yielded_volume = Some(lineage.volume());
+        start.yielded_volume = Some(own_volume);
         drop(descent);
         // Batches that are running read the gate again.
         engine.shards.raise_version();

@@ -5,6 +5,7 @@ use ochre_keyspace::expire::{Expired, Expirer, LoopShare};
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 
+use crate::actions::restart;
 use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::worker::{Caller, Worker};
@@ -46,6 +47,7 @@ impl<F: FnMut() -> bool> Expirer for Deleter<'_, F> {
                 data.expire(Key::new(name));
             }
         });
+        restart::note_expiry(self.engine, &self.worker.work.effects);
         commit(self.engine, self.worker, locked, db);
     }
 

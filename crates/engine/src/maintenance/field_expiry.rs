@@ -10,6 +10,7 @@ use ochre_families::hash::drop_expired_fields;
 use ochre_keyspace::expire::LoopShare;
 use ochre_keyspace::lock::ShardId;
 
+use crate::actions::restart;
 use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::worker::{Caller, Worker};
@@ -57,6 +58,7 @@ pub fn run(
             let dropped = worker.with_data(engine, &mut locked, Caller::server(db), |data| {
                 drop_expired_fields(data, Key::new(&name), most)
             });
+            restart::note_expiry(engine, &worker.work.effects);
             commit(engine, worker, &mut locked, db);
             left = left.saturating_sub(dropped);
             worker.field_round.has_left_some |= dropped == most;

@@ -18,6 +18,8 @@ pub struct History {
     /// The steady millisecond until which this primary waits for a replica to take over. It is 0 if
     /// it has never waited.
     pub(crate) yields_until_ms: AtomicI64,
+    /// The bytes that this process has logged to delete expired data that no client has touched.
+    pub(crate) expiry_bytes: AtomicU64,
     /// The newest copy of data that a full synchronization has replaced.
     pub(crate) set_aside: Mutex<Option<SetAside>>,
 }
@@ -65,6 +67,7 @@ impl History {
             descent: Mutex::new(descent),
             epoch: AtomicU64::new(0),
             yields_until_ms: AtomicI64::new(0),
+            expiry_bytes: AtomicU64::new(0),
             set_aside: Mutex::default(),
         }
     }

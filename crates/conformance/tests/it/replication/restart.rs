@@ -546,3 +546,29 @@ fn a_yielding_primary_keeps_its_backlog() {
     sleep(Duration::from_secs(10));
     assert_eq!(replica.client().info("replication", "master_lost_history"), "yes");
 }
+
+#[test]
+fn expired_keys_of_a_restarted_primary_do_not_outweigh_a_lost_write() {
+    simulate!();
+    // The keys expire before the load, or between the load and the replica's return.
+    for downtime in [6, 0] {
+        let mut primary = Primary::start(Program::Ochre, &[]);
+        let replica = primary.replica(&[]);
+        let _sentinel = watch(&replica);
+        let mut client = primary.server.client();
+        for key in 0..100 {
+            client.line(&format!("SET brief:{key} v EX 5"));
+        }
+        assert_eq!(client.shown("SAVE"), "OK");
+        primary.write("precious", 1);
+
+        assert_eq!(replica.client().shown("CONFIG SET masterauth wrong"), "OK");
+        primary.server.kill();
+        sleep(Duration::from_secs(downtime));
+        primary.restart();
+        wait_until("all keys expire", || primary.server.client().integer("DBSIZE") == 0);
+        replica.client().line("CONFIG SET masterauth \"\"");
+        sleep(Duration::from_secs(5));
+        assert_eq!(replica.client().info("replication", "master_lost_history"), "yes");
+    }
+}
