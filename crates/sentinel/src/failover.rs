@@ -91,6 +91,8 @@ pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
     core.raise_epoch(epoch);
     primary.failover.epoch = epoch;
     primary.failover.cause = cause;
+    primary.failover.saves_replica =
+        cause == Cause::Down && primary.replicas.values().any(|replica| replica.holds_out);
     primary.failover.promoted = None;
     primary.failover.started_at = Some(core.now + core.desync());
     warn(core, primary, "+try-failover");
@@ -211,8 +213,14 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
         && core.now - primary.failover.step_at < core.timing.ping_period
         && !core.has(Mutation::StaleOffsets)
         && primary.replicas.values().any(|replica| {
-            is_healthy(core, replica) && replica.node.info_at.is_none_or(|at| at < since)
+            let is_old = replica.node.info_at.is_none_or(|at| at < since);
+            is_healthy(core, replica) && (is_old || may_have_restarted(core, replica))
         })
+}
+
+/// Whether a replica's last INFO came over an earlier connection, and so perhaps from another process.
+fn may_have_restarted(core: &Core, replica: &Replica) -> bool {
+    replica.node.info_at < core.links.get(&replica.node.link).map(|link| link.opened_at)
 }
 
 /// Selects the replica to promote among healthy replicas with fresh data. Prefers the lowest
@@ -227,10 +235,17 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         .replicas
         .values()
         .filter(|one| one.holds_out && (!is_gone || is_healthy(core, one)));
-    let least =
-        holders.map(|one| one.offset).max().filter(|_| !core.has(Mutation::ElectAnyReplica));
+    let least = holders.map(|one| one.offset).max();
+    if least.is_none() && !is_gone && primary.is_failing_over() && primary.failover.saves_replica {
+        // The replica that was ahead has lost that data since.
+        return None;
+    }
+    let least = least.filter(|_| !core.has(Mutation::ElectAnyReplica));
     let has_enough = |one: &&Replica| {
         let Some(least) = least else { return true };
+        if may_have_restarted(core, one) {
+            return false;
+        }
         let is_primary = one.node.role == Role::Primary;
         one.holds_out || one.offset > least || (is_primary && one.offset == least)
     };

@@ -246,6 +246,7 @@ impl Core {
                 epoch: 0,
                 started_at: None,
                 cause: crate::primary::Cause::Down,
+                saves_replica: false,
                 promoted: None,
                 delay_logged: None,
                 has_paused: false,

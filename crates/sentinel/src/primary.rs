@@ -224,6 +224,8 @@ pub struct Failover {
     pub started_at: Option<Millis>,
     /// The failover's trigger.
     pub cause: Cause,
+    /// The failover began to save the data of a replica that is ahead of its restarted primary.
+    pub saves_replica: bool,
     /// The key of the replica that is promoted.
     pub promoted: Option<String>,
     /// Start time of the attempt whose retry delay has already been logged.

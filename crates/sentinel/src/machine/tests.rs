@@ -180,6 +180,29 @@ fn replicas_rank_by_priority_offset_and_run_id() {
     }
 }
 
+#[test]
+fn a_primary_does_not_give_way_to_a_replica_that_has_restarted_during_the_election() {
+    let mut one = sentinel();
+    let ahead = "10.0.0.2:6379";
+    let Sentinel { core, primaries } = &mut one;
+    let primary = primaries.get_mut("m").unwrap();
+    let replica = primary.replicas.get_mut(ahead).unwrap();
+    replica.holds_out = true;
+    replica.node.info_at = Some(core.now);
+    let link = replica.node.link;
+    crate::failover::start(core, primary, crate::primary::Cause::Down);
+    assert_eq!(best_replica(core, primary).as_deref(), Some(ahead));
+
+    core.now += 100;
+    core.links.get_mut(&link).unwrap().opened_at = core.now;
+    assert_eq!(best_replica(core, primary), None, "before the new process has answered");
+
+    let replica = primary.replicas.get_mut(ahead).unwrap();
+    replica.holds_out = false;
+    replica.node.info_at = Some(core.now);
+    assert_eq!(best_replica(core, primary), None, "after it has answered");
+}
+
 /// Malformed hello messages and unknown primaries are ignored; a newer configuration is adopted.
 #[test]
 fn only_valid_hello_messages_add_sentinels_and_switch_the_primary() {
