@@ -4,7 +4,7 @@ use ochre_os::process::SIGABRT;
 use ochre_os::simulation::Exit;
 
 use super::Verdict;
-use crate::history::{Cause, History, Life, Role, before};
+use crate::history::{Cause, History, Life, Role, Trouble, before};
 use crate::plan::{Plan, Topology};
 use crate::seconds;
 
@@ -42,7 +42,9 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
     let node = life.node;
     let bound = asked + seconds(6);
     let mut troubles = history.troubles_in(before(bound, seconds(30)));
-    if troubles.any(|it| it.node != node || it.cause != Cause::Down || it.span.end < asked) {
+    // The restart that began this process is another fault, even if its span reaches the signal.
+    let is_earlier = |it: &Trouble| it.span.start < life.span.start || it.span.end < asked;
+    if troubles.any(|it| it.node != node || it.cause != Cause::Down || is_earlier(it)) {
         return;
     }
     if life.span.end > bound {
