@@ -60,7 +60,11 @@ impl Machine {
         self.deferred_steps.remove(&slot);
         let owner = self.nodes.owner(slot).map(|key| self.nodes[key].facts.id);
         match action {
-            Action::Migrating(id) if let Some(target) = self.nodes.find(&id) => {
+            // A snapshot can bring the mark after the bus has told that the move is over.
+            Action::Migrating(id)
+                if self.is_in_my_shard(slot)
+                    && let Some(target) = self.nodes.find(&id) =>
+            {
                 self.acquired.remove(&slot);
                 self.migrating.insert(slot, target);
             }
@@ -77,13 +81,25 @@ impl Machine {
         self.changed();
     }
 
+    fn is_in_my_shard(&self, slot: u16) -> bool {
+        self.nodes
+            .owner(slot)
+            .is_some_and(|key| self.nodes[key].facts.shard == self.my().facts.shard)
+            || self.nodes.owner(slot) == Some(self.my_shard_primary())
+    }
+
     /// Applies the deferred SETSLOT commands that have become possible.
     pub(super) fn retry_deferred_steps(&mut self) {
         let heard_at = self.my_primary().and_then(|primary| self.nodes[primary].heard_at);
         for (slot, (action, since)) in std::mem::take(&mut self.deferred_steps) {
+            let awaits_owner = match action {
+                Action::Node(_) => true,
+                Action::Migrating(_) => !self.is_in_my_shard(slot),
+                Action::Importing(_) | Action::Stable => false,
+            };
             // The bus would have confirmed the step by now, so the slot has moved again since.
-            let is_outdated = matches!(action, Action::Node(_))
-                && heard_at.is_some_and(|at| at - since > self.config.node_timeout);
+            let is_outdated =
+                awaits_owner && heard_at.is_some_and(|at| at - since > self.config.node_timeout);
             self.mark(SetSlot { slot, action: if is_outdated { Action::Stable } else { action } });
             self.deferred_steps.entry(slot).and_modify(|(_, arrival)| *arrival = since);
         }

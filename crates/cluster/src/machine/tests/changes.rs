@@ -116,6 +116,15 @@ fn a_lagging_replica_discards_the_setslot_commands_of_an_old_migration() {
 }
 
 #[test]
+fn a_replica_ignores_a_late_mark_for_a_slot_that_has_left_its_shard() {
+    let mut net = Net::cluster(1);
+    let mark = SetSlot { slot: 6000, action: Action::Migrating(net.id(1)) };
+    net.handle(3, Input::Replicated(Replicated::Snapshot(vec![mark])));
+    net.pass(10_000);
+    assert_eq!(net.view(3).open_slots().count(), 0);
+}
+
+#[test]
 fn a_replica_ends_an_import_whose_source_has_joined_its_shard() {
     let mut net = Net::cluster(1);
     let target = net.id(0);
