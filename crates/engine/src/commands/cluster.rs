@@ -27,6 +27,7 @@ use ochre_os::channel::channel;
 use ochre_resp::Reply;
 
 use super::help;
+use crate::actions::restart::is_yielding;
 use crate::cluster::data::purge;
 use crate::cluster::moves::{FLUSHED, abort};
 use crate::cluster::{DISABLED, client_of};
@@ -394,6 +395,12 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Re
         names.extend(db.slot_keys(slot).take(most).map(|key| key.name.to_vec()));
     });
     let is_leaving = view.is_mine(slot) && view.migrating.contains_key(&slot);
+    if is_leaving && (view.is_recovering || is_yielding(cx.engine, cx.worker.now.steady_ms)) {
+        // A manager would finish the move without the keys that only a replica has.
+        return Err(ReplyError::fixed(
+            "CLUSTERDOWN This node has restarted, and a replica may have more keys of the slot",
+        ));
+    }
     if names.is_empty() && is_leaving && cx.held.is_none() {
         replicate::report_empty(cx, row);
         return Ok(());

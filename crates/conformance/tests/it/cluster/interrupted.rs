@@ -239,3 +239,16 @@ fn nodes_with_their_own_source_addresses_form_a_cluster() {
         nodes[1].0.client().shown("CLUSTER NODES").contains("127.0.0.2:")
     });
 }
+
+#[test]
+fn a_primary_that_has_restarted_empty_does_not_call_a_migrating_slot_empty() {
+    simulate!();
+    let mut cluster = cluster(1, "");
+    let ids = cluster.ids();
+    fill(&cluster, 1);
+    eventually("the replica has the key", || cluster.0[3].client().shown("DBSIZE") == "(int) 1");
+    cluster.0[0].ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", ids[1]));
+    cluster.0[0].restart();
+    let keys = cluster.0[0].client().shown(&format!("CLUSTER GETKEYSINSLOT {SLOT} 10"));
+    assert!(keys.contains("CLUSTERDOWN"), "{keys}");
+}
