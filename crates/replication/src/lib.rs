@@ -3,6 +3,7 @@
 //!
 //! - [`link`]: from the handshake to the stream, with offsets, acknowledgements and timeouts;
 //! - [`follower`]: the pauses between links;
+//! - [`group`]: synchronous replication, in both roles;
 //! - [`lineage`]: which of two data sets has more;
 //! - [`payload`]: framing of the RDB transfer.
 //!
@@ -12,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod follower;
+pub mod group;
 pub mod lineage;
 pub mod link;
 pub mod payload;

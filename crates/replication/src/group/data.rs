@@ -1,0 +1,142 @@
+//! A node's ID, and the changes of its data (rules 13 to 15).
+//!
+//! Under one ID the position never goes down. So whatever may lose data ends the ID, and the group
+//! treats the node as a newcomer.
+
+use ochre_base::rng::Rng;
+
+use super::{Identity, Machine, Mutation, NodeId, Position, Role, Roster, Status};
+
+pub(super) fn new_identity(rng: &mut Rng) -> Identity {
+    Identity { id: NodeId(rng.next_u64()), promised: 0, acknowledged: Position::default() }
+}
+
+impl Machine {
+    /// Whether the loaded data has all that the previous process has acknowledged.
+    pub fn may_keep(&self, stored: &Identity) -> bool {
+        let is_sound = self.position().is_known() || self.roster.is_none();
+        (is_sound && self.position() >= stored.acknowledged) || self.has(Mutation::KeepId)
+    }
+
+    /// Begins to take part, after the files are loaded. `stored` is the identity of the previous
+    /// process, if the node may keep it.
+    pub fn start(&mut self, stored: Option<Identity>) {
+        debug_assert!(stored.is_none_or(|stored| self.may_keep(&stored)));
+        let position = self.position();
+        self.me = stored.unwrap_or(self.me);
+        if self.has(Mutation::ForgetPromise) {
+            self.me.promised = 0;
+        }
+        self.raise_term(position.term);
+        self.is_running = true;
+        // The previous process may have extended a lease just before it ended.
+        self.voter.bind(None, self.facts.now_ms);
+        self.take_role();
+        if self.is_active() {
+            let id = self.me.id;
+            let age = if stored.is_some() { "its old" } else { "the new" };
+            self.log.push(format!("This node starts at position {position}, with {age} ID {id}."));
+        }
+    }
+
+    /// Ends all promises and acknowledgements, because the process ends. Returns the final identity.
+    pub fn retire(&mut self) -> Option<Identity> {
+        let identity = self.identity();
+        self.is_running = false;
+        self.take_role();
+        identity
+    }
+
+    /// The node's ID and what it has promised; `None` if the node takes no part.
+    pub fn identity(&self) -> Option<Identity> {
+        self.is_active().then_some(self.me)
+    }
+
+    /// The node's description for other nodes; `None` if the node takes no part.
+    pub fn status(&self) -> Option<Status> {
+        self.is_active().then(|| Status {
+            id: self.me.id,
+            replicas: self.config.replicas,
+            promised: self.me.promised,
+            group: self.roster.as_ref().map(|roster| roster.group),
+            position: self.position(),
+        })
+    }
+
+    /// The newest roster in the data.
+    pub fn roster(&self) -> Option<&Roster> {
+        self.roster.as_ref()
+    }
+
+    /// The position of the data.
+    pub fn position(&self) -> Position {
+        match &self.roster {
+            Some(roster) if !self.is_loading => roster.position(self.facts.offset),
+            _ => Position::default(),
+        }
+    }
+
+    /// Adopts the roster that the stream, a snapshot or a file has brought. `None` ends the group.
+    pub fn adopt(&mut self, roster: Option<Roster>) {
+        let had_roster = self.roster.is_some();
+        self.roster = roster;
+        self.version += 1;
+        match &self.roster {
+            Some(roster) => self.raise_term(roster.term),
+            None if had_roster => self.renew_id(),
+            None => {}
+        }
+    }
+
+    /// Decides whether a complete snapshot with this roster and offset may replace the data. If so,
+    /// the node promises nothing until [`Machine::end_load`].
+    pub fn begin_load(&mut self, roster: Option<&Roster>, offset: u64) -> bool {
+        if !matches!(self.role, Role::Follower) && self.source().is_none() {
+            return false;
+        }
+        if let Some(ours) = self.roster.as_ref().filter(|_| self.config.replicas > 0) {
+            let Some(theirs) = roster.filter(|it| it.group == ours.group) else { return false };
+            if theirs.position(offset) < self.position() && !self.has(Mutation::OlderSnapshot) {
+                return false;
+            }
+        }
+        self.is_loading = true;
+        true
+    }
+
+    /// Ends a full synchronization. After a complete one, the caller has adopted its roster.
+    pub fn end_load(&mut self, is_complete: bool) {
+        self.is_loading = false;
+        self.version += 1;
+        if !is_complete {
+            self.lose_position();
+        }
+    }
+
+    /// Takes note that the data may no longer be a prefix of a leader's log. During a full
+    /// synchronization that is expected, and its end decides.
+    pub fn lose_position(&mut self) {
+        if self.is_loading {
+            return;
+        }
+        if let Some(roster) = &mut self.roster {
+            roster.term = 0;
+        }
+        self.renew_id();
+    }
+
+    /// Ends the node's ID, and with it the node's membership.
+    pub fn renew_id(&mut self) {
+        self.stop_leading("it takes a new ID");
+        self.me = new_identity(&mut self.rng);
+        self.me.promised = self.position().term;
+        self.voter.forget_terms();
+        self.version += 1;
+        if matches!(self.role, Role::Claimant(_)) {
+            self.claim_after(0);
+        }
+        if self.is_active() {
+            self.log.push(format!("This node takes the new ID {}.", self.me.id));
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Synchronous replication: one node's part in a group, as a state machine without I/O.
+//!
+//! Sentinel, the cluster or an operator chooses the primary. That node serves only after a majority
+//! has promised to follow it, and it has copied their data. `docs/internals/sync.md` has the
+//! numbered rules, and `model/sync.pml` checks their core.
+//!
+//! ```text
+//! replica ── is promoted ──> claimant ── has a majority, and its data ──> leader
+//!                               ^───────────── hears of a higher term ──────┘
+//! ```
+//!
+//! - `data`: the node's ID, and the changes of its data;
+//! - `voter`: its promises, its answers to beats, and its acknowledgements;
+//! - `peers`: the nodes that a primary talks to;
+//! - `claim`: taking over, and founding;
+//! - `leader`: the safe offset, the lease, and changes of the members;
+//! - `slots`: the hash slots in a roster;
+//! - `report`: the state for operators.
+//!
+//! Invariants: a term has one leader. Under one ID, neither the promised term nor the position goes
+//! down. Time only limits leases and decides when to try again, so no write depends on a clock.
+//!
+//! The caller passes fresh [`Facts`] to [`Machine::observe`] before every other call.
+//!
+//! Source: D. Ongaro, "Consensus: Bridging Theory and Practice", 2014, chapters 3, 4 and 6.4.
+
+mod claim;
+mod data;
+mod leader;
+mod message;
+mod mutation;
+mod peers;
+mod report;
+mod roster;
+mod slots;
+#[cfg(test)]
+mod tests;
+mod voter;
+
+use std::collections::BTreeMap;
+
+use ochre_base::clock::Millis;
+use ochre_base::rng::Rng;
+
+use self::claim::Claim;
+use self::leader::Leader;
+pub use self::leader::{Candidate, Leadership};
+pub use self::message::{Answer, Grant, Identity, Kind, Request, Status};
+pub use self::mutation::Mutation;
+use self::peers::Peer;
+pub use self::peers::{Handshake, NoLeader};
+pub use self::report::{MemberState, Summary};
+pub use self::roster::{Address, MARK, Member, NodeId, Position, Roster};
+pub use self::slots::{OpenMove, Party, Slots};
+use self::voter::Voter;
+
+/// The time after a yes, a promise or its start in which a node promises to nobody else.
+pub const BOUND_MS: Millis = 1000;
+/// The length of a lease. It ends before the voters' bonds even if the leader's clock is 10 % slow.
+const LEASE_MS: Millis = 900;
+/// A time before all readings of the clock.
+const LONG_AGO: Millis = Millis::MIN / 2;
+
+/// The directives of synchronous replication.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Config {
+    /// `min-sync-replicas`. With 0, the machine only keeps the newest roster.
+    pub replicas: usize,
+    /// `sync-timeout`, in milliseconds.
+    pub timeout_ms: Millis,
+}
+
+impl Config {
+    /// The time for which a member may be silent or make no progress.
+    fn patience_ms(self) -> Millis {
+        self.timeout_ms.max(LEASE_MS)
+    }
+
+    /// The number of members of a complete group.
+    fn members(self) -> usize {
+        2 * self.replicas + 1
+    }
+}
+
+/// The state of the server around the machine.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Facts {
+    /// Milliseconds on a monotonic clock that goes on while the machine is suspended.
+    pub now_ms: Millis,
+    /// The server has no primary of its own.
+    pub is_primary: bool,
+    /// A number that changes whenever the server's role or primary does.
+    pub role_version: u64,
+    /// The end of the replication log.
+    pub offset: u64,
+}
+
+#[derive(Debug)]
+enum Role {
+    /// A replica, or a server that takes no part.
+    Follower,
+    Claimant(Claim),
+    Leader(Leader),
+}
+
+/// One node of a group.
+#[derive(Debug)]
+pub struct Machine {
+    config: Config,
+    facts: Facts,
+    rng: Rng,
+    me: Identity,
+    /// The newest roster in the data.
+    roster: Option<Roster>,
+    /// The process has loaded its files, and is not ending.
+    is_running: bool,
+    /// A full synchronization has dropped the data, and has not replaced it yet.
+    is_loading: bool,
+    role: Role,
+    /// A node of the live group has followed this process, or has asked to.
+    is_followed: bool,
+    voter: Voter,
+    peers: BTreeMap<Address, Peer>,
+    /// The time at which this primary was promoted, or last had a lease.
+    served_ms: Millis,
+    /// The time at which this primary was promoted, or last reached a majority.
+    reached_ms: Millis,
+    /// Counts the changes on which the server's threads should act at once.
+    version: u64,
+    log: Vec<String>,
+    mutation: Option<Mutation>,
+}
+
+impl Machine {
+    /// Creates a node without data. `seed` must be random, because the node's IDs come from it.
+    pub fn new(config: Config, seed: u64, mutation: Option<Mutation>) -> Self {
+        let mut rng = Rng::new(seed);
+        Self {
+            config,
+            facts: Facts::default(),
+            me: data::new_identity(&mut rng),
+            rng,
+            roster: None,
+            is_running: false,
+            is_loading: false,
+            role: Role::Follower,
+            is_followed: false,
+            voter: Voter::default(),
+            peers: BTreeMap::new(),
+            served_ms: 0,
+            reached_ms: 0,
+            version: 0,
+            log: Vec::new(),
+            mutation,
+        }
+    }
+
+    /// Takes note of the time, the role and the end of the log.
+    pub fn observe(&mut self, facts: Facts) {
+        let before = std::mem::replace(&mut self.facts, facts);
+        if facts.role_version != before.role_version {
+            self.voter.forget_primary();
+            self.stop_leading("its role has changed");
+        }
+        self.take_role();
+        if self.has_lease() {
+            self.served_ms = facts.now_ms;
+        }
+    }
+
+    /// Makes a new primary a claimant, and any other server a follower.
+    fn take_role(&mut self) {
+        let should_lead = self.facts.is_primary && self.is_active();
+        let is_follower = matches!(self.role, Role::Follower);
+        if should_lead && is_follower {
+            self.served_ms = self.facts.now_ms;
+            self.reached_ms = self.facts.now_ms;
+            self.claim_after(0);
+        } else if !should_lead && !is_follower {
+            self.role = Role::Follower;
+            self.peers.clear();
+
+            self.version += 1;
+        }
+    }
+
+    /// Applies changed directives.
+    pub fn configure(&mut self, config: Config) {
+        let before = std::mem::replace(&mut self.config, config);
+        if before.replicas == 0 && config.replicas > 0 {
+            // Without the rules, the node may have taken data from anywhere.
+            self.lose_position();
+        }
+        self.take_role();
+    }
+
+    /// Does the periodic work. Call it every 100 ms, and whenever [`Machine::version`] changes.
+    pub fn tick(&mut self) {
+        self.tick_peers();
+        self.tick_claim();
+    }
+
+    /// The roster that this node should append to its log now, if any. With a new term it makes the
+    /// node the leader. `candidates` are the connected replicas.
+    pub fn proposal(&self, candidates: &[Candidate]) -> Option<Roster> {
+        match (&self.role, &self.roster) {
+            (Role::Claimant(claim), None) => self.founding_roster(claim, candidates),
+            (Role::Claimant(claim), Some(roster)) => self.winning_roster(claim, roster),
+            (Role::Leader(leader), Some(roster)) => self.next_roster(leader, roster, candidates),
+            _ => None,
+        }
+    }
+
+    /// Counts the changes that may give the server's threads work.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Takes the lines for the server's log.
+    pub fn take_log(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.log)
+    }
+
+    fn is_active(&self) -> bool {
+        self.is_running && self.config.replicas > 0
+    }
+
+    /// Whether this node and another one have rosters of different groups.
+    fn is_foreign(&self, status: &Status) -> bool {
+        self.roster.as_ref().zip(status.group).is_some_and(|(ours, theirs)| ours.group != theirs)
+    }
+
+    /// Ends this node's part in all terms below `term`.
+    fn raise_term(&mut self, term: u64) {
+        if term > self.me.promised {
+            self.me.promised = term;
+            self.voter.promised_to = None;
+            self.version += 1;
+            self.stop_leading("another node knows a higher term");
+        }
+    }
+
+    fn has(&self, mutation: Mutation) -> bool {
+        self.mutation == Some(mutation)
+    }
+}

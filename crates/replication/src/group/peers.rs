@@ -1,0 +1,190 @@
+//! The nodes that a primary sends claims and beats to: the addresses in its roster, and those of the
+//! nodes that want to be its replicas. The latter find a group whose addresses have changed.
+
+use ochre_base::clock::Millis;
+
+use super::{Address, Answer, BOUND_MS, Grant, Kind, LONG_AGO, Machine, Request, Role, Status};
+
+/// The silence after which a node counts as unreachable.
+pub(super) const SILENT_MS: Millis = 2000;
+/// The time after which a node that is no longer a replica is forgotten.
+const FORGET_MS: Millis = 10_000;
+/// Maximum number of nodes that are remembered from handshakes. Each costs a thread.
+const PEERS_MAX: usize = 16;
+
+/// What a primary knows of the node at an address.
+#[derive(Debug)]
+pub(super) struct Peer {
+    /// The node's newest status; `None` until it has sent one.
+    pub(super) status: Option<Status>,
+    /// The time of the last answer to a claim or a beat.
+    pub(super) answered_ms: Millis,
+    /// The time at which the node has last shown that it is a replica of this one.
+    pub(super) followed_ms: Millis,
+    /// See [`Handshake::has_our_writes`].
+    pub(super) has_our_writes: bool,
+}
+
+impl Default for Peer {
+    fn default() -> Self {
+        Self { status: None, answered_ms: LONG_AGO, followed_ms: LONG_AGO, has_our_writes: false }
+    }
+}
+
+/// The PSYNC of a node that takes part in synchronous replication.
+#[derive(Debug, Clone)]
+pub struct Handshake {
+    /// The status that the node has sent.
+    pub status: Status,
+    /// The node's announced address.
+    pub address: Address,
+    /// The node is a claimant that wants a copy.
+    pub copies: bool,
+    /// The lineages prove that the node has all writes of this server.
+    pub has_our_writes: bool,
+}
+
+/// A PSYNC is refused, because this server does not lead the replica's group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NoLeader;
+
+impl Machine {
+    /// Decides about a PSYNC. `handshake` is `None` for a replica that takes no part.
+    pub fn admit(&mut self, handshake: Option<&Handshake>) -> Result<Option<Grant>, NoLeader> {
+        if self.config.replicas == 0 {
+            return Ok(None);
+        }
+        let id = self.identity().ok_or(NoLeader)?.id;
+        let grant = |term| Ok(handshake.map(|_| Grant { id, term }));
+        if let Some(handshake) = handshake {
+            if self.is_foreign(&handshake.status) {
+                return Err(NoLeader);
+            }
+            if handshake.copies {
+                return if self.position().is_known() { grant(0) } else { Err(NoLeader) };
+            }
+            self.meet(handshake);
+        }
+        match &self.role {
+            Role::Leader(leader) => grant(leader.term),
+            _ if handshake.is_some_and(|it| it.status.group.is_some()) => Err(NoLeader),
+            Role::Claimant(_) if self.knows_group() => Err(NoLeader),
+            Role::Claimant(_) => grant(0),
+            Role::Follower => Ok(None),
+        }
+    }
+
+    fn meet(&mut self, handshake: &Handshake) {
+        let has_room = self.peers.len() < PEERS_MAX || self.peers.contains_key(&handshake.address);
+        if !self.facts.is_primary || !has_room {
+            return;
+        }
+        let is_member = self.roster.as_ref().is_some_and(|it| it.has(handshake.status.id));
+        self.is_followed |= is_member || handshake.status.position > self.position();
+        let peer = self.peers.entry(handshake.address.clone()).or_default();
+        peer.status = Some(handshake.status);
+        peer.followed_ms = self.facts.now_ms;
+        peer.has_our_writes = handshake.has_our_writes;
+        self.version += 1;
+        if matches!(self.role, Role::Leader(_)) {
+            self.raise_term(handshake.status.promised);
+        }
+    }
+
+    /// Whether this node has a roster, or has met a node with one.
+    pub(super) fn knows_group(&self) -> bool {
+        self.roster.is_some() || self.statuses().any(|status| status.group.is_some())
+    }
+
+    /// The newest status of each peer that is in no other group.
+    pub(super) fn statuses(&self) -> impl Iterator<Item = Status> {
+        self.peers.values().filter_map(|peer| peer.status).filter(|it| !self.is_foreign(it))
+    }
+
+    pub(super) fn tick_peers(&mut self) {
+        if matches!(self.role, Role::Follower) {
+            return;
+        }
+        let now_ms = self.facts.now_ms;
+        let members = self.roster.iter().flat_map(|roster| &roster.members);
+        let others = members.filter(|member| member.id != self.me.id);
+        let mut needed = Vec::from_iter(others.map(|member| member.address.clone()));
+        needed.extend(self.source().cloned());
+        self.peers.retain(|at, peer| needed.contains(at) || now_ms - peer.followed_ms < FORGET_MS);
+        for address in needed {
+            self.peers.entry(address).or_default();
+        }
+        let reached_ms = match &self.roster {
+            _ if self.has_lease() || self.source().is_some() => now_ms,
+            Some(roster) => roster.majority(|member| match self.peers.get(&member.address) {
+                _ if member.id == self.me.id => now_ms,
+                Some(peer) => peer.answered_ms,
+                None => LONG_AGO,
+            }),
+            // Data without a roster may be newer than any group, so no failover should replace it.
+            None => now_ms,
+        };
+        self.reached_ms = self.reached_ms.max(reached_ms);
+    }
+
+    /// Whether no majority has answered this primary for `sync-timeout`. It should then look down,
+    /// so that the electors choose another one (rule 20).
+    pub fn is_cut_off(&self) -> bool {
+        let patience_ms = self.config.timeout_ms.max(SILENT_MS);
+        !matches!(self.role, Role::Follower)
+            && self.facts.now_ms - self.reached_ms.max(self.served_ms) > patience_ms
+    }
+
+    /// The addresses to send requests to.
+    pub fn peers(&self) -> impl Iterator<Item = &Address> {
+        self.peers.keys()
+    }
+
+    /// Whether this primary has just been promoted or lost its lease, so that it should ask often.
+    pub fn is_eager(&self) -> bool {
+        let is_recent = self.facts.now_ms - self.served_ms < 2 * BOUND_MS;
+        !matches!(self.role, Role::Follower) && !self.has_lease() && is_recent
+    }
+
+    /// The request to send to a peer now; `None` unless this node is a primary. The peer reaches
+    /// this node at `address`.
+    pub fn request(&self, address: Address) -> Option<Request> {
+        let (term, kind) = match &self.role {
+            Role::Follower => return None,
+            Role::Claimant(claim) => (claim.term, claim.question()),
+            Role::Leader(leader) => {
+                (leader.term, Kind::Beat { is_whole: self.is_whole(), address })
+            }
+        };
+        Some(Request { sender: self.status()?, term, kind })
+    }
+
+    /// Takes the answer of the node at `address`. `sent_ms` is the time before the request left.
+    pub fn receive(
+        &mut self,
+        address: &Address,
+        request: &Request,
+        sent_ms: Millis,
+        answer: Answer,
+    ) {
+        let Some(peer) = self.peers.get_mut(address) else { return };
+        let now_ms = self.facts.now_ms;
+        let is_same_node = peer.status.is_some_and(|status| status.id == answer.status.id);
+        if !is_same_node || now_ms - peer.answered_ms > SILENT_MS {
+            self.version += 1;
+        }
+        peer.has_our_writes &= is_same_node;
+        peer.status = Some(answer.status);
+        peer.answered_ms = now_ms;
+        if answer.is_yes {
+            peer.followed_ms = now_ms;
+        }
+        if self.is_foreign(&answer.status) || request.sender.id != self.me.id {
+            return;
+        }
+        match request.kind {
+            Kind::Claim { .. } => self.count_promise(request.term, answer),
+            Kind::Beat { .. } => self.count_beat(request.term, sent_ms, answer),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The state of a group for operators: INFO, the readiness probe, and the reason of a refusal.
+
+use super::{LEASE_MS, Leadership, Machine, Member, Role, Status};
+
+/// A member as the primary sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberState {
+    /// The member follows the leader, or has promised to the claimant.
+    Up,
+    /// The member supports the leader, but lacks the newest roster or acknowledges nothing.
+    Syncing,
+    /// The member answers, but supports another node or is loading.
+    Refusing,
+    /// The member's address answers with another ID. The node has restarted, and may lack data.
+    Lost,
+    /// The member does not answer.
+    Silent,
+    /// This node is a replica, and does not ask.
+    Unknown,
+}
+
+impl MemberState {
+    /// The state's name in INFO and in errors.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Syncing => "syncing",
+            Self::Refusing => "refusing",
+            Self::Lost => "lost",
+            Self::Silent => "silent",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// A node's view of its group.
+#[derive(Debug, Clone)]
+pub struct Summary {
+    /// The node's state, as INFO names it.
+    pub state: &'static str,
+    /// The node's ID and position; `None` before it has loaded its files.
+    pub status: Option<Status>,
+    /// The state of the node's term, if it leads.
+    pub leadership: Option<Leadership>,
+    /// See [`Machine::refusal`].
+    pub refusal: Option<String>,
+    /// The members that a primary misses, such as `10.0.0.2:6379 (silent)`, separated by spaces.
+    pub missing: String,
+    /// The members of the newest roster.
+    pub members: Vec<(Member, MemberState)>,
+}
+
+impl Machine {
+    /// Describes the node and its group.
+    pub fn summary(&self) -> Summary {
+        let state = match &self.role {
+            _ if self.config.replicas == 0 => "off",
+            _ if !self.is_running => "loading",
+            Role::Leader(_) if self.has_lease() => "leading",
+            Role::Leader(_) => "no-majority",
+            Role::Claimant(_) if self.source().is_some() => "copying",
+            Role::Claimant(_) if self.knows_group() => "claiming",
+            Role::Claimant(_) => "founding",
+            Role::Follower if self.is_member() => "member",
+            Role::Follower => "spare",
+        };
+        let members = self.roster.iter().flat_map(|roster| &roster.members);
+        Summary {
+            state,
+            status: self.status(),
+            leadership: self.leadership(),
+            refusal: self.refusal(),
+            missing: self.missing(),
+            members: members.map(|it| (it.clone(), self.state_of(it))).collect(),
+        }
+    }
+
+    fn missing(&self) -> String {
+        let mut missing = Vec::new();
+        for member in self.roster.iter().flat_map(|roster| &roster.members) {
+            let state = self.state_of(member);
+            if !matches!(state, MemberState::Up | MemberState::Unknown) {
+                missing.push(format!("{} ({})", member.address, state.name()));
+            }
+        }
+        missing.join(" ")
+    }
+
+    fn is_member(&self) -> bool {
+        self.roster.as_ref().is_some_and(|roster| roster.has(self.me.id))
+    }
+
+    fn state_of(&self, member: &Member) -> MemberState {
+        let peer = self.peers.get(&member.address);
+        let answers = peer.is_some_and(|it| self.facts.now_ms - it.answered_ms < LEASE_MS);
+        match &self.role {
+            Role::Leader(it) if member.id == self.me.id && !self.is_up(it, member) => {
+                MemberState::Syncing
+            }
+            _ if member.id == self.me.id => MemberState::Up,
+            Role::Follower => MemberState::Unknown,
+            _ if self.is_replaced(member) => MemberState::Lost,
+            _ if !answers => MemberState::Silent,
+            Role::Leader(it) if self.is_up(it, member) => MemberState::Up,
+            Role::Leader(it) if self.supports(it, member.id, LEASE_MS) => MemberState::Syncing,
+            Role::Claimant(it) if it.promises.contains_key(&member.id) => MemberState::Up,
+            Role::Leader(_) | Role::Claimant(_) => MemberState::Refusing,
+        }
+    }
+
+    /// Whether the node counts towards the majority again, or is not needed. A rolling restart may
+    /// then go on with the next node.
+    pub fn is_ready(&self) -> bool {
+        match self.role {
+            _ if self.config.replicas == 0 => true,
+            Role::Leader(_) => self.has_lease() && (self.is_member() || self.is_whole()),
+            Role::Claimant(_) => false,
+            // The primary has no group yet, as during a rolling change of the directive.
+            Role::Follower if self.roster.is_none() && self.voter.link_term == 0 => true,
+            Role::Follower if self.is_member() => self.me.acknowledged.term == self.voter.link_term,
+            Role::Follower => self.voter.is_group_whole,
+        }
+    }
+
+    /// The reason why this primary refuses commands on data; `None` while they run or wait.
+    pub fn refusal(&self) -> Option<String> {
+        let is_late = self.facts.now_ms - self.served_ms >= self.config.timeout_ms;
+        if matches!(self.role, Role::Follower) || self.has_lease() || !is_late {
+            return None;
+        }
+        if let Some(source) = self.source() {
+            return Some(format!("This primary is copying newer data from {source}."));
+        }
+        if let Some(roster) = &self.roster {
+            let missing = self.missing();
+            let missing = if missing.is_empty() { "none" } else { &missing };
+            let is_lost = !roster.majority(|member| !self.is_replaced(member));
+            let advice =
+                if is_lost { "Run ochre-cli --restart-group." } else { "Bring them back." };
+            return Some(format!(
+                "No majority follows this primary. Missing members: {missing}. {advice}"
+            ));
+        }
+        let in_group =
+            self.peers.iter().find(|(_, it)| it.status.and_then(|it| it.group).is_some());
+        let replicas = self.config.replicas;
+        Some(match in_group {
+            Some((address, _)) => format!(
+                "The replica {address} belongs to an earlier group, and may lack writes of this \
+                 primary. Set min-sync-replicas to 0 on all nodes, and switch it on again."
+            ),
+            None => format!(
+                "A new group needs {} connected replicas with min-sync-replicas {replicas}.",
+                2 * replicas
+            ),
+        })
+    }
+}

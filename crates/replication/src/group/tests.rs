@@ -1,0 +1,448 @@
+//! Random histories of the real state machines, on a model of the log and the links: R5.11.
+//!
+//! Any node may be promoted at any time. Messages are late or lost, routes fail in one direction,
+//! clocks drift by 5 %, and nodes restart with all, some or none of their data. A history takes
+//! milliseconds, so it reaches sequences that the simulation of whole servers rarely does.
+
+use std::rc::Rc;
+
+use super::*;
+
+const STEPS: usize = 4000;
+
+/// A write, or a roster. Each has a number of its own, so it names the whole log up to it.
+#[derive(Debug, Clone)]
+struct Entry {
+    number: usize,
+    /// The newest roster up to this entry.
+    roster: Rc<Roster>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Link {
+    to: usize,
+    status: Status,
+    term: u64,
+    /// The value of [`Node::epoch`] on the other side.
+    epoch: u64,
+}
+
+struct Node {
+    machine: Machine,
+    log: Vec<Entry>,
+    primary: Option<usize>,
+    role_version: u64,
+    /// Counts the changes that disconnect this node's replicas.
+    epoch: u64,
+    link: Option<Link>,
+    snapshot: Option<Vec<Entry>>,
+    /// The speed of the clock, in percent.
+    speed: i64,
+}
+
+enum Body {
+    Request { request: Request, sent_ms: Millis },
+    Answer { request: Request, sent_ms: Millis, answer: Answer },
+    Acknowledgement { link: Link, offset: u64 },
+}
+
+struct Message {
+    from: usize,
+    to: usize,
+    body: Body,
+}
+
+struct World {
+    rng: Rng,
+    config: Config,
+    mutation: Option<Mutation>,
+    now_ms: Millis,
+    nodes: Vec<Node>,
+    messages: Vec<Message>,
+    /// The routes that hold claims, beats and acknowledgements back, and those that hold data back.
+    blocked: Vec<[usize; 2]>,
+    stalled: Vec<[usize; 2]>,
+    entries: usize,
+    /// The longest log that a leader has found safe.
+    told: Vec<Entry>,
+    led_terms: Vec<u64>,
+    /// The highest promise of each ID.
+    promises: BTreeMap<NodeId, u64>,
+}
+
+type Verdict = Result<(), &'static str>;
+
+fn require(holds: bool, violation: &'static str) -> Verdict {
+    if holds { Ok(()) } else { Err(violation) }
+}
+
+fn address(node: usize) -> Address {
+    Address { host: String::new(), port: node as u16 }
+}
+
+fn is_prefix(part: &[Entry], whole: &[Entry]) -> bool {
+    part.last()
+        .is_none_or(|last| whole.get(part.len() - 1).is_some_and(|it| it.number == last.number))
+}
+
+fn roster_of(log: &[Entry]) -> Option<Roster> {
+    log.last().map(|entry| (*entry.roster).clone())
+}
+
+impl World {
+    fn new(seed: u64, mutation: Option<Mutation>) -> Self {
+        let mut rng = Rng::new(seed);
+        let config =
+            Config { replicas: if seed.is_multiple_of(8) { 2 } else { 1 }, timeout_ms: 900 };
+        let mut nodes = Vec::new();
+        for index in 0..config.members() + rng.below(3) as usize {
+            let mut machine = Machine::new(config, rng.next_u64(), mutation);
+            machine.start(None);
+            nodes.push(Node {
+                machine,
+                log: Vec::new(),
+                primary: (index > 0).then_some(0),
+                role_version: 0,
+                epoch: 0,
+                link: None,
+                snapshot: None,
+                speed: 95 + rng.below(11) as i64,
+            });
+        }
+        Self {
+            rng,
+            config,
+            mutation,
+            now_ms: 0,
+            nodes,
+            messages: Vec::new(),
+            blocked: Vec::new(),
+            stalled: Vec::new(),
+            entries: 0,
+            told: Vec::new(),
+            led_terms: Vec::new(),
+            promises: BTreeMap::new(),
+        }
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        self.rng.below(limit as u64) as usize
+    }
+
+    fn machine(&mut self, at: usize) -> &mut Machine {
+        let node = &mut self.nodes[at];
+        node.machine.observe(Facts {
+            now_ms: self.now_ms * node.speed / 100,
+            is_primary: node.primary.is_none(),
+            role_version: node.role_version,
+            offset: node.log.len() as u64,
+        });
+        &mut node.machine
+    }
+
+    fn set_primary(&mut self, at: usize, primary: Option<usize>) {
+        let node = &mut self.nodes[at];
+        if node.primary != primary && primary != Some(at) {
+            node.primary = primary;
+            node.role_version += 1;
+            node.link = None;
+        }
+    }
+
+    fn append(&mut self, at: usize, roster: Roster) -> u64 {
+        self.entries += 1;
+        let log = &mut self.nodes[at].log;
+        log.push(Entry { number: self.entries, roster: roster.into() });
+        log.len() as u64
+    }
+
+    /// Does what the threads of a primary do.
+    fn lead(&mut self, at: usize) -> Verdict {
+        self.machine(at).tick();
+        let mut candidates = Vec::new();
+        for (index, node) in self.nodes.iter().enumerate() {
+            if let Some(link) = node.link.filter(|it| node.primary == Some(at) && it.to == at) {
+                candidates.push(Candidate {
+                    status: link.status,
+                    address: address(index),
+                    primary_address: address(at),
+                    offset: node.log.len() as u64,
+                });
+            }
+        }
+        // A second founding needs so many empty nodes that the promise does not cover it.
+        let may_write = self.entries == 0 || !self.nodes[at].log.is_empty();
+        if let Some(roster) = self.machine(at).proposal(&candidates).filter(|_| may_write) {
+            if self.machine(at).leadership().is_none() {
+                require(!self.led_terms.contains(&roster.term), "a term has two leaders")?;
+                self.led_terms.push(roster.term);
+                self.nodes[at].epoch += 1;
+                self.nodes[at].link = None;
+            }
+            let offset = self.append(at, roster.clone());
+            self.machine(at).appended(roster, offset);
+        } else if self.machine(at).has_lease() && self.below(4) == 0 {
+            self.append(at, roster_of(&self.nodes[at].log).unwrap());
+        }
+        let machine = self.machine(at);
+        machine.count_own_offset(machine.me.promised, machine.facts.offset);
+        let sent_ms = machine.facts.now_ms;
+        let Some(request) = machine.request(address(at)) else { return Ok(()) };
+        for to in Vec::from_iter(machine.peers().map(|it| usize::from(it.port))) {
+            self.send(at, to, Body::Request { request: request.clone(), sent_ms });
+        }
+        Ok(())
+    }
+
+    fn connect(&mut self, at: usize, to: usize) -> Option<Link> {
+        let status = self.machine(at).status()?;
+        let copies = self.nodes[at].primary.is_none();
+        let handshake = Handshake { status, address: address(at), copies, has_our_writes: true };
+        let grant = self.machine(to).admit(Some(&handshake)).ok()??;
+        let link = Link { to, status, term: grant.term, epoch: self.nodes[to].epoch };
+        self.machine(at).open_link(Some(grant)).then_some(link)
+    }
+
+    /// Does what the link to a primary does.
+    fn follow(&mut self, at: usize) -> Option<()> {
+        if self.nodes[at].snapshot.is_some() {
+            return (self.below(8) == 0).then(|| self.finish_load(at));
+        }
+        if let Some(leader) = self.machine(at).take_new_leader() {
+            self.set_primary(at, Some(leader.port.into()));
+        }
+        let source = self.machine(at).source().map(|it| usize::from(it.port));
+        let to =
+            self.nodes[at].primary.or(source).filter(|to| !self.blocked.contains(&[*to, at]))?;
+        let old =
+            self.nodes[at].link.take().filter(|it| it.to == to && it.epoch == self.nodes[to].epoch);
+        let link = old
+            .filter(|it| self.machine(at).may_follow(it.term))
+            .or_else(|| self.connect(at, to))?;
+        self.nodes[at].link = Some(link);
+        let ours = self.nodes[at].log.len();
+        let theirs = self.nodes[to].log.len();
+        if self.stalled.contains(&[to, at]) {
+            return None;
+        }
+        if !is_prefix(&self.nodes[at].log, &self.nodes[to].log) || self.below(200) == 0 {
+            // A snapshot may have been taken some time ago.
+            let cut = theirs.saturating_sub(self.below(3));
+            let snapshot = self.nodes[to].log[..cut].to_vec();
+            if self.machine(at).begin_load(roster_of(&snapshot).as_ref(), cut as u64) {
+                self.nodes[at].snapshot = Some(snapshot);
+                self.nodes[at].epoch += 1;
+            }
+            return None;
+        }
+        if theirs > ours {
+            let end = theirs - self.below(theirs - ours);
+            let entries = self.nodes[to].log[ours..end].to_vec();
+            self.machine(at).adopt(roster_of(&entries));
+            self.nodes[at].log.extend(entries);
+        }
+        let offset = self.nodes[at].log.len() as u64;
+        if self.machine(at).acknowledge(link.status.id, link.term, offset) {
+            self.send(at, to, Body::Acknowledgement { link, offset });
+        }
+        Some(())
+    }
+
+    fn finish_load(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        node.log = node.snapshot.take().unwrap();
+        node.machine.adopt(roster_of(&node.log));
+        node.machine.end_load(true);
+    }
+
+    fn send(&mut self, from: usize, to: usize, body: Body) {
+        let message = Message { from, to, body };
+        if self.blocked.contains(&[from, to]) || self.below(8) == 0 {
+            // Only some of the late messages ever arrive.
+            let lost = self.below(64);
+            self.messages.push(message);
+            if lost < self.messages.len() {
+                self.messages.swap_remove(lost);
+            }
+            return;
+        }
+        self.deliver(message);
+    }
+
+    fn deliver(&mut self, Message { from, to, body }: Message) {
+        let machine = self.machine(to);
+        match body {
+            Body::Request { request, sent_ms } => {
+                let answer = machine.answer(&request).unwrap();
+                self.send(to, from, Body::Answer { request, sent_ms, answer });
+            }
+            Body::Answer { request, sent_ms, answer } => {
+                machine.receive(&address(from), &request, sent_ms, answer);
+            }
+            Body::Acknowledgement { link, offset } => {
+                machine.count_offset(link.status.id, link.term, offset);
+            }
+        }
+    }
+
+    /// Restarts a node with the first `kept` entries of its log.
+    fn restart(&mut self, at: usize, kept: usize) {
+        let stored = self.machine(at).retire();
+        let node = &mut self.nodes[at];
+        node.log.truncate(kept);
+        node.link = None;
+        node.snapshot = None;
+        node.epoch += 1;
+        node.machine = Machine::new(self.config, self.rng.next_u64(), self.mutation);
+        node.machine.adopt(roster_of(&node.log));
+        let machine = self.machine(at);
+        machine.start(stored.filter(|it| machine.may_keep(it)));
+    }
+
+    fn some_routes(&mut self) -> Vec<[usize; 2]> {
+        let count = self.nodes.len();
+        let side = self.rng.next_u64();
+        let routes = (0..count * count).map(|route| [route / count, route % count]);
+        match self.below(3) {
+            0 => Vec::new(),
+            1 => routes.filter(|[from, to]| side >> from & 1 != side >> to & 1).collect(),
+            _ => routes.filter(|_| self.below(3) == 0).collect(),
+        }
+    }
+
+    fn strike(&mut self, at: usize) {
+        let other = self.below(self.nodes.len());
+        match self.below(24) {
+            0..=6 => self.blocked = self.some_routes(),
+            7..=9 => self.stalled = self.some_routes(),
+            10..=13 => self.set_primary(at, None),
+            14..=15 => self.set_primary(at, Some(other)),
+            16..=19 => self.elect(at),
+            20..=22 => self.restart(at, usize::MAX),
+            _ => {
+                let kept = self.below(2) * self.below(self.nodes[at].log.len() + 1);
+                self.restart(at, kept);
+            }
+        }
+    }
+
+    /// Makes a node the primary of all that reach it.
+    fn elect(&mut self, at: usize) {
+        self.set_primary(at, None);
+        for other in 0..self.nodes.len() {
+            if !self.blocked.contains(&[other, at]) {
+                self.set_primary(other, Some(at));
+            }
+        }
+    }
+
+    fn step(&mut self) -> Verdict {
+        self.now_ms += self.below(50) as Millis;
+        let at = self.below(self.nodes.len());
+        self.follow(at);
+        self.lead(at)?;
+        let late = self.below(256);
+        if self.messages.get(late).is_some_and(|it| !self.blocked.contains(&[it.from, it.to])) {
+            let message = self.messages.swap_remove(late);
+            self.deliver(message);
+        }
+        (0..self.nodes.len()).try_for_each(|at| self.check(at))
+    }
+
+    fn check(&mut self, at: usize) -> Verdict {
+        let me = self.machine(at).me;
+        let Node { machine, log, .. } = &self.nodes[at];
+        let earlier = self.promises.insert(me.id, me.promised);
+        require(earlier <= Some(me.promised), "an ID has forgotten a promise")?;
+        require(
+            machine.is_loading || machine.position() >= me.acknowledged,
+            "an ID has lost data",
+        )?;
+        let Some(leadership) = machine.leadership() else { return Ok(()) };
+        let safe = &log[..leadership.safe_offset as usize];
+        if is_prefix(&self.told, safe) {
+            self.told.extend_from_slice(&safe[self.told.len()..]);
+        }
+        require(is_prefix(safe, &self.told), "a write is lost")?;
+        let is_newest = self.told.last().is_none_or(|it| it.roster.term < leadership.term);
+        require(!is_newest || is_prefix(&self.told, log), "a new leader lacks a write")?;
+        require(!machine.has_lease() || is_prefix(&self.told, log), "a read is stale")
+    }
+
+    /// Ends the faults. If a majority has kept its IDs, the group must become whole again.
+    fn recover(&mut self) -> Verdict {
+        self.blocked.clear();
+        self.stalled.clear();
+        let primary = self.below(self.nodes.len());
+        for _ in 0..STEPS {
+            self.elect(primary);
+            self.step()?;
+            if self.machine(primary).is_whole() {
+                return Ok(());
+            }
+        }
+        let newest = self.nodes.iter().map(|it| &it.machine).max_by_key(|it| it.position());
+        let is_alive = |member: &Member| self.nodes.iter().any(|it| it.machine.me.id == member.id);
+        let has_majority = newest.and_then(Machine::roster).is_some_and(|it| it.majority(is_alive));
+        require(!has_majority, "a majority does not recover")
+    }
+
+    fn run(&mut self) -> Verdict {
+        let calm = 10 + self.below(100);
+        for _ in 0..STEPS {
+            let lines = self.nodes.iter().map(|it| it.machine.log.len()).sum::<usize>();
+            self.step()?;
+            // A promise or a roster is the best moment for a fault.
+            let is_eventful =
+                self.nodes.iter().map(|it| it.machine.log.len()).sum::<usize>() > lines;
+            if !self.told.is_empty() && self.below(if is_eventful { 3 } else { calm }) == 0 {
+                let at = self.below(self.nodes.len());
+                self.strike(at);
+            }
+        }
+        self.recover()
+    }
+}
+
+/// The first seed whose history breaks a rule, and that rule.
+fn search(
+    mut seeds: std::ops::Range<u64>,
+    mutation: Option<Mutation>,
+) -> Option<(u64, &'static str)> {
+    seeds.find_map(|seed| Some((seed, World::new(seed, mutation).run().err()?)))
+}
+
+#[test]
+fn no_history_loses_a_write_and_a_majority_always_recovers() {
+    let seed = std::env::var("OCHRE_SEED").ok().and_then(|text| text.parse::<u32>().ok());
+    let first = u64::from(seed.unwrap_or(0));
+    assert_eq!(search(first..first + if seed.is_some() { 20_000 } else { 300 }, None), None);
+}
+
+#[test]
+fn random_histories_find_each_mistake_of_the_model() {
+    for mutation in Mutation::ALL {
+        let found = search(0..3000, Some(mutation));
+        println!("{mutation:?}: {found:?}");
+        let (seed, _) = found.unwrap_or_else(|| panic!("{mutation:?} was not found"));
+        assert_eq!(search(seed..seed + 1, None), None);
+    }
+}
+
+#[test]
+fn a_roster_survives_its_text_form() {
+    let text = "ochre-roster 0000000000000001 7 0000000000000002@::1:6379 owned=0-5,9-9 given=6-8 \
+                move=leaving/n/0000000000000003,2/s/4-5";
+    let roster = Roster::parse(text).unwrap();
+    assert_eq!(roster.to_string(), text);
+    assert_eq!(roster.slots.served().ranges(), [(0, 3), (9, 9)]);
+}
+
+#[test]
+fn a_malformed_roster_is_refused() {
+    for rest in
+        ["", " 1 1", " 1 x 2@h:1", " 1 1 2@h", " 1 1 2@h:1 owned=0-16384", " 1 1 2@h:1 move=x"]
+    {
+        assert_eq!(Roster::parse(&format!("{MARK}{rest}")), None, "{rest}");
+    }
+}
