@@ -36,6 +36,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is in a cluster that is down or cannot fail over'
           description: *next
+      - alert: OchreMajority
+        expr: ochre_finding_level{rule="majority"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a synchronous group that is stopped or at risk'
+          description: *next
       - alert: OchreReplication
         expr: ochre_finding_level{rule="replication"} > 0
         for: 1m

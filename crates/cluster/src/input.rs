@@ -101,6 +101,13 @@ pub struct Order {
 }
 
 impl Order {
+    /// An internal command whose arguments are inclusive ranges of slots.
+    pub fn for_ranges(name: &str, ranges: &[(u16, u16)]) -> Self {
+        let bounds = ranges.iter().flat_map(|(first, last)| [first, last]);
+        let bounds = bounds.map(|slot| slot.to_string().into_bytes());
+        Order { words: std::iter::once(name.into()).chain(bounds).collect(), keys: 0 }
+    }
+
     /// The slot whose keys [`Order::keys`] counts; `None` if it counts all keys of the server.
     pub fn slot(words: &[Vec<u8>]) -> Option<u16> {
         let [name, slot, ..] = words else { return None };
@@ -124,4 +131,8 @@ pub struct Facts {
     /// Whether this node is a restarted primary that has lost writes, or a replica that still has
     /// them.
     pub awaits_failover: bool,
+    /// In a replica: it belongs to a synchronous group, so its promotion can lose no write.
+    pub is_in_group: bool,
+    /// In a replica: it follows a synchronous group without belonging to it, so it holds no election.
+    pub is_outside_group: bool,
 }

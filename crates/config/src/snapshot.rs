@@ -504,6 +504,10 @@ settings! {
         /// Replica count that ends the sync delay early; 0 to
         /// disable.
         pub diskless_sync_max_replicas: usize = "repl-diskless-sync-max-replicas",
+        /// Replicas that must have the data before a reply; 0 for asynchronous replication.
+        pub sync_replicas: usize = "min-sync-replicas",
+        /// The time that a client waits for a majority of the group, in milliseconds.
+        pub sync_timeout_ms: i64 = "sync-timeout",
         /// Healthy replicas required for writes; 0 to disable.
         pub min_replicas: u64 = "min-replicas-to-write",
         /// Interval between PINGs to replicas (`repl-ping-replica-period`), in milliseconds.
@@ -525,7 +529,10 @@ settings! {
         /// Whether the AOF records timestamp annotations.
         pub aof_timestamps: bool = "aof-timestamp-enabled",
         /// Whether the base file of the AOF is a snapshot, and not commands.
-        pub aof_has_snapshot: bool = "aof-use-rdb-preamble",
+        /// In a group it always is, because only a snapshot records its position.
+        pub aof_has_snapshot: bool = {
+            get!(config, "aof-use-rdb-preamble", bool) || get!(config, "min-sync-replicas", i64) > 0
+        },
         /// Test delay per loaded key, in microseconds; -N means one microsecond per
         /// N keys.
         pub key_load_delay: i64 = "key-load-delay",

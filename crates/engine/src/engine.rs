@@ -24,6 +24,7 @@ use crate::state::clients::Clients;
 use crate::state::cluster::Cluster;
 use crate::state::config::RuntimeConfig;
 use crate::state::failover::Failover;
+use crate::state::group::Group;
 use crate::state::history::History;
 use crate::state::hotkeys::HotKeys;
 use crate::state::key_counts::KeyCounts;
@@ -184,6 +185,8 @@ pub struct Engine {
     pub replicas: Replicas,
     /// The replication history of the data.
     pub history: History,
+    /// The state of synchronous replication.
+    pub group: Group,
     /// The link to the primary, if this server is a replica.
     pub primary_link: PrimaryLink,
     /// The progress of FAILOVER.
@@ -231,6 +234,7 @@ impl Engine {
         let shards = Shards::for_loops(loops);
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
+            group: Group::new(&runtime.settings, loops, &host.facts().run_id),
             key_counts: shards.ids().map(|_| Mutex::default()).collect(),
             percentiles: Mutex::default(),
             services: Services::new(&shards),
@@ -498,7 +502,8 @@ impl Engine {
     /// Maximum sleep of an event loop with paused clients, in milliseconds.
     pub fn pause_look_ms(&self, now_ms: i64) -> u64 {
         const MOST: i64 = 100;
-        if self.pauses.holds_writes() || self.migrations.hold_any() {
+        // Whoever ends one of these waits wakes the event loops.
+        if self.pauses.holds_writes() || self.migrations.hold_any() || self.group.is_on() {
             return MOST as u64;
         }
         (self.pauses.until_ms() - now_ms).clamp(0, MOST) as u64

@@ -31,6 +31,9 @@ pub trait Host: Send + Sync {
     /// Reads the clocks. Commands use their event loop's cached time instead.
     fn now(&self) -> Now;
 
+    /// Milliseconds on a monotonic clock that goes on while the machine is suspended, for leases.
+    fn boot_ms(&self) -> i64;
+
     /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.
     fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError>;
@@ -90,6 +93,12 @@ pub trait Host: Send + Sync {
 
     /// The replication offset up to which the append-only file is on disk; `None` when it is off.
     fn aof_synced(&self) -> Option<u64>;
+
+    /// The offset up to which this node may count towards a majority of its group; `None` if it may not.
+    fn stored_offset(&self, engine: &Engine) -> Option<u64>;
+
+    /// Makes this node's promise durable, if the node would keep its ID over a crash.
+    fn store_identity(&self, engine: &Engine) -> io::Result<()>;
 
     /// Keeps the files that can undo a new mass deletion, if there are any. The caller holds the
     /// deletion's shard locks.

@@ -13,6 +13,7 @@ use ochre_base::memory::{Uncounted, occupied};
 use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
+use ochre_replication::group::{Grant, Status};
 use ochre_replication::lineage::{Lineage, Relation};
 use ochre_resp::Protocol;
 
@@ -24,6 +25,7 @@ use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
 use crate::state::slot_stats::OpenCall;
+use crate::state::tenure::HeldOutput;
 use crate::state::transfer::{SnapshotFile, SnapshotKind, StreamReader};
 
 /// Commands queued since MULTI.
@@ -147,6 +149,12 @@ pub struct ReplicaSays {
     /// The result of comparing the replica's replication history with this server's, for the reply
     /// to PSYNC.
     pub relation: Option<Relation>,
+    /// The replica's status, if it takes part in synchronous replication.
+    pub group_status: Option<Box<Status>>,
+    /// The replica is a primary that copies newer data before it leads its group.
+    pub copies: bool,
+    /// The group's consent to the link, for the reply to PSYNC.
+    pub grant: Option<Grant>,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
     /// The requested snapshot's format and content.
@@ -253,6 +261,8 @@ pub struct Session {
     pub close_after_reply: bool,
     /// The output lets another node delete its copy of keys, so the AOF must be synced first.
     pub must_sync: bool,
+    /// The output that waits for a majority of the group.
+    pub held: HeldOutput,
     /// The client is in MONITOR mode.
     pub monitor: bool,
     /// The client sent ASKING, so its next command may access an importing slot.
@@ -309,6 +319,7 @@ impl Session {
             keeps_reply: false,
             close_after_reply: false,
             must_sync: false,
+            held: HeldOutput::default(),
             monitor: false,
             asking: false,
             no_touch: false,

@@ -23,6 +23,7 @@ use crate::state::config::RuntimeConfig;
 use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
+use crate::state::tenure::Tenure;
 
 /// The private state of one thread that runs commands.
 #[derive(Debug)]
@@ -65,6 +66,14 @@ pub struct Worker {
     pub follows: bool,
     /// The role version at which `follows` was read.
     pub role_version: u64,
+    /// The rules of synchronous replication apply to this worker's clients.
+    pub(crate) is_in_group: bool,
+    /// The tenure in which this server leads its group, if it does.
+    pub(crate) tenure: Option<Arc<Tenure>>,
+    /// The lease of `tenure` has held since the current batch arrived.
+    pub(crate) has_lease: bool,
+    /// The current client has output that waits for a majority.
+    pub(crate) is_output_held: bool,
     /// Keys with an expiry that clients wrote to this replica.
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
@@ -187,6 +196,10 @@ impl Worker {
             errors: Vec::new(),
             follows: false,
             role_version: 0,
+            is_in_group: false,
+            tenure: None,
+            has_lease: false,
+            is_output_held: false,
             own_keys: OwnKeys::default(),
             source: Source::Clients,
             put_back: None,
@@ -289,7 +302,7 @@ impl Worker {
     /// CLIENT PAUSE.
     #[inline]
     pub fn keeps_expired(&self, engine: &Engine) -> bool {
-        self.follows
+        self.leaves_data_alone()
             || self.runtime.settings.import_mode
             || engine.pause(self.now.steady_ms) != Pause::Off
     }
@@ -357,12 +370,51 @@ impl Worker {
             self.role_version = version;
             self.follows = engine.primary_link.is_on();
         }
+        self.is_in_group = engine.group.is_on() && !self.must_obey();
+        if self.is_in_group {
+            self.take_tenure(engine);
+        }
     }
 
-    /// Whether this server is a replica with `replica-read-only` enabled.
+    #[inline(never)]
+    fn take_tenure(&mut self, engine: &Engine) {
+        if self.tenure.as_ref().is_none_or(|tenure| tenure.is_over()) {
+            self.tenure = engine.group.tenure().filter(|tenure| !tenure.is_over());
+            self.has_lease = false;
+        }
+    }
+
+    /// Tests the lease by a fresh reading of the clock.
+    pub(crate) fn test_lease(&mut self, engine: &Engine) {
+        let now_ms = engine.host.boot_ms();
+        let until_ms = self.tenure.as_ref().map(|it| it.lease_until_ms.load(Ordering::SeqCst));
+        self.has_lease = until_ms.is_some_and(|until_ms| now_ms < until_ms);
+    }
+
+    /// Whether this server is in a group that it does not lead, so that it must not change data.
+    #[inline]
+    pub(crate) fn lacks_lead(&self) -> bool {
+        self.is_in_group && (self.follows || self.tenure.is_none())
+    }
+
+    /// Whether this server leads a group whose roster does not let it serve a slot.
+    #[inline]
+    pub(crate) fn is_barred_from(&self, slot: u16) -> bool {
+        self.is_in_group && self.tenure.as_ref().is_some_and(|tenure| !tenure.serves(slot))
+    }
+
+    /// Whether another server decides about expiry: a primary, or the leader of the group.
+    #[inline]
+    pub fn leaves_data_alone(&self) -> bool {
+        self.follows || self.lacks_lead()
+    }
+
+    /// Whether this server is a replica that takes no writes from clients. In a group, none does.
     #[inline]
     pub(crate) fn is_read_only(&self) -> bool {
-        self.follows && !self.must_obey() && self.runtime.settings.replica.read_only
+        self.follows
+            && !self.must_obey()
+            && (self.runtime.settings.replica.read_only || self.is_in_group)
     }
 
     /// Whether the commands come from the primary or a file.

@@ -281,6 +281,17 @@ impl ReplicationLog {
         window.end
     }
 
+    /// Like [`ReplicationLog::lead`], and makes `args` the first command after the primary's stream.
+    /// Returns the offset after it.
+    pub fn lead_with(&self, args: &[&[u8]]) -> u64 {
+        let mut window = lock(&self.window);
+        window.follows = false;
+        window.selected = None;
+        window.write_control(args);
+        self.on.store(true, Ordering::Relaxed);
+        window.end
+    }
+
     /// Discards the backlog and restarts at `offset` with database `selected`. The caller holds all
     /// shard locks and must reset existing readers.
     pub fn restart_at(&self, offset: u64, selected: Option<DbIndex>) {
@@ -329,11 +340,7 @@ impl ReplicationLog {
     pub fn append_control(&self, args: &[&[u8]]) -> u64 {
         let mut window = lock(&self.window);
         if self.is_on() {
-            let mut effects = Effects::default();
-            effects.add(0, args.iter());
-            window.write(&effects.bytes);
-            window.idle += effects.bytes.len() as u64;
-            window.trim();
+            window.write_control(args);
         }
         window.end
     }
@@ -536,6 +543,14 @@ impl Window {
             }
         }
         Ok(offset + (max - left) as u64)
+    }
+
+    fn write_control(&mut self, args: &[&[u8]]) {
+        let mut effects = Effects::default();
+        effects.add(0, args.iter());
+        self.write(&effects.bytes);
+        self.idle += effects.bytes.len() as u64;
+        self.trim();
     }
 
     fn drop_chunks(&mut self) {

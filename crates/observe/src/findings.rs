@@ -79,6 +79,7 @@ const RULES: &[(&str, Rule)] = &[
     ("persistence", persistence),
     ("backup", backup),
     ("cluster", cluster),
+    ("majority", majority),
     ("replication", replication),
     ("set-aside", set_aside),
     ("no-replica", no_replica),
@@ -257,6 +258,33 @@ fn cluster(evidence: &Evidence<'_>) -> Option<Advice> {
         }
         _ => None,
     }
+}
+
+/// Reports a synchronous group that has stopped, that misses a member, or that has other replicas.
+fn majority(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let link = "nodes".into();
+    if let Some(reason) = report.get(Field::SYNC_REFUSAL) {
+        let title = phrase!("The primary has no majority, and refuses commands on data");
+        let detail = phrase!(
+            "{0} Only ochre-cli --restart-group helps if most members are lost for good.",
+            reason
+        );
+        return Some(Advice::new(Action, title, detail, link));
+    }
+    let missing = report.text(Field::SYNC_MISSING);
+    if !missing.is_empty() {
+        let detail = phrase!("Missing: {0}. Restart no other member now.", missing);
+        return Some(Advice::new(Look, phrase!("The group misses a member"), detail, link));
+    }
+    if report.number(Field::SYNC_OTHER_REPLICAS) == 0.0 {
+        return None;
+    }
+    let title = phrase!("A replica of the group lacks min-sync-replicas");
+    let detail = phrase!(
+        "It must never be promoted. On Redis and Valkey, set replica-priority 0 or cluster-replica-no-failover yes."
+    );
+    Some(Advice::new(Look, title, detail, link))
 }
 
 /// Reports lost writes, a broken replication link or a lagging replica. A replica acknowledges once

@@ -20,6 +20,15 @@ pub fn monotonic() -> Duration {
     Simulation::current().map_or_else(|| read(ClockId::Monotonic), Simulation::now)
 }
 
+/// A monotonic clock that goes on while the machine is suspended, for leases.
+pub fn since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
+    const CLOCK: ClockId = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: ClockId = ClockId::Monotonic;
+    Simulation::current().map_or_else(|| read(CLOCK), Simulation::now)
+}
+
 /// Processor time of the calling thread. A simulated thread uses none.
 pub fn thread_time() -> Duration {
     Simulation::current().map_or_else(|| read(ClockId::ThreadCPUTime), |_| Duration::ZERO)

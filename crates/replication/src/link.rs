@@ -14,7 +14,7 @@
 //!
 //! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT`, `holds-out` and
 //! `open-slot=N`, the replica's [`Relation`] after +FULLRESYNC, and `capa diverged` in an
-//! acknowledgement.
+//! acknowledgement. [`crate::group`] has further ones.
 //!
 //! [`Link::connected`] starts the handshake, [`Link::receive`] consumes input, and [`Link::tick`]
 //! runs a few times a second. Outgoing bytes are appended to `out`. A busy primary sends empty
@@ -30,6 +30,7 @@ use ochre_base::num::parse_u64;
 use ochre_resp::push_command;
 
 use crate::LINE_MAX;
+use crate::group::{Grant, Status};
 use crate::lineage::{Lineage, Relation, is_id};
 use crate::payload::Payload;
 
@@ -63,10 +64,14 @@ pub struct Introduction {
     pub open_slots: Vec<u16>,
     /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
+    /// The node's status, if it takes part in synchronous replication.
+    pub group_status: Option<Status>,
+    /// The node is a primary that copies newer data before it leads its group.
+    pub copies: bool,
 }
 
 /// The content of an acknowledgement.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The offset up to which all writes are applied.
     pub applied: u64,
@@ -74,6 +79,8 @@ pub struct Progress {
     pub synced: Option<u64>,
     /// A replicated write has failed, so the acknowledged offsets will not rise.
     pub has_diverged: bool,
+    /// The offset that counts towards the majority of a group, if any does.
+    pub held: Option<u64>,
 }
 
 /// A protocol event on the replication link.
@@ -114,6 +121,8 @@ pub enum Event {
 pub enum Failure {
     /// The primary has restarted without writes that the replica has, and waits for a failover.
     NoHistory,
+    /// The primary does not lead this replica's group.
+    NoLeader,
     /// The target of PSYNC FAILOVER is a primary already.
     AlreadyPrimary,
     /// The primary was silent for too long.
@@ -150,6 +159,10 @@ impl std::fmt::Display for Failure {
                 f.write_str("MASTER timeout: no data nor PING received...")
             }
             Failure::NoHistory => f.write_str("the primary has lost its history"),
+            Failure::NoLeader => f.write_str(
+                "the primary does not lead this replica's group. If that lasts, run \
+                 ochre-cli --doctor on the primary",
+            ),
             Failure::AlreadyPrimary => f.write_str("the failover target is a primary already"),
             Failure::NotReady(words) => write!(f, "MASTER is not ready: {words}"),
             Failure::Refused(words) => f.write_str(words),
@@ -214,6 +227,9 @@ pub struct Link {
     /// as activity of the primary.
     held: usize,
     acked_ms: i64,
+    /// The content of the last acknowledgement.
+    acked: Progress,
+    grant: Option<Grant>,
     /// Time of the last keepalive newline.
     newline_ms: i64,
 }
@@ -232,6 +248,8 @@ impl Link {
             heard_ms: now_ms,
             held: 0,
             acked_ms: now_ms,
+            acked: Progress::default(),
+            grant: None,
             newline_ms: now_ms,
         }
     }
@@ -239,6 +257,11 @@ impl Link {
     /// Time of the last input from the primary.
     pub fn heard_ms(&self) -> i64 {
         self.heard_ms
+    }
+
+    /// The primary's statement that this link obeys the rules of a group, if it has made one.
+    pub fn grant(&self) -> Option<Grant> {
+        self.grant
     }
 
     /// Whether the stream is being received.
@@ -323,7 +346,8 @@ impl Link {
                 // An authentication or permission error still proves that the primary is alive.
                 let expected = [&b"-NOAUTH"[..], b"-NOPERM", b"-ERR operation not permitted"];
                 let known = expected.iter().any(|words| line.starts_with(words));
-                if line.starts_with(b"-") && !known {
+                // A node that is stale or cannot write can still give a copy.
+                if line.starts_with(b"-") && !known && !self.who.copies {
                     return Err(refused("PING", line));
                 }
                 self.after_ping(out);
@@ -382,6 +406,13 @@ impl Link {
         if self.who.holds_out {
             capabilities.extend([&b"capa"[..], b"holds-out"]);
         }
+        let group_status = self.who.group_status.map(|status| format!("sync={status}"));
+        if let Some(status) = &group_status {
+            capabilities.extend([&b"capa"[..], status.as_bytes()]);
+        }
+        if self.who.copies {
+            capabilities.extend([&b"capa"[..], b"copies"]);
+        }
         let open_slots: Vec<String> =
             self.who.open_slots.iter().map(|slot| format!("open-slot={slot}")).collect();
         for slot in &open_slots {
@@ -395,6 +426,7 @@ impl Link {
 
     fn synchronise(&mut self, line: &[u8]) -> Result<Event, Failure> {
         let text = shown(line);
+        self.grant = text.split(' ').find_map(Grant::parse);
         let mut words = text.split(' ');
         match words.next() {
             Some("+FULLRESYNC") => {
@@ -412,6 +444,7 @@ impl Link {
                 })
             }
             Some("-NOHISTORY") => Err(Failure::NoHistory),
+            Some("-NOLEADER") => Err(Failure::NoLeader),
             // The peers have no error code for it.
             Some("-ERR") if text.contains("can't be sent to a master") => {
                 Err(Failure::AlreadyPrimary)
@@ -452,6 +485,8 @@ impl Link {
             return;
         }
         self.acked_ms = now_ms;
+        self.acked = progress;
+        let held = progress.held.map(|offset| format!("holds={offset}"));
         let applied = progress.applied.to_string();
         let synced = progress.synced.map(|offset| offset.to_string());
         let mut words = vec!["REPLCONF", "ACK", &applied];
@@ -460,6 +495,9 @@ impl Link {
         }
         if progress.has_diverged {
             words.extend(["capa", "diverged"]);
+        }
+        if let Some(held) = &held {
+            words.extend(["capa", held]);
         }
         push_command(out, &words);
     }
@@ -480,7 +518,9 @@ impl Link {
                 _ => Wait::Answer,
             }));
         }
-        if self.is_streaming() && now_ms - self.acked_ms >= ACK_EVERY_MS {
+        // In a group, the primary's clients wait for each acknowledgement.
+        let is_awaited = self.who.group_status.is_some() && progress != self.acked;
+        if self.is_streaming() && (is_awaited || now_ms - self.acked_ms >= ACK_EVERY_MS) {
             self.acknowledge(progress, now_ms, out);
         }
         let syncs = loads || matches!(self.phase, Phase::Payload(_));

@@ -83,12 +83,14 @@ impl Output {
         self.blobs.is_empty().then(|| &self.buffer[self.sent..])
     }
 
-    /// Fills `into` with the first pending parts, and returns the count.
-    pub fn gather<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
+    /// Fills `into` with the first pending parts, up to `most` bytes. Returns the count.
+    pub fn gather<'a>(&'a self, into: &mut [IoSlice<'a>], mut most: usize) -> usize {
         let mut count = 0;
         let mut at = self.sent;
         let mut blob_from = self.blob_sent;
         let mut add = |bytes: &'a [u8]| {
+            let bytes = &bytes[..bytes.len().min(most)];
+            most -= bytes.len();
             if !bytes.is_empty() && count < into.len() {
                 into[count] = IoSlice::new(bytes);
                 count += 1;
@@ -161,7 +163,7 @@ mod tests {
             assert_eq!(output.pending(), 16 + 12);
             while !output.is_empty() {
                 let mut slices = [IoSlice::new(b""); 3];
-                let count = output.gather(&mut slices);
+                let count = output.gather(&mut slices, usize::MAX);
                 let all: Vec<u8> = slices[..count].iter().flat_map(|s| s.to_vec()).collect();
                 let part = &all[..all.len().min(step)];
                 stream.extend_from_slice(part);

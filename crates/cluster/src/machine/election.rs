@@ -64,8 +64,11 @@ impl Machine {
             return None;
         }
         // A primary that gives way still has its data. Its successor must have more.
-        let is_wanted = self.facts.awaits_failover || self.yielded_offset(primary).is_none();
-        let is_automatic = node.is_failed() && is_wanted && !self.config.no_failover;
+        let is_wanted = self.facts.awaits_failover
+            || self.facts.is_in_group
+            || self.yielded_offset(primary).is_none();
+        let is_allowed = !self.config.no_failover && !self.facts.is_outside_group;
+        let is_automatic = node.is_failed() && is_wanted && is_allowed;
         (is_manual || is_automatic).then_some(primary)
     }
 

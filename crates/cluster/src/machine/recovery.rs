@@ -78,8 +78,8 @@ impl Machine {
             }
             Some(Recovery::Yielding { .. }) => {}
             Some(Recovery::Listening) | None => {
-                let text =
-                    "A replica has more data than this node. Asking the replicas to take over.";
+                let text = "A replica has more data than this node, or a majority of its group is out of reach. \
+                            Asking the replicas to take over.";
                 self.log(Level::Warning, text.into());
                 self.is_view_stale = true;
             }

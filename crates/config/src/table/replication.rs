@@ -72,6 +72,20 @@ pub(super) const ROWS: &[Directive] = &[
     )
     .inert(UNBUFFERED),
     row(
+        "min-sync-replicas",
+        count(0, 2, "replicas"),
+        "0",
+        "Reply only when this many of twice as many replicas have the data.",
+    )
+    .denied_while_loading(),
+    row(
+        "sync-timeout",
+        count(100, INT_MAX, "milliseconds"),
+        "5000",
+        "The time that a client waits for min-sync-replicas.",
+    )
+    .denied_while_loading(),
+    row(
         "min-replicas-to-write",
         count(0, INT_MAX, "replicas"),
         "0",

@@ -12,10 +12,10 @@ use ochre_config::Compat;
 
 use crate::engine::Engine;
 use crate::state::clients::{
-    ClientInfo, FLAG_BLOCKED, FLAG_CAPA_REDIRECT, FLAG_CLOSING, FLAG_IMPORTS, FLAG_MONITOR,
-    FLAG_MULTI, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_PRIMARY, FLAG_PUBSUB, FLAG_READONLY,
-    FLAG_REPLICA, FLAG_SLOT_EXPORT, FLAG_SLOT_IMPORT, FLAG_TRACKING, FLAG_TRACKING_BCAST,
-    FLAG_TRACKING_BROKEN,
+    ClientInfo, FLAG_BLOCKED, FLAG_CAPA_REDIRECT, FLAG_CLOSING, FLAG_GROUP_LINK, FLAG_IMPORTS,
+    FLAG_MONITOR, FLAG_MULTI, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_PRIMARY, FLAG_PUBSUB,
+    FLAG_READONLY, FLAG_REPLICA, FLAG_SLOT_EXPORT, FLAG_SLOT_IMPORT, FLAG_TRACKING,
+    FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN,
 };
 
 /// A filter condition, possibly negated.
@@ -247,11 +247,16 @@ fn holds(test: &Test, info: &ClientInfo, now: i64) -> bool {
         Test::User(_) if info.has_flag(FLAG_PRIMARY) || info.has_flag(FLAG_SLOT_EXPORT) => false,
         Test::User(user) => **user == *info.user(),
         Test::Kind(kind) => match kind {
-            Kind::Normal => {
-                [FLAG_PUBSUB, FLAG_REPLICA, FLAG_PRIMARY, FLAG_SLOT_IMPORT, FLAG_SLOT_EXPORT]
-                    .iter()
-                    .all(|f| !info.has_flag(*f))
-            }
+            Kind::Normal => [
+                FLAG_PUBSUB,
+                FLAG_REPLICA,
+                FLAG_PRIMARY,
+                FLAG_SLOT_IMPORT,
+                FLAG_SLOT_EXPORT,
+                FLAG_GROUP_LINK,
+            ]
+            .iter()
+            .all(|f| !info.has_flag(*f)),
             Kind::Replica => info.has_flag(FLAG_REPLICA),
             Kind::Pubsub => info.has_flag(FLAG_PUBSUB),
             Kind::Primary => info.has_flag(FLAG_PRIMARY),

@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::{Value, table};
 
-use crate::actions::replication;
+use crate::actions::{group, replication};
 use crate::engine::Engine;
 use crate::state::failover::{FailoverRequest, RoleChange, Stage};
 use crate::state::mailbox::Message;
@@ -122,6 +122,8 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
     let fits = |replica: &Replica| {
         is_settled
             && replica.has_applied(log_end)
+            && replica.may_succeed(&engine.group)
+            && group::is_settled(engine)
             && request.target.as_ref().is_none_or(|target| *target == server_of(replica))
     };
     let all = engine.replicas.all();

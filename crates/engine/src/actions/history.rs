@@ -12,8 +12,10 @@ use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use ochre_keyspace::shard::DbIndex;
 use ochre_os::sync::MutexGuard;
+use ochre_replication::group::{Machine, Roster};
 use ochre_replication::lineage::{Lineage, Point};
 
+use super::group;
 use crate::engine::Engine;
 use crate::state::history::Descent;
 
@@ -24,6 +26,8 @@ pub struct Position {
     pub lineage: Lineage,
     /// The database that the replication stream has selected at this position.
     pub db: DbIndex,
+    /// The newest roster in the data, if it belongs to a group.
+    pub roster: Option<Roster>,
 }
 
 /// Derives a replication ID from a text. The same text always gives the same ID.
@@ -100,6 +104,7 @@ pub fn stop_log(engine: &Engine) {
 /// not logged.
 pub fn forget(engine: &Engine) {
     assert_no_command_runs(engine);
+    group::with(engine, Machine::lose_position);
     change(engine, |lineage| {
         *lineage = Lineage {
             idle: lineage.idle,
@@ -111,6 +116,7 @@ pub fn forget(engine: &Engine) {
 /// Switches the replication log to recording a primary's stream.
 pub fn follow(engine: &Engine) {
     assert_no_command_runs(engine);
+    group::close_tenure(engine);
     let mut descent = descent(engine);
     descent.start = None;
     engine.history.yields_until_ms.store(0, Ordering::Release);
@@ -119,12 +125,15 @@ pub fn follow(engine: &Engine) {
 
 /// Begins a new replication history when this replica is promoted.
 pub(crate) fn lead(engine: &Engine) {
+    fork(engine);
+    engine.log.lead();
+}
+
+/// Takes a new replication ID, before the log changes from a primary's stream to local writes.
+pub(super) fn fork(engine: &Engine) {
     assert_no_command_runs(engine);
     debug_assert!(engine.log.follows());
-    change(engine, |lineage| {
-        lineage.fork(new_id(&lineage.current.id));
-        engine.log.lead();
-    });
+    change(engine, |lineage| lineage.fork(new_id(&lineage.current.id)));
 }
 
 /// Continues a replica's history under its primary's new replication ID.
@@ -137,7 +146,9 @@ pub fn rename(engine: &Engine, id: String) {
 /// Adopts the replication history of data just loaded from a file or from the primary.
 pub fn adopt(engine: &Engine, position: Position) {
     assert_no_command_runs(engine);
-    let is_replica = engine.primary_link.is_on();
+    group::with(engine, |machine| machine.adopt(position.roster));
+    // In a group, a primary writes nothing before it leads.
+    let is_replica = engine.primary_link.is_on() || engine.group.has_group_data();
     change(engine, |lineage| {
         let own_id = new_id(&lineage.current.id);
         *lineage = position.lineage;

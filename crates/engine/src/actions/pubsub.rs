@@ -15,12 +15,13 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::{Kind, Publisher, Subscriber};
 use ochre_resp::{Protocol, Reply};
 
-use crate::actions::inbox;
+use crate::actions::{group, inbox};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
 use crate::state::mailbox::Push;
+use crate::state::tenure::Tenure;
 
 /// Bit of notify-keyspace-events: publish on `__keyspace@<db>__:<key>`.
 const KEYSPACE: u32 = 1;
@@ -135,19 +136,25 @@ pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload:
 
 /// Delivers a message that has come over the cluster bus.
 pub fn relay(engine: &Engine, kind: Kind, channel: &[u8], payload: &[u8]) {
-    post(engine, &engine.channels.publisher(), u64::MAX, kind, channel, payload);
+    post(engine, &engine.channels.publisher(), None, u64::MAX, kind, channel, payload);
 }
 
 /// Publishes a message that no command has sent, such as an event of a sentinel.
 pub fn announce(engine: &Engine, channel: &[u8], payload: &[u8]) {
-    post(engine, &engine.channels.publisher(), u64::MAX, Kind::Channel, channel, payload);
+    post(engine, &engine.channels.publisher(), None, u64::MAX, Kind::Channel, channel, payload);
 }
 
-/// Delivers a command's Pub/Sub messages, keyspace events and MONITOR lines.
-pub(crate) fn send(engine: &Engine, publisher: &Publisher<'_>, notices: &[(u64, Notice)]) {
+/// Delivers a command's Pub/Sub messages, keyspace events and MONITOR lines. With a `tenure`, they
+/// wait for a majority of the group.
+pub(crate) fn send(
+    engine: &Engine,
+    publisher: &Publisher<'_>,
+    tenure: Option<&Arc<Tenure>>,
+    notices: &[(u64, Notice)],
+) {
     for (horizon, notice) in notices {
         let publish = |channel: &[u8], payload: &[u8]| {
-            post(engine, publisher, *horizon, Kind::Channel, channel, payload);
+            post(engine, publisher, tenure, *horizon, Kind::Channel, channel, payload);
         };
         match notice {
             Notice::Event { event, db, key, subkeys } => {
@@ -163,16 +170,13 @@ pub(crate) fn send(engine: &Engine, publisher: &Publisher<'_>, notices: &[(u64, 
                 } else {
                     (Kind::Channel, PubSub::Everywhere)
                 };
-                post(engine, publisher, *horizon, kind, channel, payload);
-                if let Some(handle) = engine.cluster.handle() {
-                    // If the queue is full the message is dropped, as on a broken link.
-                    handle.publish(reach, channel, payload);
-                }
+                post(engine, publisher, tenure, *horizon, kind, channel, payload);
+                group::publish(engine, tenure, reach, channel, payload);
             }
             Notice::Monitor(line) => {
                 publisher.each_match(Kind::Monitor, b"", *horizon, |_, monitors| {
                     let monitors = monitors.map(|monitor| (monitor.event_loop, monitor.client));
-                    inbox::post(engine, monitors, &Push::Monitor(Arc::clone(line)));
+                    inbox::post(engine, monitors, &Push::Monitor(Arc::clone(line)).held_in(tenure));
                 });
             }
         }
@@ -192,6 +196,7 @@ fn encode(parts: &[&[u8]]) -> Arc<[u8]> {
 fn post(
     engine: &Engine,
     publisher: &Publisher<'_>,
+    tenure: Option<&Arc<Tenure>>,
     horizon: u64,
     kind: Kind,
     channel: &[u8],
@@ -204,7 +209,7 @@ fn post(
             (_, None) => encode(&[b"message", channel, payload]),
         };
         let clients = subscribers.map(|subscriber| (subscriber.event_loop, subscriber.client));
-        inbox::post(engine, clients, &Push::Message(message));
+        inbox::post(engine, clients, &Push::Message(message).held_in(tenure));
     });
 }
 

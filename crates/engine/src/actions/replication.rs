@@ -6,21 +6,24 @@ use std::sync::atomic::Ordering;
 use ochre_keyspace::shard::Waiter;
 use ochre_resp::{Protocol, Reply};
 
-use crate::actions::history;
+use crate::actions::{group, history, roster};
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::replicas::{AckWait, Replica, Required};
 
 /// REPLICAOF NO ONE: starts a new replication history that continues the old primary's. The caller
-/// holds no lock.
+/// holds no lock. In a group, only the role changes now, and the history waits for the claim.
 pub fn promote(engine: &'static Engine) {
     engine.primary_link.interrupt();
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
-    if engine.log.follows() {
-        history::lead(engine);
+    if !engine.group.is_on() || !(engine.group.has_group_data() || engine.loading.is_on()) {
+        if engine.log.follows() {
+            history::lead(engine);
+        }
+        engine.loading.set_incomplete(false);
+        roster::end_group(engine);
     }
-    engine.loading.set_incomplete(false);
     let settings = &engine.runtime().0.settings;
     let divergence = engine.primary_link.end_divergence();
     if let Some(divergence) = &divergence {
@@ -39,6 +42,8 @@ pub fn promote(engine: &'static Engine) {
     engine.saves.aof_gaps.fetch_add(is_behind.into(), Ordering::Relaxed);
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);
+    // This begins the claim at once.
+    group::with(engine, |_| ());
     if engine.saves.has_trouble() {
         engine.host.log(
                 "This server is a primary now, but it could not save its data. It may refuse writes until a save \

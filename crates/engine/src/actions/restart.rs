@@ -26,7 +26,7 @@ const RECENT_MS: i64 = 60_000;
 
 /// Records the data that this process has loaded. No client has written yet.
 pub fn note_start(engine: &Engine) {
-    if engine.primary_link.is_on() {
+    if engine.primary_link.is_on() || engine.group.has_group_data() {
         return;
     }
     let at_ms = engine.host.now().steady_ms;

@@ -221,6 +221,7 @@ fn promote_replica(engine: &'static Engine, end: u64) {
             replica.ip == node.ip
                 && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
                 && replica.has_applied(end)
+                && replica.may_succeed(&engine.group)
         });
         if has_caught_up {
             match ask_to_take_over(engine, &node.id) {

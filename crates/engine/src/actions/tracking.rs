@@ -276,6 +276,7 @@ pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
 
 /// Posts an invalidation to tracking clients, or to the clients that they redirect to.
 fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cause) {
+    let tenure = super::group::tenure_of_commit(engine);
     // `inbox::post` needs the clients in ascending order.
     targets.sort_unstable();
     if engine.tracking.has_redirects.load(Ordering::Acquire) {
@@ -286,11 +287,13 @@ fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cau
                 return true;
             };
             if cause.concerns(info.has_flag(FLAG_TRACKING_BCAST)) {
-                let push = Push::Invalidate(names.clone(), Cause::Redirect);
+                let push =
+                    Push::Invalidate(names.clone(), Cause::Redirect).held_in(tenure.as_ref());
                 inbox::post(engine, [(target.event_loop, target.id)].into_iter(), &push);
             }
             false
         });
     }
-    inbox::post(engine, targets.into_iter(), &Push::Invalidate(names.clone(), cause));
+    let push = Push::Invalidate(names.clone(), cause).held_in(tenure.as_ref());
+    inbox::post(engine, targets.into_iter(), &push);
 }

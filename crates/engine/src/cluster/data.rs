@@ -20,7 +20,7 @@ use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
 use ochre_os::thread;
 use ochre_pubsub::Kind;
 
-use crate::actions::{pubsub, replication, restart};
+use crate::actions::{group, pubsub, replication, restart, roster};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::apply;
@@ -103,7 +103,10 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                     engine.send_to_all(|| Message::Wake);
                 }
             }
-            Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
+            Job::DropAll(now) => {
+                apply::empty(engine, &LazyFree::inline(), now, false);
+                roster::leave_group(engine);
+            }
             Job::Pause(limit) => {
                 let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);
                 engine.pauses.held_until_ms.store(until_ms, std::sync::atomic::Ordering::Relaxed);
@@ -121,6 +124,13 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
     }
 }
 
+/// Whether this primary reaches no majority of its group, while its replicas could form one.
+fn should_give_way(engine: &Engine) -> bool {
+    engine.group.is_on()
+        && group::with(engine, |machine| machine.is_cut_off())
+        && engine.cluster.replicas_up() > engine.runtime().0.settings.sync_replicas as u64
+}
+
 impl Server for NodeData {
     fn facts(&self) -> Facts {
         let primary_link = &self.engine.primary_link;
@@ -134,7 +144,8 @@ impl Server for NodeData {
             return Facts {
                 offset: yielded.unwrap_or_else(|| self.engine.log.end()),
                 cleared_offset: restart::cleared_offset(self.engine),
-                awaits_failover: restart::is_yielding(self.engine, now_ms),
+                awaits_failover: restart::is_yielding(self.engine, now_ms)
+                    || should_give_way(self.engine),
                 ..Facts::default()
             };
         }
@@ -151,6 +162,8 @@ impl Server for NodeData {
             link_is_up,
             cleared_offset: None,
             awaits_failover: view.holds_out,
+            is_in_group: self.engine.group.has_group_data(),
+            is_outside_group: self.engine.group.is_outsider(),
             data_age: match view.freshness {
                 Freshness::At(since) => Some((now - since).max(0)),
                 Freshness::Unknown | Freshness::Unrelated => None,
@@ -267,7 +280,10 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
     // This node may own the slot again, and a replica receives deletions from its primary. An import
     // ends after its view is published, so the view is read second.
     let is_back = |view: &View| view.is_mine(slot) || view.importing.contains_key(&slot);
-    let keeps_keys = worker.follows || engine.cluster.imports_slot(slot) || is_back(&handle.view());
+    let keeps_keys = worker.leaves_data_alone()
+        || engine.cluster.imports_slot(slot)
+        || super::group::keeps_slot(engine, slot)
+        || is_back(&handle.view());
     let is_over = if keeps_keys {
         true
     } else {
@@ -293,6 +309,10 @@ pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
         return;
     }
     let mut locked = engine.shards.lock_all();
+    if engine.group.is_on() && engine.log.follows() && !worker.must_obey() {
+        // This node has stopped leading since the gate.
+        return;
+    }
     while !delete_some(engine, worker, &mut locked, slot) {
         commit(engine, worker, &mut locked, db);
     }

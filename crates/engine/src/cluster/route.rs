@@ -50,6 +50,9 @@ const READS_ONLY: ReplyError =
     ReplyError::fixed("CLUSTERDOWN The cluster is down and only accepts read commands");
 const TRY_AGAIN: ReplyError =
     ReplyError::fixed("TRYAGAIN Multiple keys request during rehashing of slot");
+const NOT_SETTLED: ReplyError = ReplyError::fixed(
+    "TRYAGAIN The slot is moving between two groups, and its owner is not known yet",
+);
 pub(crate) const NOT_LOCAL: ReplyError =
     ReplyError::fixed("ERR Script attempted to access a non local key in a cluster node");
 const SCRIPT_WHILE_DOWN: ReplyError =
@@ -137,7 +140,12 @@ fn stays_in(slot: u16, pattern: &[u8]) -> bool {
 fn is_served(worker: &mut Worker, handle: &Handle, key: &[u8]) -> bool {
     let has_lease = handle.has_lease((worker.now.mono_us / 1000) as i64);
     let view = worker.cluster_view(handle);
-    has_lease && view.is_ok && view.migrating.is_empty() && view.is_mine(slot_of(key))
+    let slot = slot_of(key);
+    has_lease
+        && view.is_ok
+        && view.migrating.is_empty()
+        && view.is_mine(slot)
+        && !worker.is_barred_from(slot)
 }
 
 /// Returns the redirect or error for a command that cannot run on this node. Requires cluster mode.
@@ -224,8 +232,11 @@ fn decide(
     let settings = &cx.worker.runtime.settings.cluster;
     let writes = || says_it_writes(cx, row, args);
     // The source of an atomic migration writes to slots that this node does not own yet.
-    if cx.session.import.as_ref().is_some_and(|import| import.has(slot) && !import.is_over()) {
-        return Ok(());
+    if let Some(import) = cx.session.import.as_ref().filter(|it| it.has(slot) && !it.is_over()) {
+        // In a later term, the group may have got these slots by another move.
+        let term = cx.worker.tenure.as_ref().map(|tenure| tenure.term);
+        let is_current = import.parties.get().is_none_or(|it| Some(it.own.term) == term);
+        return if is_current { Ok(()) } else { Err(NOT_SETTLED.into()) };
     }
     if view.owner(slot).is_none() {
         return Err(NOT_SERVED.into());
@@ -243,6 +254,10 @@ fn decide(
         if !keys.are_channels && writes() {
             return Err(READS_ONLY.into());
         }
+    }
+    if keys.are_keys && view.is_mine(slot) && cx.worker.is_barred_from(slot) {
+        // A running migration wakes the client when it ends.
+        return Err(if cx.engine.migrations.hold_any() { Stop::Pause } else { NOT_SETTLED.into() });
     }
     let may_read = keys.are_channels || (cx.session.info.has_flag(FLAG_READONLY) && !writes());
     let may_serve = !view.me().is_replica || may_read;
@@ -382,7 +397,7 @@ pub(crate) fn refusal_in_script(
         let is_here = view.is_mine(slot)
             || view.is_my_primarys(slot)
             || view.importing.contains_key(&slot) && cx.session.asking;
-        is_local &= is_here;
+        is_local &= is_here && !cx.worker.is_barred_from(slot);
     });
     let slot = first?;
     // A script without declared keys has passed the gate whatever the cluster's state is.

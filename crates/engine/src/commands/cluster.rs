@@ -29,6 +29,7 @@ use ochre_resp::Reply;
 use super::help;
 use crate::actions::restart::is_yielding;
 use crate::cluster::data::purge;
+
 use crate::cluster::moves::{FLUSHED, abort};
 use crate::cluster::{DISABLED, client_of};
 use crate::commands::table::SessionRow;
@@ -39,6 +40,7 @@ use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::slot_migration::Side;
 
+mod group;
 mod moves;
 mod rebalance;
 mod replicate;
@@ -344,6 +346,10 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "syncslots" if cx.held.is_some() => {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
         }
+        _ if let Some(error) = group::refusal(cx.engine, row.spec.name, args, &view) => {
+            return Err(error);
+        }
+        "addslots" | "addslotsrange" => return group::add_slots(cx, args, row),
         "setslot" => return replicate::set_slot(cx, args, row),
         "migrateslots" => return moves::migrate(cx, args, &view),
         "cancelslotmigrations" => return moves::cancel(cx),

@@ -7,10 +7,12 @@ use ochre_command::{ReplyError, Result};
 use ochre_config::get_set::{SetContext, SetError};
 use ochre_config::{Id, Settings, Value, table};
 
+use crate::actions::roster;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::admit;
 use crate::request::gate::loading_error;
 use crate::state::config::RuntimeConfig;
 use crate::state::mailbox::Message;
@@ -84,6 +86,10 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let context = SetContext { local_client: cx.session.info.is_local, loading };
     change(cx.engine, &args[2..], context)?;
     (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.runtime();
+    if cx.runtime().settings.sync_replicas == 0 && cx.engine.group.is_on() && cx.held.is_none() {
+        admit::step_aside(cx);
+        roster::await_switch_off(cx.engine);
+    }
     cx.reply().ok();
     Ok(())
 }

@@ -290,6 +290,10 @@ fn stop_clients(cx: &mut Context<'_>) -> Result<(UnderWay<'static>, MutexGuard<'
     if cx.worker.must_obey() {
         return Err(ReplyError::fixed("ERR only a client can reload the data"));
     }
+    if cx.engine.group.is_on() {
+        // The files may lack writes that this node has acknowledged.
+        return Err(ReplyError::fixed("ERR the data cannot be reloaded with min-sync-replicas"));
+    }
     admit::step_aside(cx);
     let engine = cx.engine;
     let stream = engine.primary_link.applying.lock();

@@ -30,7 +30,7 @@ pub enum Room {
 #[cold]
 pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, Refusal> {
     let limit = worker.runtime.maxmemory;
-    if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
+    if (worker.follows && worker.runtime.settings.replica.ignore_maxmemory) || worker.lacks_lead() {
         // A replica leaves eviction to its primary.
         return Ok(Room::Enough);
     }

@@ -8,7 +8,7 @@ use ochre_observe::{fields, parts};
 use ochre_replication::lineage::{Point, Segment};
 
 use super::Observed;
-use crate::actions::{history, restart};
+use crate::actions::{group, history, restart};
 use crate::request::gate;
 use crate::state::primary_link::{Divergence, Freshness, LinkState, Primary};
 use crate::state::snapshots::Work;
@@ -129,6 +129,9 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
     if restart::is_yielding(engine, server.now.steady_ms) {
         fields!(out, WAITING_FOR_FAILOVER: 1,);
     }
+    if engine.group.is_on() {
+        sync_group(server, out);
+    }
     if let Some(copy) = &*engine.history.set_aside.lock() {
         fields!(out, SET_ASIDE_FILE: copy.file, SET_ASIDE_TIME: copy.unix_s,);
     }
@@ -147,6 +150,41 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         REPL_BACKLOG_FIRST_BYTE_OFFSET: if engine.log.is_kept() { start + 1 } else { 0 },
         REPL_BACKLOG_HISTLEN: end - start,
     );
+}
+
+/// Adds the fields of synchronous replication.
+fn sync_group(server: &Observed, out: &mut Report) {
+    let engine = server.engine;
+    let summary = group::with(engine, |machine| machine.summary());
+    fields!(out, SYNC_STATE: summary.state);
+    if let Some(status) = summary.status {
+        fields!(out,
+            SYNC_ID: status.id.to_string(),
+            SYNC_GROUP: status.group.map(|group| group.to_string()).unwrap_or_default(),
+            SYNC_TERM: status.position.term,
+            SYNC_OFFSET: status.position.offset,
+        );
+    }
+    if let Some(leadership) = summary.leadership {
+        let replicas = engine.replicas.all();
+        fields!(out,
+            SYNC_SAFE_OFFSET: leadership.safe_offset,
+            SYNC_OPEN_MOVES: engine.group.roster().map_or(0, |roster| roster.slots.moves.len()),
+            SYNC_OTHER_REPLICAS: replicas.iter().filter(|it| it.group_link.is_none()).count(),
+        );
+    }
+    if let Some(reason) = &summary.refusal {
+        fields!(out, SYNC_REFUSAL: reason);
+    }
+    fields!(out, SYNC_MEMBERS: summary.members.len(), SYNC_MISSING: summary.missing);
+    for (at, (member, state)) in summary.members.iter().enumerate() {
+        let line = parts!(
+            ID: member.id.to_string(),
+            ADDRESS: member.address.to_string(),
+            STATE: state.name(),
+        );
+        out.add_row(Table::SYNC_NODE, at, line);
+    }
 }
 
 /// Adds the fields that describe the link to the primary.
@@ -197,10 +235,11 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
         fields!(out, REPLICA_DIVERGED_AT_OFFSET: offset, REPLICA_DIVERGED_REASON: reason,);
     }
     // Sentinels of all families promote the replica with the lowest priority above 0.
-    let is_last_resort = divergence.is_some() && replica.priority != 0;
+    let priority = if engine.group.is_outsider() { 0 } else { replica.priority };
+    let is_last_resort = divergence.is_some() && priority != 0;
     fields!(out,
-        SLAVE_PRIORITY: if is_last_resort { i32::MAX as _ } else { replica.priority },
-        SLAVE_READ_ONLY: replica.read_only,
+        SLAVE_PRIORITY: if is_last_resort { i32::MAX as _ } else { priority },
+        SLAVE_READ_ONLY: replica.read_only || engine.group.is_on(),
         REPLICA_ANNOUNCED: replica.announced,
     );
 }

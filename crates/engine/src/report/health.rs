@@ -14,6 +14,7 @@ use ochre_observe::{fields, parts};
 use ochre_pubsub::Kind;
 
 use super::{Observed, Shown, build};
+use crate::actions::group;
 use crate::actions::survey::{Reach, survey};
 use crate::engine::{Engine, LogKind};
 use crate::maintenance::prefixes;
@@ -182,6 +183,8 @@ pub enum Unhealthy {
     LinkDown,
     /// The cluster is down.
     ClusterDown,
+    /// The node does not count towards the majority of its group yet.
+    NoMember,
 }
 
 impl std::fmt::Display for Unhealthy {
@@ -197,6 +200,9 @@ impl std::fmt::Display for Unhealthy {
             Self::Tilted => f.write_str("the sentinel is in TILT mode"),
             Self::Loading => f.write_str("the server is loading its data"),
             Self::LinkDown => f.write_str("the link to the primary is down"),
+            Self::NoMember => {
+                f.write_str("the node does not count towards its group's majority yet")
+            }
             Self::ClusterDown => f.write_str("the cluster is down"),
         }
     }
@@ -241,6 +247,9 @@ pub fn readiness(engine: &Engine) -> Result<(), Unhealthy> {
     }
     if engine.cluster.handle().is_some_and(|handle| !handle.view().is_ok) {
         return Err(Unhealthy::ClusterDown);
+    }
+    if !group::with(engine, |machine| machine.is_ready()) {
+        return Err(Unhealthy::NoMember);
     }
     Ok(())
 }

@@ -16,9 +16,10 @@ use ochre_command::pending::PendingEffects;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 
-use crate::actions::{events, pubsub, tracking};
+use crate::actions::{events, group, pubsub, tracking};
 use crate::engine::Engine;
 use crate::request::blocking;
+use crate::state::mailbox::Message;
 use crate::worker::{Caller, Worker};
 
 /// Makes all pending effects visible to other clients. `db` is the database that is selected
@@ -62,14 +63,20 @@ fn commit_with_pushes(
     let publisher = has_notices.then(|| engine.channels.publisher());
     log(engine, &mut worker.work, db);
     debug_assert!(worker.work.effects.is_empty(), "a write is logged before others learn of it");
+    // A PUBLISH tells of data only if its client has used some.
+    let tells_of_data = || worker.is_output_held || locked.ids().next().is_some();
+    let tenure = group::tenure_of_commit(engine).filter(|_| tells_of_data());
     if let Some(pushes) = &pushes {
         if let Some(publisher) = &publisher {
-            pubsub::send(engine, publisher, &pushes.notices);
+            pubsub::send(engine, publisher, tenure.as_ref(), &pushes.notices);
         }
         tracking::send(engine, locked, pushes, worker.work.writer);
     }
     drop(publisher);
     for (event_loop, message) in served {
+        if let Some((client, tenure)) = message.client().zip(tenure.clone()) {
+            engine.send_to(event_loop, Message::Hold { client, tenure });
+        }
         engine.send_to(event_loop, message);
     }
     // An exclusive command has locked its shards after it got its time.

@@ -15,7 +15,9 @@ use std::sync::atomic::Ordering;
 use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::PropagationError;
+use ochre_replication::group::Machine;
 
+use crate::actions::group;
 use crate::context::Context;
 use crate::request::{commit, gate};
 use crate::session::Session;
@@ -63,7 +65,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     let engine = cx.engine;
     let text = shown(&error.0);
     cx.worker.obeyed.error = Some(text.clone());
-    let is_replica = engine.primary_link.is_on();
+    let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = is_replica && engine.loading.is_on();
     if cx.worker.source == Source::File && stops(row, refused) && !is_skipped {
@@ -91,9 +93,10 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     }
     // A writable replica's own clients may have caused a command to fail.
     let is_lost = row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS))
-        && (refused || settings.replica.read_only);
+        && (refused || settings.replica.read_only || engine.group.is_on());
     let divergence = || Divergence { offset: engine.log.end(), reason: line };
     if is_replica && is_lost && engine.primary_link.diverge(divergence()) {
+        group::with(engine, Machine::lose_position);
         engine.host.log(
             "This replica lacks a write of its primary. Until its next full synchronization, WAIT \
              does not count it, and it ranks last in a failover.",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ochre_base::clock::Millis;
 use ochre_cluster::view::Health;
-use ochre_cluster::{Handle, Order};
+use ochre_cluster::{Handle, Order, SlotSet};
 use ochre_os::channel::channel;
 use ochre_os::sync::{Mutex, MutexGuard};
 
@@ -85,6 +85,12 @@ impl Cluster {
     /// Whether this server is a cluster primary with slots.
     pub(crate) fn owns_slots(&self) -> bool {
         self.handle().is_some_and(|handle| !handle.view().me().ranges.is_empty())
+    }
+
+    /// The slots that the bus assigns to this node.
+    pub(crate) fn own_slots(&self) -> SlotSet {
+        let Some(handle) = self.handle() else { return SlotSet::default() };
+        handle.view().me().ranges.iter().flat_map(|(first, last)| *first..=*last).collect()
     }
 
     /// The slots that this node has marked as migrating or importing.

@@ -17,6 +17,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use ochre_os::channel::Sender;
 
+use crate::state::tenure::Tenure;
 use crate::state::tracking::{Cause, Names};
 use crate::state::transfer::{SnapshotFile, StreamReader};
 
@@ -33,6 +34,13 @@ pub enum Message {
         time_ns: u64,
         /// The log offset after the command's effects; 0 if it had none.
         written_to: u64,
+    },
+    /// The reply that follows for a blocked client must wait for a majority of the group.
+    Hold {
+        /// ID of the client.
+        client: u64,
+        /// The tenure in which the client was served.
+        tenure: Arc<Tenure>,
     },
     /// A client that waits in the admission queue may retry its command.
     Resume {
@@ -76,6 +84,7 @@ impl Message {
     pub fn client(&self) -> Option<u64> {
         match *self {
             Self::Served { client, .. }
+            | Self::Hold { client, .. }
             | Self::Resume { client }
             | Self::Unblock { client, .. }
             | Self::Kill { client }
@@ -94,6 +103,18 @@ pub enum Push {
     Invalidate(Names, Cause),
     /// An encoded line for a client in MONITOR mode.
     Monitor(Arc<[u8]>),
+    /// A push that must wait until a majority of the group has its cause.
+    Held(Arc<Push>, Arc<Tenure>),
+}
+
+impl Push {
+    /// Makes the push wait for a majority in `tenure`, if one is given.
+    pub(crate) fn held_in(self, tenure: Option<&Arc<Tenure>>) -> Self {
+        match tenure {
+            Some(tenure) => Self::Held(Arc::new(self), Arc::clone(tenure)),
+            None => self,
+        }
+    }
 }
 
 /// Pushes in order, each with the ascending IDs of its clients.

@@ -128,6 +128,12 @@ pub struct PrimaryLink {
     /// The link's state is [`LinkState::Connected`].
     linked: AtomicBool,
     primary: Mutex<Option<Primary>>,
+    /// The node from which a primary copies data before it leads its group. Locked after `primary`.
+    source: Mutex<Option<Primary>>,
+    /// The version under which the newest such copy began.
+    copy_version: AtomicU64,
+    /// The link's thread should skip its next pause.
+    is_hurried: AtomicBool,
     changed: Condvar,
     /// Held while a batch of the stream is applied.
     pub(crate) applying: Mutex<()>,
@@ -178,6 +184,7 @@ impl PrimaryLink {
         self.linked.store(false, Ordering::Release);
         self.follows.store(primary.is_some(), Ordering::Release);
         *current = primary;
+        *self.source.lock() = None;
         let mut view = self.view.lock();
         let was_unrelated = current.is_some() && view.freshness == Freshness::Unrelated;
         let is_unrelated = was_unrelated || relocation != Relocation::None;
@@ -199,6 +206,33 @@ impl PrimaryLink {
         self.change(Some(primary), relocation);
     }
 
+    /// Makes a primary copy data from `source`, or stop that. Does nothing on a replica.
+    pub fn copy_from(&self, source: Option<Primary>) {
+        let primary = self.lock_primary();
+        let mut current = self.source.lock();
+        if primary.is_some() || *current == source {
+            return;
+        }
+        *current = source;
+        self.linked.store(false, Ordering::Release);
+        *self.view.lock() = LinkView::default();
+        self.copy_version.store(self.version() + 1, Ordering::Release);
+        self.version.fetch_add(1, Ordering::AcqRel);
+        self.changed.notify_all();
+    }
+
+    /// Whether this server has copied data as a primary since the role had this version.
+    pub fn has_copied_since(&self, version: u64) -> bool {
+        version < self.copy_version.load(Ordering::Acquire)
+    }
+
+    /// Ends the link thread's pause between two attempts.
+    pub fn hurry(&self) {
+        let _current = self.lock_primary();
+        self.is_hurried.store(true, Ordering::Relaxed);
+        self.changed.notify_all();
+    }
+
     /// Records that the data was dropped.
     pub(crate) fn forget_data(&self) {
         let mut view = self.view.lock();
@@ -207,14 +241,15 @@ impl PrimaryLink {
         view.has_left_data = false;
     }
 
-    /// Waits up to `patience` for the version to differ from `known`. Returns the primary and the
-    /// version.
+    /// Waits up to `patience` for the version to differ from `known`. Returns the server to take
+    /// data from, and the version.
     pub fn await_change(&self, known: u64, patience: Duration) -> (Option<Primary>, u64) {
         let mut current = self.lock_primary();
-        if self.version() == known {
+        if self.version() == known && !self.is_hurried.load(Ordering::Relaxed) {
             self.changed.wait_for(&mut current, patience);
         }
-        (current.clone(), self.version())
+        self.is_hurried.store(false, Ordering::Relaxed);
+        (current.clone().or_else(|| self.source.lock().clone()), self.version())
     }
 
     /// Ends the link thread's connection or its wait, before a promotion or at shutdown.

@@ -19,6 +19,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize
 
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::Mutex;
+use ochre_replication::group::Handshake;
+
+use super::group::Group;
 
 /// The part of a replica's state that other threads may read.
 #[derive(Debug)]
@@ -51,6 +54,19 @@ pub struct Replica {
     pub has_diverged: AtomicBool,
     /// The replica takes CLUSTER FAILOVER from the stream, as Valkey 9 and Ochre do.
     pub obeys_failover: bool,
+    /// Set if the replica has `min-sync-replicas` above 0.
+    pub group_link: Option<GroupLink>,
+}
+
+/// The connection of a replica that could be a member of this server's group.
+#[derive(Debug)]
+pub struct GroupLink {
+    /// The replica's status and address when it connected.
+    pub handshake: Handshake,
+    /// This server's IP address on the connection.
+    pub local_ip: String,
+    /// The term in which the replica's acknowledgements count; 0 if they do not.
+    pub term: u64,
 }
 
 impl Replica {
@@ -77,6 +93,11 @@ impl Replica {
         self.online.load(Ordering::Relaxed)
             && self.has_aof.load(Ordering::Relaxed)
             && self.synced.load(Ordering::Relaxed) >= offset
+    }
+
+    /// Whether a promotion of this replica would keep the rules of this server's group, if it has one.
+    pub(crate) fn may_succeed(&self, group: &Group) -> bool {
+        self.group_link.is_some() || !group.is_on()
     }
 
     /// Whether the replica is online and has acknowledged since `since`, in steady milliseconds.

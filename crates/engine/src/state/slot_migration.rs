@@ -1,13 +1,14 @@
 //! The progress of atomic slot migrations, on the source and on the target. `cluster::moves`
 //! describes the protocol.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use ochre_base::slot::slot_of;
 use ochre_cluster::{NodeId, Order, SlotSet};
 use ochre_keyspace::lock::Shards;
 use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_replication::group::Party;
 use ochre_resp::Reply;
 
 use crate::state::cluster::Cluster;
@@ -81,6 +82,15 @@ pub enum Side {
     Import,
 }
 
+/// The two groups of a migration.
+#[derive(Debug, Clone, Copy)]
+pub struct Parties {
+    /// This node's group.
+    pub own: Party,
+    /// The group at the other end.
+    pub partner: Party,
+}
+
 /// One slot migration. The final states are `success`, `cancelled` and `failed`.
 #[derive(Debug)]
 pub struct Move {
@@ -94,6 +104,8 @@ pub struct Move {
     pub source: NodeId,
     /// The new owner of the slots.
     pub target: NodeId,
+    /// Set once a move between two synchronous groups is established.
+    pub parties: OnceLock<Parties>,
     /// The slots of `ranges`.
     set: SlotSet,
     /// The node's flush counter when the migration started.
@@ -134,7 +146,18 @@ impl Move {
             bytes_sent: 0,
         });
         let set = ranges.iter().flat_map(|(first, last)| *first..=*last).collect();
-        Self { name, side, ranges, source, target, set, flushes, began_s: now_s, progress }
+        Self {
+            name,
+            side,
+            ranges,
+            source,
+            target,
+            parties: OnceLock::new(),
+            set,
+            flushes,
+            began_s: now_s,
+            progress,
+        }
     }
 
     /// Whether a database was flushed or replaced since the start. Takes shard locks.
@@ -165,9 +188,7 @@ impl Move {
 
     /// Builds an internal command for the bus thread, with the slot ranges as its arguments.
     pub(crate) fn order(&self, name: &str) -> Order {
-        let bounds = self.ranges.iter().flat_map(|(first, last)| [first, last]);
-        let bounds = bounds.map(|slot| slot.to_string().into_bytes());
-        Order { words: std::iter::once(name.into()).chain(bounds).collect(), keys: 0 }
+        Order::for_ranges(name, &self.ranges)
     }
 
     /// Whether the migration includes `slot`.

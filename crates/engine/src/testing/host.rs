@@ -120,6 +120,18 @@ impl Host for NoProcess {
         crate::host::AofFacts::default()
     }
 
+    fn boot_ms(&self) -> i64 {
+        self.now().steady_ms
+    }
+
+    fn stored_offset(&self, engine: &Engine) -> Option<u64> {
+        Some(engine.log.end())
+    }
+
+    fn store_identity(&self, _: &Engine) -> std::io::Result<()> {
+        Ok(())
+    }
+
     fn aof_synced(&self) -> Option<u64> {
         None
     }

@@ -86,7 +86,7 @@ impl Bench {
 
     fn peek(&mut self, client: &str) -> Vec<u8> {
         let mut slices = [IoSlice::new(&[]); 64];
-        let count = self.client(client).output.gather(&mut slices);
+        let count = self.client(client).output.gather(&mut slices, usize::MAX);
         slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect()
     }
 

@@ -158,3 +158,11 @@ fn latency_spikes_cache_misses_and_uneven_loops_are_reported() {
     assert_eq!(uneven, "The event loops are unevenly busy");
     assert_eq!(with_history(|it| it.busy_ms[..2].fill(950)), "");
 }
+
+#[test]
+fn a_group_is_reported_unless_it_is_whole() {
+    assert_eq!(with_fields!(SYNC_MISSING: "", SYNC_OTHER_REPLICAS: 0), "");
+    assert_eq!(with_fields!(SYNC_MISSING: "b:1 (silent)"), "The group misses a member");
+    assert!(with_fields!(SYNC_REFUSAL: "why", SYNC_MISSING: "b:1").contains("no majority"));
+    assert!(with_fields!(SYNC_OTHER_REPLICAS: 1).contains("lacks min-sync-replicas"));
+}

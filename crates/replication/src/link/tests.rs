@@ -64,7 +64,7 @@ fn everywhere(who: &Introduction, bytes: &[u8]) -> Outcome {
 }
 
 fn progress(applied: u64, synced: Option<u64>) -> Progress {
-    Progress { applied, synced, has_diverged: false }
+    Progress { applied, synced, has_diverged: false, held: None }
 }
 
 #[test]

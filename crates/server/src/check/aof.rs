@@ -20,7 +20,7 @@ use ochre_disk::{self as disk, File};
 
 use super::{Report, rdb};
 use crate::persist::aof::load::begins_with_snapshot;
-use crate::persist::keep;
+use crate::persist::{identity, keep};
 use crate::process::reason;
 
 const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $timestamp] \
@@ -237,6 +237,8 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
 
     fn cut(&mut self, part: &Part, bytes: u64) -> Result<(), CheckError> {
         let failed = |error| CheckError::Truncate { name: part.name.clone(), error };
+        // A node that may lack acknowledged writes must join its group as a newcomer.
+        identity::remove(&part.path.with_file_name("..")).map_err(failed)?;
         let copy = keep::cut_tail(&part.path, bytes).map_err(failed)?;
         File::adopt(&part.path, bytes).map_err(failed)?;
         self.report.line(&format!("The bytes that were cut off are kept in {}", copy.display()));

@@ -59,6 +59,8 @@ pub(crate) struct Connection {
     pub(crate) unread: bool,
     /// The connection is in the event loop's list of paused clients.
     pub(crate) is_listed_as_paused: bool,
+    /// The connection is in the event loop's list of held output.
+    pub(crate) is_listed_as_held: bool,
     /// The peer has closed its side; read the socket to EOF.
     pub(crate) hung_up: bool,
     /// A write has failed. The connection is closed once its input has run.
@@ -115,6 +117,7 @@ impl Connection {
             stuck: false,
             unread: false,
             is_listed_as_paused: false,
+            is_listed_as_held: false,
             hung_up: false,
             cannot_write: false,
             handshake_until: None,
@@ -353,12 +356,14 @@ impl Connection {
     }
 
     fn write_output(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
-        while !self.output.is_empty() {
+        while let allowance @ 1.. = self.session.held.allowance()
+            && !self.output.is_empty()
+        {
             let wrote = match self.output.plain() {
-                Some(bytes) => self.socket.write(bytes)?,
+                Some(bytes) => self.socket.write(&bytes[..bytes.len().min(allowance)])?,
                 None => {
                     let mut parts = [IoSlice::new(&[]); PARTS];
-                    let count = self.output.gather(&mut parts);
+                    let count = self.output.gather(&mut parts, allowance);
                     self.socket.write_vectored(&parts[..count])?
                 }
             };
@@ -371,8 +376,14 @@ impl Connection {
             traffic.net_out += bytes as u64;
             ClientInfo::add(&self.session.info.net_out, bytes as u64);
             self.output.advance(bytes);
+            self.session.held.advance(bytes);
         }
         self.stuck = !self.socket.finish_write()?;
+        if !self.output.is_empty() {
+            // The rest waits for a majority of the group.
+            self.trim_output();
+            return Ok(Next::Stay);
+        }
         if self.stuck {
             return Ok(Next::Stay);
         }

@@ -454,6 +454,7 @@ impl EventLoop {
         // The event loop may have drained its lists while the connection was away.
         connection.dirty = false;
         connection.is_listed_as_paused = false;
+        connection.is_listed_as_held = false;
         let Connection { session, output, .. } = &mut *connection;
         for push in self.mailbox().take_pushes_of(session.id()) {
             inbox::write(self.engine, session, &push, output.buffer());

@@ -187,7 +187,7 @@ impl Maintenance {
         }
         // A replica leaves expiry to its primary, and the log must not grow during a failover.
         let paused = engine.pause(worker.now.steady_ms) != Pause::Off;
-        let rests = worker.follows
+        let rests = worker.leaves_data_alone()
             || engine.failover.is_on()
             || paused
             || worker.runtime.settings.import_mode;

@@ -11,6 +11,7 @@
 //! - [`connections`]: where each connection is;
 //! - [`replicas`]: the stream to replicas;
 //! - [`read_ahead`]: batched key prefetch across ready clients;
+//! - [`held`]: output that waits for a majority of the group;
 //! - [`waiting`]: clients that wait;
 //! - [`hand_off`]: takeover by another thread during a slow command;
 //! - [`periodic`]: statistics, maintenance and saves;
@@ -22,6 +23,7 @@ mod connection;
 mod connections;
 pub(crate) mod defrag;
 mod hand_off;
+mod held;
 mod limits;
 mod maintenance;
 mod periodic;
@@ -55,7 +57,10 @@ use ochre_resp::request::ArgRange;
 use self::connections::{Connections, Presence};
 use crate::event_loop::connection::{Connection, Next, Traffic};
 use crate::event_loop::maintenance::Maintenance;
+use crate::link::Services;
+use crate::link::group::GroupSwitch;
 use crate::persist::aof::{Aof, Durable};
+use crate::persist::identity::IdentityFile;
 use crate::process::clock::Clock;
 use crate::process::instance;
 use crate::process::oom_score::OomScore;
@@ -84,6 +89,10 @@ pub(crate) struct Shared {
     pub(crate) listening: Listening,
     /// The append-only file.
     pub(crate) aof: Aof,
+    /// The file with this node's ID in its synchronous group.
+    pub(crate) identity: IdentityFile,
+    /// The switch of synchronous replication.
+    pub(crate) group: GroupSwitch,
     /// The process' score for the kernel's out-of-memory killer.
     pub(crate) oom_score: OomScore,
     /// One intake queue per event loop.
@@ -96,6 +105,13 @@ pub(crate) struct Shared {
     pub(crate) pool: ThreadPool,
     /// The defragmentation task. The thread that holds this lock never waits for a shard.
     pub(crate) defrag: Mutex<defrag::Defragmenter>,
+}
+
+impl Shared {
+    pub(crate) fn link_services(&'static self) -> Services {
+        let Self { clock, listening, aof, identity, group, .. } = self;
+        Services { clock, listening, aof, identity, group }
+    }
 }
 
 /// Interrupts an event loop's poll. Does nothing after the loop has ended.
@@ -177,6 +193,8 @@ struct Io {
     connections: Connections,
     /// Connections with output to write.
     dirty: Vec<usize>,
+    /// Connections whose output waits for a majority of the group.
+    held: Vec<usize>,
     /// Connections whose sockets were not drained.
     unread: Vec<usize>,
     /// Readiness events not yet handled. The poller will not repeat them.
@@ -428,6 +446,7 @@ impl EventLoop {
         // Best effort: send replicas as much of the log as their sockets accept. The rest is lost.
         self.feed_replicas();
         loop {
+            self.release_output(&self.secure_log());
             let mut pending = false;
             for index in self.io.connections.indices() {
                 self.flush(index);
@@ -500,13 +519,17 @@ impl EventLoop {
         if close {
             // A client that has closed only its sending side still reads its replies.
             self.flush(index);
-            self.close(index);
+            self.close_after_release(index);
         }
     }
 
     /// Records that a connection may have output, and checks its limits.
     fn note_output(&mut self, index: usize) {
         let Some(connection) = self.io.connections.here(index) else { return };
+        if connection.session.held.is_active() && !connection.is_listed_as_held {
+            connection.is_listed_as_held = true;
+            self.io.held.push(index);
+        }
         if !connection.dirty && !connection.output.is_empty() && !connection.stuck {
             connection.dirty = true;
             self.io.dirty.push(index);
@@ -547,7 +570,7 @@ impl EventLoop {
         if connection.cannot_write && !connection.session.is_waiting() {
             self.io.unread.push(index);
         }
-        let stuck = connection.stuck;
+        let stuck = connection.stuck || connection.is_listed_as_held;
         if next == Next::Close || (stuck && self.is_over_output_limit(index)) {
             self.close(index);
             return;
@@ -559,6 +582,9 @@ impl EventLoop {
         let mut dirty = std::mem::take(&mut self.io.dirty);
         // One write of the AOF covers the replies of all connections.
         let durable = self.secure_log();
+        if !self.io.held.is_empty() {
+            self.release_output(&durable);
+        }
         for index in dirty.drain(..) {
             self.flush_secured(index, &durable);
         }
@@ -590,6 +616,11 @@ impl EventLoop {
             }
             (Message::Unblock { error, .. }, Some(index)) => {
                 self.end_block(index, Unblocked::by_command(error));
+            }
+            (Message::Hold { tenure, .. }, Some(index)) => {
+                if let Some(connection) = self.io.connections.here(index) {
+                    connection.session.held.mark(&tenure);
+                }
             }
             (Message::Resume { .. }, Some(index)) => self.resume(index),
             (Message::Kill { .. }, Some(index)) => self.close(index),

@@ -59,8 +59,11 @@ impl EventLoop {
         if snapshot.announces {
             let relation = session.replica_says.relation.map(|it| format!(" {}", it.name()));
             let relation = relation.unwrap_or_default();
-            let line =
-                format!("+FULLRESYNC {} {}{relation}\r\n", snapshot.history, snapshot.offset);
+            let grant = session.replica_says.grant.map(|it| format!(" {it}")).unwrap_or_default();
+            let line = format!(
+                "+FULLRESYNC {} {}{relation}{grant}\r\n",
+                snapshot.history, snapshot.offset
+            );
             out.extend_from_slice(line.as_bytes());
         }
         // Only Ochre's replicas send a lineage, and only they find the definitions in the snapshot.
@@ -95,7 +98,7 @@ impl EventLoop {
     /// Whether unsent log data is small and recent enough to keep batching.
     fn may_gather(&self, now_ns: u64) -> bool {
         let replicas = &self.engine.replicas;
-        if replicas.count() == 0 || replicas.are_awaited() {
+        if replicas.count() == 0 || replicas.are_awaited() || self.engine.group.is_on() {
             return false;
         }
         let (end, at_ns) = self.io.fed;
@@ -149,7 +152,9 @@ impl EventLoop {
             let Connection { session, output, .. } = connection;
             let Some(state) = &mut session.replica else { return false };
             let room = FILL.saturating_sub(output.pending());
-            let Ok(filled) = fill(self.engine, state, room, now_ms, output.buffer()) else {
+            let filled = fill(self.engine, state, room, now_ms, output.buffer());
+            // The log may have begun another history since the epoch was read.
+            let Some(filled) = filled.ok().filter(|_| self.engine.history.epoch() == epoch) else {
                 self.close(index);
                 return false;
             };
@@ -265,6 +270,7 @@ pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
         // The history ends with the log. A yielding primary still compares it with its replicas'.
         restart::is_yielding(engine, worker.now.steady_ms)
             || shared.aof.is_on()
+            || engine.group.is_on()
             || !engine.cluster.running(Side::Export).is_empty()
     };
     if ttl_ms == 0 || alone_ms <= ttl_ms || worker.follows || !engine.log.is_on() || is_needed() {

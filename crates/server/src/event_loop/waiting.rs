@@ -140,8 +140,15 @@ impl EventLoop {
         let is_demoted = worker.follows
             && !reads_on
             && session.blocked().is_some_and(|blocked| blocked.role_version < worker.role_version);
-        let mut closes = false;
-        let error = if engine.cluster.is_on() && waits_for_key {
+        // The keys of a primary that copies data are replaced as those of a replica are.
+        let has_copied = waits_for_key
+            && session
+                .blocked()
+                .is_some_and(|it| engine.primary_link.has_copied_since(it.role_version));
+        let mut closes = has_copied;
+        let error = if has_copied {
+            Some(DEMOTED.to_owned())
+        } else if engine.cluster.is_on() && waits_for_key {
             refusal_of_wait(engine, worker, session).map(|error| error.0.into_owned())
         } else if is_demoted {
             let takes_redirect = waits_for_key && session.info.has_flag(FLAG_CAPA_REDIRECT);

@@ -15,12 +15,14 @@ use std::time::Duration;
 use ochre_cluster::View;
 use ochre_command::ReplyError;
 use ochre_engine::cluster::export::Exporter;
+use ochre_engine::cluster::group;
 use ochre_engine::cluster::moves::{lost_partner, say};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
-use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
+use ochre_engine::state::slot_migration::{CANCELLED, Move, Parties, State};
 use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
 use ochre_os::thread;
+use ochre_replication::group::Party;
 use ochre_resp::parse::Value;
 
 use super::node::{NodeClient, NodeError};
@@ -70,6 +72,11 @@ enum ExportError {
          slots"
     )]
     NotClaimed,
+    /// This node's synchronous group cannot begin the move.
+    #[error("{0}")]
+    Group(ReplyError),
+    #[error("The two groups will settle the owner of the slots when both have a majority")]
+    NotSettled,
 }
 
 impl ExportError {
@@ -224,9 +231,16 @@ impl Export {
             "SLOTSRANGE",
         ];
         words.extend(ranges.iter().map(String::as_str));
+        let own = group::party(self.engine, &job).map_err(ExportError::Group)?;
+        let own_text = own.map(|own| own.to_string());
+        words.extend(own_text.iter().flat_map(|text| ["GROUP", text]));
         let mut out = Vec::new();
         say(&mut out, &words);
-        self.target.ask(&out, self.patience())?;
+        let reply = self.target.ask(&out, self.patience())?;
+        let partner = reply.bytes().and_then(|text| Party::parse(str::from_utf8(text).ok()?));
+        if let Some((own, partner)) = own.zip(partner) {
+            job.parties.get_or_init(|| Parties { own, partner });
+        }
         self.heard_ms = self.now_ms();
         self.say("ACK")
     }
@@ -441,9 +455,14 @@ impl Export {
         if self.job.is_over() {
             return Err(ExportError::Cancelled);
         }
+        if !group::record(self.engine, &self.job) {
+            return Err(ExportError::NotSettled);
+        }
         self.say("FAILOVER-GRANTED")?;
         // The target accepts a grant for up to two seconds, however short the time-out is.
-        let until_ms = self.now_ms() + patience_ms.max(2000);
+        // A group need not outwait it, because it can ask for the outcome.
+        let is_group = self.job.parties.get().is_some();
+        let until_ms = self.now_ms() + if is_group { 2000 } else { patience_ms.max(2000) };
         while self.now_ms() <= until_ms {
             let view = self.view()?;
             let target = self.job.target;
@@ -454,7 +473,7 @@ impl Export {
             drop(self.keep_alive());
             thread::sleep(CLAIM_POLL);
         }
-        Err(ExportError::NotClaimed)
+        Err(if is_group { ExportError::NotSettled } else { ExportError::NotClaimed })
     }
 }
 

@@ -3,6 +3,7 @@
 //! - [`replica`]: to the primary that this server follows;
 //! - [`set_aside`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
+//! - [`group`]: to the other nodes of a synchronous group;
 //! - [`migrate`]: to targets of MIGRATE;
 //! - [`export`]: to the target of a slot migration;
 //! - [`node`]: to other nodes of the cluster, command by command;
@@ -10,6 +11,7 @@
 //! - [`role`]: the primary at the start.
 
 pub(crate) mod export;
+pub(crate) mod group;
 pub(crate) mod migrate;
 pub(crate) mod node;
 mod pseudo_client;
@@ -20,26 +22,44 @@ mod transfer;
 
 use std::io;
 
+use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::lazyfree::{self, LazyFree};
 
+use self::group::GroupSwitch;
 use crate::persist::aof::Aof;
+use crate::persist::identity::IdentityFile;
 use crate::process::clock::Clock;
 use crate::process::instance;
 use crate::sockets::listening::Listening;
 
-/// The parts of the server that the link to a primary uses.
+/// The parts of the server that the links of replication use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Services {
     pub(crate) clock: &'static Clock,
     pub(crate) listening: &'static Listening,
     pub(crate) aof: &'static Aof,
+    pub(crate) identity: &'static IdentityFile,
+    pub(crate) group: &'static GroupSwitch,
+}
+
+impl Services {
+    /// The port at which other servers reach this one.
+    fn announced_port(self, settings: &Settings) -> u16 {
+        match settings.replica.announce_port {
+            // Servers that use the announced address also connect with TLS.
+            0 if settings.tls.replication && settings.tls.port != 0 => settings.tls.port,
+            0 => self.listening.port(),
+            port => port,
+        }
+    }
 }
 
 /// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its
 /// discarded data.
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
     set_aside::recall(engine);
+    group::configure(engine, services, &engine.runtime().0.settings);
     let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
     instance::spawn("replica-link", move || replica::LinkThread::new(engine, services, bin).run())

@@ -1,4 +1,4 @@
-//! A blocking connection to the client port of another cluster node.
+//! A blocking connection to the client port of another node of the cluster or the group.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -86,8 +86,19 @@ impl NodeClient {
         let settings = engine.runtime().0.settings.clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
-        let stream = dial(engine, has_tls.then_some(tls), &node.ip, port, PATIENCE)
-            .map_err(NodeError::Dial)?;
+        Self::dial(engine, has_tls.then_some(tls), &node.ip, port, PATIENCE)
+    }
+
+    /// Connects to an address, and authenticates with the replication credentials.
+    pub(super) fn dial(
+        engine: &Engine,
+        tls: Option<&Tls>,
+        host: &str,
+        port: u16,
+        patience: Duration,
+    ) -> Result<Self, NodeError> {
+        let settings = &engine.runtime().0.settings;
+        let stream = dial(engine, tls, host, port, patience).map_err(NodeError::Dial)?;
         let mut client = Self { client: Client::new(stream) };
         let user = &settings.replica.user;
         let password = &settings.replica.password;
@@ -95,7 +106,7 @@ impl NodeClient {
             let user = if user.is_empty() { &b"default"[..] } else { user };
             let mut login = Vec::new();
             push_command(&mut login, &[&b"AUTH"[..], user, password]);
-            client.ask(&login, PATIENCE).map_err(|error| NodeError::Login(Box::new(error)))?;
+            client.ask(&login, patience).map_err(|error| NodeError::Login(Box::new(error)))?;
         }
         Ok(client)
     }

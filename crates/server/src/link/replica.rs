@@ -31,7 +31,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_config::Settings;
-use ochre_engine::actions::{failover, history, replication, restart};
+use ochre_engine::actions::{failover, group, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply::Applier;
 use ochre_engine::state::clients::ClientInfo;
@@ -45,6 +45,7 @@ use ochre_os::simulation::is_planted;
 use ochre_os::thread;
 use ochre_rdb::LoadError;
 use ochre_replication::follower::{Ending, Follower, RETRY};
+use ochre_replication::group::NodeId;
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Event, Failure, Introduction, Link, Progress, Received};
 
@@ -58,6 +59,8 @@ use crate::process::{log, reason};
 const PATIENCE: Duration = Duration::from_millis(100);
 /// Connect timeout.
 const CONNECT: Duration = Duration::from_secs(5);
+/// Connect timeout in a group. A new leader cannot serve until this thread is free to turn to it.
+const CONNECT_IN_GROUP: Duration = Duration::from_millis(500);
 /// Polling interval while DEBUG SLEEP suspends the server.
 const HALT: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
@@ -79,6 +82,12 @@ pub(super) struct Wire {
 pub(super) enum Broken {
     #[error("the primary changed or the server is shutting down")]
     Obsolete,
+    #[error("this node has promised a later term of its group")]
+    Superseded,
+    #[error("this node's ID in its group has changed")]
+    NewId,
+    #[error("the primary's snapshot is older than this node's data, or is of another group")]
+    OlderSnapshot,
     #[error("{}", reason(.0))]
     Io(io::Error),
     #[error("the host name resolves to no address")]
@@ -189,6 +198,8 @@ impl LinkThread {
         let now_ms = self.now_ms();
         let was_linked = engine.primary_link.is_linked();
         let pause = self.follower.pause_after(match broken {
+            // The next leader ends this pause.
+            Broken::Superseded => Ending::Failed,
             _ if was_linked => Ending::Linked(Duration::from_millis(now_ms.abs_diff(began_ms))),
             Broken::Unreachable(_) => Ending::Unreachable,
             Broken::NoSnapshot(_) | Broken::Unreadable(_) => Ending::Unreadable,
@@ -216,6 +227,9 @@ impl LinkThread {
         match broken {
             // The link broke before the target's earlier reply.
             Broken::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
+            // The target has taken over, and is claiming its term.
+            Broken::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
+            Broken::NewId => engine.primary_link.hurry(),
             Broken::Failed(Failure::Refused(why)) => failover::refused(engine, self.version, why),
             _ => {}
         }
@@ -276,7 +290,8 @@ impl LinkThread {
             view.down_since_ms = self.down_since_ms;
         });
         let source = wire.engine.runtime().0.settings.bind_source.clone();
-        let tcp = connect(primary, source.as_deref())?;
+        let timeout = if wire.engine.group.is_on() { CONNECT_IN_GROUP } else { CONNECT };
+        let tcp = connect(primary, source.as_deref(), timeout)?;
         let runtime = wire.engine.runtime().0;
         let settings = &runtime.settings;
         tcp.set_nodelay(settings.repl_no_delay)?;
@@ -286,17 +301,18 @@ impl LinkThread {
         let stream = self.wrap_in_tls(&primary.host, tcp, settings)?;
         let lineage = history::lineage(wire.engine);
         let holds_out = self.would_hold_out(settings);
+        let group_status = group::with(wire.engine, |machine| machine.status());
+        // An ID that has ended must leave the disk before its data does.
+        wire.services.identity.store(wire.engine, wire.services.aof, 0)?;
+        let copies = group_status.is_some() && !wire.engine.primary_link.is_on();
         let resumable = self.resumable.get_or_insert(false);
+        // Only a snapshot is sure to give a claimant a position.
+        *resumable &= !copies || group_status.is_some_and(|status| status.position.is_known());
         let resume = resumable.then(|| (lineage.current.id.clone(), wire.engine.log.end()));
         let replica = &settings.replica;
         let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
         let who = Introduction {
-            port: match replica.announce_port {
-                // Servers that use the announced address also connect with TLS.
-                0 if settings.tls.replication && settings.tls.port != 0 => settings.tls.port,
-                0 => wire.services.listening.port(),
-                port => port,
-            },
+            port: wire.services.announced_port(settings),
             ip: Some(replica.announce_ip.clone()).filter(|ip| !ip.is_empty()),
             user: given(&replica.user),
             password: given(&replica.password),
@@ -306,6 +322,8 @@ impl LinkThread {
             lineage: Some(lineage.clone()),
             holds_out,
             open_slots: wire.engine.cluster.open_slots(),
+            group_status,
+            copies,
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");
@@ -318,6 +336,8 @@ impl LinkThread {
             wire,
             version: self.version,
             resumable,
+            group_id: group_status.map(|status| status.id),
+            term: None,
             set_aside: &mut self.set_aside,
             stream,
             link,
@@ -356,10 +376,10 @@ impl LinkThread {
     }
 }
 
-fn connect(primary: &Primary, source: Option<&str>) -> Result<Socket, Broken> {
+fn connect(primary: &Primary, source: Option<&str>, timeout: Duration) -> Result<Socket, Broken> {
     let mut failure = Broken::NoAddress;
     for address in resolve(&primary.host, primary.port)? {
-        match Socket::connect(address, source, CONNECT) {
+        match Socket::connect(address, source, timeout) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = Broken::Unreachable(error),
         }
@@ -374,6 +394,10 @@ pub(super) struct Conversation<'w> {
     pub(super) version: u64,
     /// Whether a partial resync is possible.
     pub(super) resumable: &'w mut bool,
+    /// The ID in the handshake, if this node takes part in synchronous replication.
+    group_id: Option<NodeId>,
+    /// The term that the primary has granted, or 0 for none; `None` during the handshake.
+    term: Option<u64>,
     set_aside: &'w mut SetAside,
     stream: Stream,
     link: Link,
@@ -400,7 +424,38 @@ impl Conversation<'_> {
         if self.info.is_killed.load(Ordering::Relaxed) {
             return Err(Broken::Killed);
         }
+        if self.group_id.is_none() && !engine.group.is_on() {
+            return Ok(());
+        }
+        group::with(engine, |machine| {
+            if machine.identity().map(|identity| identity.id) != self.group_id {
+                return Err(Broken::NewId);
+            }
+            if self.term.is_none_or(|term| machine.may_follow(term)) {
+                Ok(())
+            } else {
+                Err(Broken::Superseded)
+            }
+        })
+    }
+
+    /// Fails unless the group's rules let this node take data from the primary.
+    fn accept_primary(&mut self) -> Result<(), Broken> {
+        let grant = self.link.grant();
+        self.check()?;
+        if !group::with(self.wire.engine, |machine| machine.open_link(grant)) {
+            return Err(Failure::NoLeader.into());
+        }
+        self.term = Some(grant.map_or(0, |grant| grant.term));
         Ok(())
+    }
+
+    /// The offset that counts towards the group's majority, if the rules let this node give one.
+    fn held_offset(&self) -> Option<u64> {
+        let engine = self.wire.engine;
+        let (id, term) = self.group_id.zip(self.term).filter(|_| self.link.is_streaming())?;
+        let offset = engine.host.stored_offset(engine)?;
+        group::with(engine, |machine| machine.acknowledge(id, term, offset)).then_some(offset)
     }
 
     fn progress(&self) -> Progress {
@@ -409,7 +464,7 @@ impl Conversation<'_> {
         let divergence = engine.primary_link.divergence();
         let applied = divergence.as_ref().map_or(end, |first| first.offset.min(end));
         let synced = self.wire.services.aof.synced().map(|synced| synced.min(applied));
-        Progress { applied, synced, has_diverged: divergence.is_some() }
+        Progress { applied, synced, has_diverged: divergence.is_some(), held: self.held_offset() }
     }
 
     /// Keeps the link to the primary alive until the safety copy allows dropping the old data.
@@ -505,6 +560,7 @@ impl Conversation<'_> {
             }
             match event {
                 Event::FullSync { id, offset, relation } => {
+                    self.accept_primary()?;
                     let engine = self.wire.engine;
                     if is_planted("HoldOutOnGuess")
                         && relation.is_none()
@@ -530,6 +586,7 @@ impl Conversation<'_> {
                     return Ok(());
                 }
                 Event::Continue { id } => {
+                    self.accept_primary()?;
                     failover::complete(self.wire.engine, self.version);
                     self.rename(id)?;
                     log::notice(

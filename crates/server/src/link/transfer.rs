@@ -18,6 +18,9 @@
 //! sub-replica can mistake partial data for a known state. A failed in-place load leaves an empty
 //! keyspace, which is never saved (`Loading::is_incomplete`).
 //!
+//! A node of a synchronous group drops its data only for a complete snapshot that is no older, and
+//! finishes that load even if its primary changes. Otherwise one failover could cost two members.
+//!
 //! The AOF describes the old data, so it is off during the load. The event loop's periodic work
 //! restarts it afterwards.
 
@@ -27,6 +30,7 @@ use ochre_cluster::Replicated;
 use ochre_cluster::setslot::OPEN_SLOTS_FIELD;
 use ochre_config::snapshot::DisklessLoad;
 use ochre_disk::{File, Replacement};
+use ochre_engine::actions::group;
 use ochre_engine::actions::history::{self, Position};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
@@ -34,16 +38,19 @@ use ochre_engine::state::primary_link::Incoming;
 use ochre_engine::state::snapshots::Work;
 use ochre_keyspace::lock::ShardId;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
+use ochre_replication::lineage::Point;
 
 use super::replica::{Broken, Conversation};
 use crate::persist::aof::directory;
-use crate::persist::load::{self, Aside, Counts, LoadOptions, Origin, load_functions};
+use crate::persist::load::{
+    self, Aside, Counts, LoadOptions, Origin, ROSTER_FIELD, load_functions,
+};
 use crate::persist::received::Received;
 use crate::process::{log, reason};
 
 /// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
-/// Size of the parsed RDB prefix if the metadata lists open slots. It has room for all slots.
+/// Size of the parsed RDB prefix if the metadata lists slots. It has room for all slots.
 const LONG_HEADER: usize = 1 << 20;
 
 /// Bytes of an RDB that are parsed before any is written to disk.
@@ -59,7 +66,9 @@ pub(super) fn receive(
     let engine = talk.wire.engine;
     talk.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
     let mode = engine.runtime().0.settings.replica.diskless_load;
+    let is_in_group = engine.group.is_on();
     let is_direct = match mode {
+        _ if is_in_group => mode == DisklessLoad::Swap,
         DisklessLoad::Never => false,
         DisklessLoad::WhenEmpty => is_empty(engine),
         DisklessLoad::Swap | DisklessLoad::Always => true,
@@ -76,7 +85,7 @@ pub(super) fn receive(
         let origin = Origin::read(&ready[..]);
         let from = Payload::Link { ready, at: 0, is_complete };
         let position = origin.position_at(id, offset);
-        if mode == DisklessLoad::Swap && !is_empty(engine) {
+        if mode == DisklessLoad::Swap && (is_in_group || !is_empty(engine)) {
             swap(talk, from, total, position)?;
         } else {
             replace(talk, from, total, position)?;
@@ -101,8 +110,8 @@ pub(super) fn receive(
 
 /// Number of bytes that hold all metadata of an RDB that begins with `start`.
 fn header_size(start: &[u8]) -> usize {
-    let mut names = start.windows(OPEN_SLOTS_FIELD.len()).take(HEADER);
-    if names.any(|name| name == OPEN_SLOTS_FIELD) { LONG_HEADER } else { HEADER }
+    let has = |field: &[u8]| start.windows(field.len()).take(HEADER).any(|name| name == field);
+    if has(OPEN_SLOTS_FIELD) || has(ROSTER_FIELD) { LONG_HEADER } else { HEADER }
 }
 
 /// Replaces the open slots of a cluster node with those of its primary.
@@ -205,6 +214,8 @@ impl Source<'_, '_> {
             // The old data is gone, so a snapshot that has arrived is loaded even if the primary
             // has died. The next read from the link reports its failure.
             Ok(()) | Err(Broken::Io(_) | Broken::Killed) => {}
+            Err(_)
+                if must_finish(self.talk.wire.engine) && matches!(self.from, Payload::File(_)) => {}
             Err(other) => return Err(other),
         }
         match &mut self.from {
@@ -244,6 +255,33 @@ impl Read for Source<'_, '_> {
             self.failure = Some(broken);
             error
         })
+    }
+}
+
+/// Whether a load in place goes on although its link has ended.
+fn must_finish(engine: &Engine) -> bool {
+    engine.group.is_on() && !engine.is_stopping()
+}
+
+/// The time in which a node has given up its old data. Unless it is completed, the node loses its
+/// position in its group.
+struct Replacing {
+    engine: &'static Engine,
+    is_complete: bool,
+}
+
+impl Replacing {
+    fn complete(mut self) {
+        self.is_complete = true;
+    }
+}
+
+impl Drop for Replacing {
+    fn drop(&mut self) {
+        // After a shutdown the files still have the old data, so the node may keep its ID.
+        if self.is_complete || !self.engine.is_stopping() {
+            group::with(self.engine, |machine| machine.end_load(self.is_complete));
+        }
     }
 }
 
@@ -287,7 +325,7 @@ fn swap(
         }
     };
     let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
-    give_up_data(talk)?;
+    let replacing = give_up_data(talk, &position)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *talk.resumable = false;
     apply::exchange(engine, &bin, lazy, now, fresh, position);
@@ -300,19 +338,25 @@ fn swap(
         return Err(Broken::Unreadable(why));
     }
     *talk.resumable = true;
+    replacing.complete();
     show_counts(engine, counts);
     Ok(())
 }
 
-/// Protects the files before the old data is dropped. Fails if the server is about to exit.
-fn give_up_data(talk: &Conversation<'_>) -> Result<(), Broken> {
+/// Protects the files before the old data is dropped. Fails if the server is about to exit, or if
+/// its group needs more than the data at `position`.
+fn give_up_data(talk: &Conversation<'_>, position: &Position) -> Result<Replacing, Broken> {
     let engine = talk.wire.engine;
     if engine.shutdown.is_final() {
         return Err(Broken::Obsolete);
     }
+    let offset = if let Point::Logged(offset) = position.lineage.current.end { offset } else { 0 };
+    if !group::with(engine, |machine| machine.begin_load(position.roster.as_ref(), offset)) {
+        return Err(Broken::OlderSnapshot);
+    }
     engine.loading.set_incomplete(true);
     talk.wire.services.aof.switch_off(engine);
-    Ok(())
+    Ok(Replacing { engine, is_complete: false })
 }
 
 fn show_counts(engine: &Engine, counts: Counts) {
@@ -336,11 +380,12 @@ fn replace(
     let bin = talk.wire.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
-    *talk.resumable = false;
+    let replacing;
     let loading = {
         let _role = engine.failover.change_role();
         let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
-        give_up_data(talk)?;
+        replacing = give_up_data(talk, &position)?;
+        *talk.resumable = false;
         let loading = engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &bin, now, lazy);
@@ -354,7 +399,10 @@ fn replace(
         Err(why) => Err(source.failure.take().unwrap_or(Broken::Unreadable(why))),
     };
     let counts = result.inspect_err(|_| apply::empty(engine, &bin, now, lazy))?;
-    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
+    let batch = engine.primary_link.begin_batch(talk.version);
+    if batch.is_none() && !must_finish(engine) {
+        return Err(Broken::Obsolete);
+    }
     {
         let _all = engine.shards.lock_all();
         history::adopt(engine, position);
@@ -362,6 +410,7 @@ fn replace(
     }
     drop(loading);
     *talk.resumable = true;
+    replacing.complete();
     show_counts(engine, counts);
     Ok(())
 }

@@ -16,6 +16,7 @@ pub(crate) mod aof;
 pub(crate) mod backup;
 mod capture;
 mod copies;
+pub(crate) mod identity;
 pub(crate) mod keep;
 pub(crate) mod load;
 pub(crate) mod received;

@@ -60,7 +60,7 @@ fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
     let mut sample = disk::metadata(path)?.bytes.to_le_bytes().to_vec();
     File::open(path)?.take(SAMPLE).read_to_end(&mut sample)?;
     let lineage = Lineage::at(history::id_of(&sample), Point::Unlogged(keys.max(1)));
-    Ok(Position { lineage, db: 0 })
+    Ok(Position { lineage, db: 0, roster: None })
 }
 
 /// Adopts the replication position at the end of the loaded AOF in `folder`. `verdicts` has one
@@ -86,7 +86,7 @@ pub(super) fn after_aof(
     let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
         && !base.is_some_and(|file| Origin::read(file).is_no_base)
         && engine.replicas.stream_errors.load(Ordering::Relaxed) == 0
-        && (unsealed == 0 || !engine.primary_link.is_on());
+        && (unsealed == 0 || !(engine.primary_link.is_on() || engine.group.has_group_data()));
     let mut found = None;
     let mut backlog = Vec::new();
     if is_sound && let Some((entry, verdict)) = last {
@@ -106,7 +106,8 @@ pub(super) fn after_aof(
         log::notice(&format!("The AOF ends at replication ID {}, offset {offset}", current.id));
     }
     let _all = engine.shards.lock_all();
-    history::adopt(engine, position);
+    // The replay has found the newest roster.
+    history::adopt(engine, Position { roster: engine.group.roster(), ..position });
     engine.log.restore_backlog(&backlog);
     restart::note_start(engine);
     if unsealed > 0 {
@@ -135,4 +136,7 @@ fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
 pub(super) fn after_recovery(engine: &Engine) {
     let _all = engine.shards.lock_all();
     history::forget(engine);
+    if engine.group.has_group_data() {
+        history::follow(engine);
+    }
 }

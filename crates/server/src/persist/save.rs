@@ -26,12 +26,13 @@ use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_os::thread;
 use ochre_rdb::Dialect;
 use ochre_rdb::{Content, IoSink, RdbWriter};
+use ochre_replication::group::Roster;
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_resp::push_command;
 
 use super::aof::command_base;
 use super::capture::{Encoded, Records};
-use super::load::{LINEAGE_FIELD, NATIVE_FIELD};
+use super::load::{LINEAGE_FIELD, NATIVE_FIELD, ROSTER_FIELD};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
@@ -195,6 +196,7 @@ struct Origin {
     db: DbIndex,
     /// The slots that move key by key, encoded for the aux field.
     open_slots: String,
+    roster: Option<Roster>,
 }
 
 impl Origin {
@@ -206,7 +208,7 @@ impl Origin {
         lineage.end_at(lineage.current.end.min(Point::Logged(offset)));
         let view = engine.cluster.handle().map(|handle| handle.view());
         let open_slots = encode_open_slots(view.iter().flat_map(|view| view.open_slots()));
-        Self { lineage, db, open_slots }
+        Self { lineage, db, open_slots, roster: engine.group.roster() }
     }
 
     /// The aux fields that record the replication position in an RDB.
@@ -216,6 +218,7 @@ impl Origin {
             fields.push((&b"repl-stream-db"[..], self.db.to_string()));
             fields.push((b"repl-id", self.lineage.current.id.clone()));
             fields.push((b"repl-offset", offset.to_string()));
+            fields.extend(self.roster.iter().map(|roster| (ROSTER_FIELD, roster.to_string())));
             if !self.open_slots.is_empty() {
                 fields.push((OPEN_SLOTS_FIELD, self.open_slots.clone()));
             }

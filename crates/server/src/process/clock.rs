@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ochre_base::clock::Now;
-use ochre_os::time::{Stopwatch, date};
+use ochre_os::time::{Stopwatch, date, since_boot};
 
 /// Maximum clock advance (about 30,000 years), so that arithmetic on milliseconds cannot overflow.
 const AHEAD_US_MAX: u64 = 1_000_000_000_000_000_000;
@@ -59,6 +59,15 @@ impl Clock {
             return ns;
         }
         self.stopwatch.elapsed_ns()
+    }
+
+    /// Milliseconds on a clock that goes on while the machine is suspended.
+    pub(crate) fn boot_ms(&self) -> i64 {
+        #[cfg(test)]
+        if let Some(ns) = self.frozen_ns.get() {
+            return (ns.load(Ordering::Relaxed) / 1_000_000) as i64;
+        }
+        since_boot().as_millis() as i64
     }
 
     /// Samples both clocks for one event loop iteration.

@@ -23,7 +23,7 @@ use ochre_engine::host::{AskError, Facts, Host, LoadFailed, MemoryFacts};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
-use ochre_engine::state::slot_migration::Move;
+use ochre_engine::state::slot_migration::{Move, Side};
 use ochre_engine::state::snapshots::{Claim, Work};
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_observe::deletions::{Deletion, Hold};
@@ -33,6 +33,7 @@ use ochre_resp::parse::Value;
 
 use crate::event_loop::{Shared, ThreadPool};
 use crate::link::migrate::Movers;
+use crate::link::{Services, group};
 use crate::persist::aof::rewrite::After;
 use crate::persist::aof::{Aof, holds, undo};
 use crate::persist::sync::Syncs;
@@ -55,6 +56,8 @@ pub(crate) struct Process {
     clock: &'static Clock,
     listening: &'static Listening,
     aof: &'static Aof,
+    /// The parts that the links of replication use.
+    links: Services,
     /// The thread pool of the event loops.
     pool: &'static ThreadPool,
     /// The threads and cached connections of MIGRATE.
@@ -100,6 +103,10 @@ pub(super) enum Cause {
     MemoryNotCounted,
     #[error("the AOF would stay in the old directory. Set appendonly to no first")]
     AofIsOn,
+    #[error("slots of this node are moving. Finish or cancel that first")]
+    SlotsMove,
+    #[error("set it to 0 first, and wait until INFO shows no sync_state")]
+    GroupIsOn,
     #[error("{}", reason(.0))]
     Directory(io::Error),
     #[error(
@@ -149,6 +156,7 @@ impl Process {
             clock: &shared.clock,
             listening: &shared.listening,
             aof: &shared.aof,
+            links: shared.link_services(),
             oom_score: &shared.oom_score,
             movers: Arc::default(),
             syncs: Arc::default(),
@@ -268,6 +276,21 @@ impl Process {
     }
 }
 
+/// The reason that `min-sync-replicas` cannot get its new value now, if any.
+fn group_obstacle(engine: &Engine, new: &Settings) -> Option<Cause> {
+    if [0, engine.runtime().0.settings.sync_replicas].contains(&new.sync_replicas) {
+        return None;
+    }
+    if engine.group.is_on() {
+        return Some(Cause::GroupIsOn);
+    }
+    let is_running = |side| !engine.cluster.running(side).is_empty();
+    let moves_slots = is_running(Side::Export)
+        || is_running(Side::Import)
+        || !engine.cluster.open_slots().is_empty();
+    moves_slots.then_some(Cause::SlotsMove)
+}
+
 /// Finds a directive that an embedded server does not support, with the reason.
 pub(super) fn refused_if_embedded(settings: &Settings) -> Option<NotApplied> {
     let counts = ochre_base::memory::used() > 0;
@@ -310,6 +333,9 @@ impl Process {
             self.engine.get().filter(|_| changed.contains(&dir)).map(|engine| engine.runtime().0);
         if settings.append_only && runtime.is_some_and(|old| old.settings.dir != settings.dir) {
             return Err(Cause::AofIsOn.of(dir));
+        }
+        if let Some(cause) = self.engine.get().and_then(|engine| group_obstacle(engine, settings)) {
+            return Err(cause.of(const { table::id("min-sync-replicas") }));
         }
         if changed.contains(&maxclients) && instance::owns_process() {
             open_files::allow(settings.maxclients, self.loops)
@@ -375,6 +401,10 @@ impl Process {
             && let Some(engine) = self.engine.get()
         {
             engine.primary_link.was_writable.store(true, Ordering::Relaxed);
+        }
+        if let Some(engine) = self.engine.get() {
+            self.links.identity.configure(engine, settings);
+            group::configure(engine, self.links, settings);
         }
         crate::process::crash::configure(settings.crash_log);
         log::configure(settings);
@@ -525,6 +555,18 @@ impl Host for Process {
 
     fn aof_facts(&self, engine: &Engine) -> ochre_engine::host::AofFacts {
         self.aof.facts(engine)
+    }
+
+    fn boot_ms(&self) -> i64 {
+        self.clock.boot_ms()
+    }
+
+    fn stored_offset(&self, engine: &Engine) -> Option<u64> {
+        self.links.identity.stored_offset(engine, self.aof)
+    }
+
+    fn store_identity(&self, engine: &Engine) -> io::Result<()> {
+        self.links.identity.store(engine, self.aof, 0)
     }
 
     fn aof_synced(&self) -> Option<u64> {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
 use ochre_disk as disk;
-use ochre_engine::actions::acl;
+use ochre_engine::actions::{acl, roster};
 use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
@@ -24,10 +24,12 @@ use ochre_os::sync::Mutex;
 use crate::cluster::driver::Driver;
 use crate::event_loop::defrag::Defragmenter;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
+use crate::link::group::GroupSwitch;
 use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, holds};
 use crate::persist::backup::Backups;
-use crate::persist::{keep, load, received, restore};
+use crate::persist::identity::IdentityFile;
+use crate::persist::{identity, keep, load, received, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
@@ -99,6 +101,8 @@ pub(crate) fn assemble(
         client_memory: (0..intakes.len()).map(|_| AtomicI64::new(0)).collect(),
         intakes,
         aof: Aof::default(),
+        identity: IdentityFile::default(),
+        group: GroupSwitch::default(),
         defrag: Mutex::new(Defragmenter::new()),
         oom_score: OomScore::default(),
         unix_path: settings.unixsocket.iter().map(|path| path.display().to_string()).collect(),
@@ -213,6 +217,7 @@ impl Running {
             watcher.finish();
         }
         shared.aof.finish(engine);
+        shared.identity.close(engine);
         // There is such a file only if a background save is running.
         drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
         crate::persist::aof::rewrite::remove_temporary(&engine.runtime().0.settings);
@@ -299,6 +304,8 @@ impl Running {
         if let Err(error) = received::remove_left(&settings.dir) {
             log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
+        let is_recovery = recovery.from.is_some() || recovery.until.is_some();
+        identity::check_before_load(settings, is_recovery).map_err(identity_error)?;
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::role::take_primary(engine);
         let bytes = if recovery.from.is_some() {
@@ -323,6 +330,7 @@ impl Running {
             None => load::at_start(engine, began, &now),
         };
         let loaded = loaded.and_then(|()| keep_foreign_keys(engine));
+        let loaded = loaded.and_then(|()| join_group(engine, shared));
         drop(busy);
         // A shutdown during loading is not a load failure.
         if loaded.is_err() && !engine.stopping.load(Ordering::Relaxed) {
@@ -342,8 +350,7 @@ impl Running {
             self.start_loops(polls, seed)?;
         }
         if loaded.is_ok() {
-            let Shared { clock, listening, aof, .. } = shared;
-            link::start(engine, link::Services { clock, listening, aof })?;
+            link::start(engine, shared.link_services())?;
             if let Some((driver, data)) = node {
                 drop_foreign_keys(engine);
                 driver.start(Box::new(data))?;
@@ -378,6 +385,19 @@ impl Running {
         }
         Ok(())
     }
+}
+
+fn identity_error(error: io::Error) -> anyhow::Error {
+    anyhow::anyhow!("Cannot update the file sync.id: {}. Exiting.", reason(&error))
+}
+
+/// Takes up this node's part in the synchronous group of the loaded data, or ends that group.
+fn join_group(engine: &Engine, shared: &Shared) -> anyhow::Result<()> {
+    if !engine.group.is_on() && !engine.primary_link.is_on() {
+        let _all = engine.shards.lock_all();
+        roster::end_group(engine);
+    }
+    shared.identity.start(engine).map_err(identity_error)
 }
 
 /// Keeps a copy of the loaded data if startup is about to delete some of its keys.

@@ -8,19 +8,19 @@ use super::nodes::{Cluster, text};
 use crate::sentinel::watch::eventually;
 
 /// A field of the newest migration that a node knows of.
-pub(super) fn field(cluster: &Cluster, node: usize, name: &str) -> Value {
+pub(crate) fn field(cluster: &Cluster, node: usize, name: &str) -> Value {
     let reply = cluster.0[node].client().line("CLUSTER GETSLOTMIGRATIONS");
     let fields = reply.items().unwrap()[0].items().unwrap();
     fields.chunks(2).find(|pair| text(&pair[0]) == name).unwrap()[1].clone()
 }
 
 /// The newest migration that a node knows of: its state and why it failed.
-pub(super) fn newest(cluster: &Cluster, node: usize) -> (String, String) {
+pub(crate) fn newest(cluster: &Cluster, node: usize) -> (String, String) {
     (text(&field(cluster, node, "state")), text(&field(cluster, node, "message")))
 }
 
 /// Starts a migration.
-pub(super) fn begin(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
+pub(crate) fn begin(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
     let target = cluster.0[to].id();
     cluster.0[from].ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {target}"));
 }

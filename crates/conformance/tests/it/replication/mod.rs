@@ -4,6 +4,7 @@
 
 mod diskless;
 mod false_primary;
+mod group;
 mod link_cuts;
 mod primary;
 mod propagation;

@@ -9,14 +9,17 @@ use ochre_cluster::{NodeId, View};
 use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
+use ochre_replication::group::Party;
 
 use super::{BAD_SLOT, parse_slot, replicate};
 use crate::cluster::data::purge;
+use crate::cluster::group;
 use crate::cluster::moves::{DEMOTED, FLUSHED, abort, refuse, say};
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::state::clients::FLAG_SLOT_IMPORT;
 use crate::state::registry::Row;
-use crate::state::slot_migration::{Move, Side, State};
+use crate::state::slot_migration::{Move, Parties, Side, State};
 
 /// Parses the slot ranges at the start of `words`. Also returns the number of arguments consumed.
 fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
@@ -291,17 +294,34 @@ fn advance(
     let is_prevented = cx.engine.cluster.prevents_failover.load(Ordering::Relaxed);
     if import.state() == State::Granted && !is_prevented {
         import.set(State::Claiming, now_s);
-        take_slots(cx, import);
+        take_slots(cx.engine, import);
     }
     Ok(())
 }
 
-fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
-    let Some(handle) = cx.engine.cluster.handle() else { return };
+/// Takes the slots of an import. A synchronous group first makes that safe in its roster.
+fn take_slots(engine: &'static Engine, import: &Arc<Move>) {
+    let job = Arc::clone(import);
+    if !engine.group.is_on() && import.parties.get().is_none() {
+        return claim_slots(engine, job);
+    }
+    let work = move || {
+        if group::record(engine, &job) {
+            claim_slots(engine, job);
+        } else {
+            group::give_up_import(engine, &job, "No majority has confirmed the import");
+        }
+    };
+    if let Err(error) = engine.host.run_aside("slot-import", Box::new(work)) {
+        group::give_up_import(engine, import, &error.to_string());
+    }
+}
+
+/// Claims the slots of an import on the bus.
+fn claim_slots(engine: &'static Engine, import: Arc<Move>) {
+    let Some(handle) = engine.cluster.handle() else { return };
     let order = import.order("TAKESLOTS");
-    let engine = cx.engine;
-    let import = Arc::clone(import);
-    let now_s = cx.worker.now.steady_ms / 1000;
+    let now_s = engine.host.now().steady_ms / 1000;
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
             engine.host.log(&format!(
@@ -318,6 +338,7 @@ fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
 fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     let mut source = None;
     let mut name = None;
+    let mut partner = None;
     let mut ranges = Vec::new();
     let mut rest = words;
     while let [word, value, after @ ..] = rest {
@@ -326,6 +347,8 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
             source = NodeId::parse(value);
         } else if is(word, "name") && name.is_none() {
             name = NodeId::parse(value);
+        } else if is(word, "group") {
+            partner = Some(str::from_utf8(value).ok().and_then(Party::parse).ok_or(SYNTAX)?);
         } else if is(word, "slotsrange") && ranges.is_empty() {
             // The ranges begin with `value`, one word before `after`.
             let (parsed, count) = parse_ranges(&words[words.len() - after.len() - 1..])?;
@@ -358,6 +381,16 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     let now_s = cx.worker.now.steady_ms / 1000;
     let job =
         Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, source, me.id, now_s));
+    let own = group::party(engine, &job)?;
+    match (own, partner) {
+        (Some(own), Some(partner)) => _ = job.parties.set(Parties { own, partner }),
+        (None, None) => {}
+        _ => {
+            return Err(ReplyError::fixed(
+                "ERR Only one end of the migration has min-sync-replicas",
+            ));
+        }
+    }
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(
@@ -374,6 +407,9 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     cx.session.info.set_flag(FLAG_SLOT_IMPORT, true);
     // The source decides when a key has expired.
     cx.session.imports = true;
-    cx.reply().ok();
+    match own {
+        Some(own) => cx.reply().status(own.to_string()),
+        None => cx.reply().ok(),
+    }
     Ok(())
 }

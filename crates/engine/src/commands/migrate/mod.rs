@@ -166,6 +166,9 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Err(ReplyError::fixed("ERR MIGRATE is not allowed in a transaction or script"));
     }
     let engine = cx.engine;
+    if engine.group.is_on() {
+        return Err(ReplyError::fixed("ERR MIGRATE is not allowed with min-sync-replicas"));
+    }
     // Wait for slow commands on the keys with a ticket, not with this thread.
     let keys: Vec<Key<'_>> = request.keys.iter().map(|name| Key::new(name)).collect();
     if admit::command(cx, Scope::Read(&keys)).is_none() {

@@ -56,6 +56,9 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         let found = all.iter().find(|r| is_it(r.port.load(Ordering::Relaxed), &r.ip));
         let found = found
             .ok_or(ReplyError::fixed("ERR FAILOVER target HOST and PORT is not a replica."))?;
+        if !found.may_succeed(&engine.group) {
+            return Err(ReplyError::fixed("ERR FAILOVER target replica lacks min-sync-replicas."));
+        }
         if !found.online.load(Ordering::Relaxed) {
             return Err(ReplyError::fixed("ERR FAILOVER target replica is not online."));
         }

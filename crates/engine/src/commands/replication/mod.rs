@@ -1,6 +1,7 @@
 //! Replication commands, for replicas and for operators.
 //!
 //! - `primary`: SYNC, PSYNC, REPLCONF, WAIT, WAITAOF;
+//! - `group`: their parts for synchronous replication;
 //! - `replica`: REPLICAOF, ROLE;
 //! - `failover` is the command of that name.
 //!
@@ -8,6 +9,7 @@
 //! roles.
 
 mod failover;
+pub(super) mod group;
 mod primary;
 mod replica;
 

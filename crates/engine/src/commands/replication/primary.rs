@@ -6,13 +6,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::num::parse_i64;
+use ochre_base::num::{parse_i64, parse_u64};
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
+use ochre_replication::group::Status;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
+use super::group;
 use crate::actions::failover::show_primary;
+use crate::actions::group::count_offsets;
 use crate::actions::{history, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
@@ -32,6 +35,7 @@ const NO_LINK: ReplyError =
     ReplyError::fixed("NOMASTERLINK Can't SYNC while not connected with my master");
 
 pub(super) fn sync(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    group::admit(cx)?;
     begin(cx, false)
 }
 
@@ -43,6 +47,10 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     // A replica asks for the byte after its offset. The outer `None` means that the argument
     // is no number, the inner one that it is no offset, such as -1.
     let from = parse_i64(args[2]).map(|asked| u64::try_from(asked.checked_sub(1)?).ok());
+    // Read the epoch before the history and the term, so that a concurrent change leaves this replica
+    // outdated.
+    let epoch = engine.history.epoch();
+    group::admit(cx)?;
     // A cluster node that is still cut off learns from this, too.
     compare(cx, args[1], from.flatten())?;
     if is_cut_off(cx) {
@@ -51,8 +59,7 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     if cx.session.replica.is_some() {
         return Ok(());
     }
-    // Read the epoch before the history, so that a concurrent change leaves this replica outdated.
-    let epoch = engine.history.epoch();
+
     let lineage = history::lineage(engine);
     let Some(from) = from else {
         let who = &cx.session.info.addr;
@@ -72,7 +79,8 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
         become_replica(cx, Some(from), true, epoch)?;
         let line = if cx.session.replica_says.psync2 {
-            format!("CONTINUE {}", lineage.current.id)
+            let grant = cx.session.replica_says.grant.map(|grant| format!(" {grant}"));
+            format!("CONTINUE {}{}", lineage.current.id, grant.unwrap_or_default())
         } else {
             "CONTINUE".to_owned()
         };
@@ -139,6 +147,10 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
 
 /// Whether this server must not synchronize replicas, because its own data may soon be replaced.
 fn is_cut_off(cx: &Context<'_>) -> bool {
+    let says = &cx.session.replica_says;
+    if says.copies && says.grant.is_some() {
+        return false;
+    }
     let link = &cx.engine.primary_link;
     link.is_on() && !link.is_linked()
         || is_recovering(cx.engine)
@@ -210,6 +222,7 @@ fn become_replica(
         has_aof: false.into(),
         has_diverged: false.into(),
         obeys_failover: says.wants.reader.reads_valkey(),
+        group_link: group::link_of(cx),
     });
     let rdb_only = says.rdb_only;
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
@@ -227,6 +240,16 @@ const HOST_MAX: usize = 255;
 pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len().is_multiple_of(2) {
         return Err(SYNTAX);
+    }
+    if let [_, word, request] = args
+        && (is(word, "claim") || is(word, "beat"))
+    {
+        return group::answer(cx, is(word, "claim"), request);
+    }
+    if let [_, word, question] = args
+        && is(word, "move")
+    {
+        return group::answer_about_move(cx, question);
     }
     let mut is_silent = false;
     let mut acknowledged = None;
@@ -253,6 +276,16 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             says.eof |= is(value, "eof");
             says.has_rdb_channel |= is(value, "rdb-channel-repl");
             says.holds_out |= is(value, "holds-out");
+            says.copies |= is(value, "copies");
+            if let Some(text) = value.strip_prefix(b"sync=") {
+                says.group_status = str::from_utf8(text).ok().and_then(Status::parse).map(Box::new);
+            }
+            if let Some(offset) = value.strip_prefix(b"holds=").and_then(parse_u64)
+                && let Some(state) = &cx.session.replica
+                && let Some(link) = &state.replica.group_link
+            {
+                count_offsets(cx.engine, link.term, Some((link.handshake.status.id, offset)));
+            }
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 says.lineage = str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
             }

@@ -18,7 +18,7 @@ use crate::engine::Engine;
 use crate::maintenance::eviction::{Room, make_room};
 use crate::request::handler;
 use crate::state::acl::is_one_command;
-use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
+use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_GROUP_LINK, FLAG_READONLY};
 use crate::state::pause::Pause;
 use crate::state::registry::{Row, Run};
 use crate::worker::Source;
@@ -361,8 +361,11 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Some(_) => "ERR Can not execute the command on a stale replica",
         None => MASTER_DOWN,
     };
+    // A new primary of the group copies data just when the old one is gone.
+    let is_copy =
+        cx.session.replica_says.copies && request.row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA);
     refuse_if(
-        is_stale(cx) && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
+        is_stale(cx) && !is_copy && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
         error,
     )
 }
@@ -437,8 +440,11 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Pause::Write => cx.worker.must_obey() || may_write(cx, request.row, request.args),
         Pause::All => true,
     };
+    let is_beat = cx.session.info.has_flag(FLAG_GROUP_LINK)
+        && request.row.spec.flags.contains(Flags::ALLOW_BUSY | Flags::IN_STREAM);
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
     let is_exempt = cx.session.replica.is_some()
+        || is_beat
         || request.row.spec.flags.contains(Flags::ALLOW_PAUSED)
         || is_rescue(cx, request);
     if is_held && !is_exempt { Err(Stop::Pause) } else { Ok(()) }
@@ -477,7 +483,7 @@ fn any_lacks(cx: &Context<'_>, request: &Request<'_>, flags: Flags) -> bool {
 
 /// Tests the command, or for EXEC each queued command. For a scripting command, `test` also gets
 /// the argument that names the script.
-fn any_command(
+pub(super) fn any_command(
     cx: &Context<'_>,
     row: &Row,
     args: &[&[u8]],

@@ -10,6 +10,7 @@
 //! To add a reason, add a row to [`RULES`] and its check to [`checks`] or [`script`].
 
 mod checks;
+mod group;
 mod holds;
 mod script;
 
@@ -80,6 +81,7 @@ const RULES: &[Rule] = &[
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
     rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
+    rule(group::majority,           CLIENT,                 |cx| cx.worker.is_in_group),
 ];
 
 fn is_killed(cx: &Context<'_>) -> bool {
@@ -150,13 +152,13 @@ const fn form(check: Check, origins: Origins) -> Rule {
     Rule { check, origins, is_armed: None }
 }
 
-const _: () = assert!(RULES.len() <= u32::BITS as usize);
+const _: () = assert!(RULES.len() <= u64::BITS as usize);
 
 /// The rules that can fire for one caller. Bit `n` stands for `RULES[n]`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Gate {
-    state_rules: u32,
-    form_rules: u32,
+    state_rules: u64,
+    form_rules: u64,
     /// The session may have pushes waiting, which precede its next reply.
     pub(crate) gets_pushes: bool,
 }
@@ -169,6 +171,9 @@ impl Gate {
         cx.worker.is_out_of_memory = false;
         if cx.worker.must_obey() {
             return Self::arm(cx, STREAM);
+        }
+        if cx.worker.is_in_group {
+            cx.worker.test_lease(cx.engine);
         }
         let session = &cx.session;
         let gets_pushes =
@@ -192,7 +197,7 @@ impl Gate {
         for (bit, rule) in RULES.iter().enumerate() {
             match rule.is_armed {
                 _ if rule.origins & origin == 0 => {}
-                Some(is_armed) => gate.state_rules |= u32::from(is_armed(cx)) << bit,
+                Some(is_armed) => gate.state_rules |= u64::from(is_armed(cx)) << bit,
                 None => gate.form_rules |= 1 << bit,
             }
         }

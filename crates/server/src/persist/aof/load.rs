@@ -16,6 +16,7 @@ use ochre_aof::verify::{Tail, Verdict, verify};
 use ochre_base::clock::Now;
 use ochre_config::Settings;
 use ochre_disk::File;
+use ochre_engine::actions::group;
 use ochre_engine::engine::Engine;
 
 use super::command_base::Head;
@@ -23,8 +24,8 @@ use super::directory::sizes;
 use super::error::{AofError, FileError};
 use super::recover::RecoveryPoint;
 use super::replay::{Commands, End, replay, workers};
-use crate::persist::keep;
-use crate::persist::load::{LoadOptions, load_from, seconds_since, succeed};
+use crate::persist::load::{LoadOptions, Origin, load_from, seconds_since, succeed};
+use crate::persist::{identity, keep};
 use crate::process::log;
 
 /// The AOF file being loaded.
@@ -107,6 +108,9 @@ fn read(
     let mut at = 0;
     if begins_with_snapshot(&mut file)? {
         log::notice(&format!("Reading RDB base file {} on AOF loading...", source.name));
+        let roster = Origin::read(&mut file).roster;
+        group::with(engine, |machine| machine.adopt(roster));
+        file.rewind()?;
         let options = LoadOptions {
             before: source.before,
             keep_expired: true,
@@ -119,7 +123,12 @@ fn read(
         succeed(engine, head.predecessor);
     }
     let mut reader = UntilShutdown { engine, file: &mut file };
-    let verdict = verify(&mut reader, at..source.bytes)?;
+    let mut verdict = verify(&mut reader, at..source.bytes)?;
+    let is_unsealed = verdict.sealed < verdict.good && !matches!(verdict.tail, Tail::Damaged(_));
+    if is_unsealed && source.is_last && identity::was_always_synced(settings) {
+        // These commands were never acknowledged, and would cost the node its position in its group.
+        verdict = Verdict { tail: Tail::Torn, ..verify(&mut reader, at..verdict.sealed)? };
+    }
     if verdict.good == 0 && source.name.ends_with(".base.rdb") {
         // An emptied base would pass for an AOF without commands.
         return Err(FileError::NoSnapshot);

@@ -51,7 +51,7 @@ use crate::process::log;
 pub(crate) use self::aside::Aside;
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
-pub(crate) use self::origin::{LINEAGE_FIELD, NATIVE_FIELD, Origin};
+pub(crate) use self::origin::{LINEAGE_FIELD, NATIVE_FIELD, Origin, ROSTER_FIELD};
 pub(crate) use self::pace::{Interrupted, Pace};
 
 /// Batch size in bytes that triggers a hand-over to a worker.
@@ -169,8 +169,8 @@ fn load_noting(
 ) -> Result<Counts, RdbError> {
     let file = File::open(path)?;
     let size = file.metadata()?.bytes;
-    // A replica leaves expiry to its primary.
-    let keep_expired = engine.primary_link.is_on();
+    // A replica leaves expiry to its primary, and a node of a group to the leader.
+    let keep_expired = engine.primary_link.is_on() || engine.group.is_on();
     let options = LoadOptions {
         duplicates,
         keep_expired,

@@ -76,6 +76,8 @@ impl Data {
 
     pub(super) fn facts(&self, now: Time) -> Facts {
         Facts {
+            is_in_group: false,
+            is_outside_group: false,
             offset: self.offset + 1,
             link_is_up: self.is_linked && self.synced_at.is_some(),
             data_age: self.synced_at.map(|at| now - at),

@@ -1,0 +1,115 @@
+//! The commands of synchronous replication: REPLCONF CLAIM, BEAT and MOVE, the group's part of PSYNC, and
+//! rosters in the stream.
+
+use ochre_command::outcome::SYNTAX;
+use ochre_command::{ReplyError, Result};
+use ochre_replication::group::{Address, Handshake, MARK, NoLeader, Party, Request, Roster};
+use ochre_replication::lineage::Relation;
+
+use crate::actions::{group, history};
+use crate::cluster::group::has_move;
+use crate::context::Context;
+use crate::request::commit;
+use crate::state::clients::FLAG_GROUP_LINK;
+use crate::state::replicas::GroupLink;
+use crate::worker::Source;
+
+/// Handles REPLCONF CLAIM, or else REPLCONF BEAT.
+pub(super) fn answer(cx: &mut Context<'_>, is_claim: bool, text: &[u8]) -> Result {
+    let engine = cx.engine;
+    let request = str::from_utf8(text).ok().and_then(|text| Request::parse(is_claim, text));
+    let request = request.ok_or(SYNTAX)?;
+    let Some(answer) = group::with(engine, |machine| machine.answer(&request)) else {
+        return Err(ReplyError::fixed("ERR This server is loading, or has min-sync-replicas 0"));
+    };
+    cx.session.info.set_flag(FLAG_GROUP_LINK, true);
+    if is_claim && answer.is_yes {
+        let failed = |error| ReplyError::new(format!("MISCONF Cannot store the promise: {error}"));
+        engine.host.store_identity(engine).map_err(failed)?;
+    }
+    cx.reply().status(answer.to_string());
+    Ok(())
+}
+
+/// Handles `REPLCONF MOVE "PARTY NAME"`. The reply is 1 if this group's safe roster has that move, and
+/// 0 if it never will.
+pub(super) fn answer_about_move(cx: &mut Context<'_>, question: &[u8]) -> Result {
+    let (party, name) =
+        str::from_utf8(question).ok().and_then(|it| it.split_once(' ')).ok_or(SYNTAX)?;
+    let answer = has_move(cx.engine, Party::parse(party).ok_or(SYNTAX)?, name);
+    let answer =
+        answer.ok_or(ReplyError::fixed("NOLEADER This server cannot speak for that group now"))?;
+    cx.reply().integer(answer.into());
+    Ok(())
+}
+
+fn ip_of(socket_address: &str) -> String {
+    Address::parse(socket_address).unwrap_or_default().host
+}
+
+/// The client's handshake, if it takes part in synchronous replication.
+fn handshake(cx: &Context<'_>) -> Option<Handshake> {
+    let says = &cx.session.replica_says;
+    let status = *says.group_status.clone()?;
+    let host = says.ip.clone().unwrap_or_else(|| ip_of(&cx.session.info.addr));
+    let ours = history::lineage(cx.engine);
+    Some(Handshake {
+        status,
+        address: Address { host, port: says.port },
+        copies: says.copies,
+        has_our_writes: says
+            .lineage
+            .as_ref()
+            .is_some_and(|it| ours.compare(it) == Relation::Behind),
+    })
+}
+
+/// Fails unless the group's rules let this server send its data to the client.
+pub(super) fn admit(cx: &mut Context<'_>) -> Result {
+    let handshake = handshake(cx);
+    match group::with(cx.engine, |machine| machine.admit(handshake.as_ref())) {
+        Ok(grant) => cx.session.replica_says.grant = grant,
+        // A backup may be taken from any node.
+        Err(NoLeader) if cx.session.replica_says.rdb_only => {}
+        Err(NoLeader) if handshake.is_some() => {
+            return Err(ReplyError::fixed(
+                "NOLEADER This server does not lead the replica's group",
+            ));
+        }
+        Err(NoLeader) => {
+            return Err(ReplyError::fixed("NOMASTERLINK Can't SYNC before a majority follows me"));
+        }
+    }
+    Ok(())
+}
+
+/// The facts about a new replica that could be a member.
+pub(super) fn link_of(cx: &Context<'_>) -> Option<GroupLink> {
+    Some(GroupLink {
+        handshake: handshake(cx).filter(|handshake| !handshake.copies)?,
+        local_ip: ip_of(&cx.session.info.laddr),
+        term: cx.session.replica_says.grant.map_or(0, |grant| grant.term),
+    })
+}
+
+/// Handles the argument of a PING from the primary or the AOF, which may be a roster.
+pub(crate) fn obey_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
+    let engine = cx.engine;
+    if !text.starts_with(MARK.as_bytes()) || cx.held.is_some() {
+        return Ok(());
+    }
+    let mut roster = str::from_utf8(text).ok().and_then(Roster::parse);
+    if roster.is_none() && text != MARK.as_bytes() {
+        return Err(ReplyError::fixed("ERR malformed roster"));
+    }
+    if let Some(roster) = roster.as_mut().filter(|_| engine.primary_link.divergence().is_some()) {
+        roster.term = 0;
+    }
+    // No snapshot is taken while a file is replayed.
+    let _all = (cx.worker.source == Source::Primary).then(|| engine.shards.lock_all());
+    group::with(engine, |machine| {
+        machine.adopt(roster);
+        commit::log(engine, &mut cx.worker.work, cx.session.db);
+    });
+    Ok(())
+}

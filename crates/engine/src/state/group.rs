@@ -1,0 +1,115 @@
+//! The shared state of synchronous replication: the group's state machine, and what the event loops
+//! need of it without its lock. [`crate::actions::group`] is the one way to the machine.
+//!
+//! Locks: the machine's comes after the shards, the AOF and the lineage, and before the log. Nothing
+//! slow happens under it, so beats are answered during a slow command or a slow fsync.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, SeqCst};
+use std::time::Duration;
+
+use ochre_cluster::SlotSet;
+use ochre_cluster::output::PubSub;
+use ochre_config::Settings;
+use ochre_os::sync::{Condvar, Mutex};
+use ochre_replication::group::{Config, Machine, Mutation, Roster};
+
+use super::tenure::{Stamp, Tenure};
+
+/// This server's part in synchronous replication.
+#[derive(Debug)]
+pub struct Group {
+    pub(crate) on: AtomicBool,
+    pub(crate) machine: Mutex<Machine>,
+    /// Notified when the machine's version changes.
+    pub(crate) changed: Condvar,
+    /// The tenure that the log belongs to. It is replaced only while no command runs.
+    pub(crate) tenure: Mutex<Option<Arc<Tenure>>>,
+    /// For each event loop, whether it wants a message when the safe offset rises.
+    pub(crate) waiting_loops: Vec<AtomicBool>,
+    /// Messages for the cluster bus that wait for their stamps, in order.
+    pub(crate) held_messages: Mutex<VecDeque<HeldMessage>>,
+    /// The slots of CLUSTER ADDSLOTS that the leader has not looked at yet.
+    pub(crate) added_slots: Mutex<SlotSet>,
+}
+
+/// A published message that other cluster nodes must not see yet.
+#[derive(Debug)]
+pub(crate) struct HeldMessage {
+    pub(crate) stamp: Stamp,
+    pub(crate) reach: PubSub,
+    pub(crate) channel: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
+}
+
+/// The directives that the group's state machine uses.
+pub fn config_of(settings: &Settings) -> Config {
+    Config { replicas: settings.sync_replicas, timeout_ms: settings.sync_timeout_ms }
+}
+
+impl Group {
+    /// `run_id` is the random ID of this process.
+    pub(crate) fn new(settings: &Settings, loops: usize, run_id: &str) -> Self {
+        let seed = ochre_base::hash::key_of(run_id.as_bytes());
+        let mutation = ochre_os::simulation::planted().and_then(Mutation::named);
+        Self {
+            on: (settings.sync_replicas > 0).into(),
+            machine: Mutex::new(Machine::new(config_of(settings), seed, mutation)),
+            changed: Condvar::default(),
+            tenure: Mutex::default(),
+            waiting_loops: (0..loops).map(|_| false.into()).collect(),
+            held_messages: Mutex::default(),
+            added_slots: Mutex::default(),
+        }
+    }
+
+    /// Whether the group's rules apply. After `min-sync-replicas 0` they do until the group is ended.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.on.load(Acquire)
+    }
+
+    /// The newest roster in the data. It changes only while no command runs.
+    pub fn roster(&self) -> Option<Roster> {
+        self.machine.lock().roster().cloned()
+    }
+
+    /// The roster of a node that is one of its members, for the simulation's checks. It is `None` too
+    /// if the machine is in use.
+    pub fn peek_as_member(&self) -> Option<Roster> {
+        let machine = self.machine.try_lock()?;
+        let id = machine.identity()?.id;
+        machine.roster().filter(|roster| roster.has(id)).cloned()
+    }
+
+    /// Whether the rules apply, and the data belongs to a group.
+    pub fn has_group_data(&self) -> bool {
+        self.is_on() && self.machine.lock().roster().is_some()
+    }
+
+    /// Whether this server follows a group without obeying its rules. It must not be promoted.
+    pub(crate) fn is_outsider(&self) -> bool {
+        !self.is_on() && self.machine.lock().roster().is_some()
+    }
+
+    /// The tenure that the log belongs to, if any. It may be over.
+    pub fn tenure(&self) -> Option<Arc<Tenure>> {
+        self.tenure.lock().clone()
+    }
+
+    /// Asks for one message to an event loop when the safe offset rises.
+    pub fn wake_when_safe(&self, event_loop: u16) {
+        self.waiting_loops[usize::from(event_loop)].store(true, SeqCst);
+    }
+
+    /// Waits up to `patience` for the machine's version to differ from `known`. Returns the version.
+    pub fn await_change(&self, known: u64, patience: Duration) -> u64 {
+        let mut machine = self.machine.lock();
+        if machine.version() == known {
+            self.changed.wait_for(&mut machine, patience);
+        }
+        machine.version()
+    }
+}

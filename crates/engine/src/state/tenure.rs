@@ -1,0 +1,214 @@
+//! A leader's term as its clients' connections see it, and the output that waits for it (rules 3
+//! and 4 of `docs/internals/sync.md`).
+//!
+//! A command on data marks its connection with the [`Tenure`] in which it runs. The next flush turns
+//! that mark into a [`Stamp`], which holds back all output since the flush before. The log only grows
+//! during a tenure, so its end at the flush covers all that the command has seen.
+//!
+//! The gate has tested the lease after the request arrived. So a safe stamp stays good after the
+//! tenure, and a planned hand-over closes no connection.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Release, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+
+use ochre_base::clock::Millis;
+use ochre_base::slot::SLOTS;
+use ochre_cluster::SlotSet;
+use ochre_keyspace::log::ReplicationLog;
+
+/// Bytes of held output from which a connection runs no further commands.
+const HELD_MAX: usize = 256 << 10;
+/// Stands for the last offset of a tenure whose log is still in use.
+const OPEN: u64 = u64::MAX;
+
+/// The time in which this server leads one term. It changes only under the lock of the group's machine.
+#[derive(Debug)]
+pub struct Tenure {
+    pub(crate) term: u64,
+    /// A majority has the log up to this offset.
+    pub(crate) safe_offset: AtomicU64,
+    /// The end of the lease, on the clock of `Host::boot_ms`.
+    pub(crate) lease_until_ms: AtomicI64,
+    /// The safe offset will not rise any more.
+    pub(crate) is_over: AtomicBool,
+    /// The end of the log before it has begun to take another server's stream.
+    pub(crate) last_offset: AtomicU64,
+    /// For each hash slot, whether the newest roster lets the leader serve it. Empty outside a cluster.
+    served: Vec<AtomicBool>,
+}
+
+impl Tenure {
+    pub(crate) fn new(term: u64, is_in_cluster: bool) -> Self {
+        Self {
+            term,
+            safe_offset: 0.into(),
+            lease_until_ms: Millis::MIN.into(),
+            is_over: false.into(),
+            last_offset: OPEN.into(),
+            served: (0..if is_in_cluster { SLOTS } else { 0 }).map(|_| false.into()).collect(),
+        }
+    }
+
+    /// A tenure in which nothing is ever safe.
+    pub(crate) fn void() -> Self {
+        Self { is_over: true.into(), last_offset: 1.into(), ..Self::new(0, false) }
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over.load(SeqCst)
+    }
+
+    /// Whether the leader may serve a slot of its cluster.
+    pub(crate) fn serves(&self, slot: u16) -> bool {
+        self.served[usize::from(slot)].load(SeqCst)
+    }
+
+    /// Changes the slots that the leader may serve. No command runs.
+    pub(crate) fn set_served(&self, slots: &SlotSet) {
+        for (slot, is_served) in (0..).zip(&self.served) {
+            is_served.store(slots.contains(slot), Release);
+        }
+    }
+
+    /// Whether the tenure has ended with all its writes safe.
+    fn is_settled(&self) -> bool {
+        self.last_offset.load(SeqCst) <= self.safe_offset.load(SeqCst)
+    }
+}
+
+/// The condition on which output may leave: an offset is safe in a tenure.
+#[derive(Debug, Clone)]
+pub struct Stamp {
+    tenure: Arc<Tenure>,
+    offset: u64,
+}
+
+/// The state of a [`Stamp`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// Every later leader has the data.
+    Safe,
+    /// No majority has acknowledged the data yet.
+    Waiting,
+    /// The server has stopped leading. It will never learn whether the data survives.
+    Unknown,
+}
+
+impl Stamp {
+    /// A stamp for all that has happened in a tenure so far.
+    pub fn new(tenure: Arc<Tenure>, log: &ReplicationLog) -> Self {
+        // The last offset is set before the log changes its history, so it is read second.
+        let end = log.end();
+        let last_offset = tenure.last_offset.load(SeqCst);
+        Self { offset: if last_offset == OPEN { end } else { last_offset }, tenure }
+    }
+
+    /// Whether the output may leave.
+    pub fn outcome(&self) -> Outcome {
+        let is_over = self.tenure.is_over();
+        if self.offset <= self.tenure.safe_offset.load(SeqCst) {
+            Outcome::Safe
+        } else if is_over {
+            Outcome::Unknown
+        } else {
+            Outcome::Waiting
+        }
+    }
+}
+
+/// A run of output that waits for its stamp.
+#[derive(Debug)]
+struct Part {
+    bytes: usize,
+    stamp: Stamp,
+    since_ms: Millis,
+}
+
+/// The stamps on a connection's output. That output consists of `free_bytes`, the parts, and the bytes
+/// since the last flush.
+#[derive(Debug, Default)]
+pub struct HeldOutput {
+    /// The tenure whose data the output since the last flush tells of.
+    mark: Option<Arc<Tenure>>,
+    parts: VecDeque<Part>,
+    /// Released bytes that the socket has not taken yet.
+    free_bytes: usize,
+    /// The sum of the parts' sizes.
+    part_bytes: usize,
+}
+
+impl HeldOutput {
+    /// Takes note that the next output tells of the data of `tenure`.
+    #[inline]
+    pub fn mark(&mut self, tenure: &Arc<Tenure>) {
+        // An earlier tenure that has not settled will close the connection, so its mark stays.
+        if self.mark.as_ref().is_none_or(|old| !Arc::ptr_eq(old, tenure) && old.is_settled()) {
+            self.mark = Some(Arc::clone(tenure));
+        }
+    }
+
+    /// Whether present or coming output needs [`HeldOutput::release`].
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.mark.is_some() || !self.parts.is_empty()
+    }
+
+    /// Whether so much of the `pending` bytes of output is held that the client's commands must wait.
+    #[inline]
+    pub(crate) fn is_full(&self, pending: usize) -> bool {
+        pending > self.free_bytes + HELD_MAX && self.is_active()
+    }
+
+    /// Whether some output will never be released.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.parts.back().is_some_and(|part| part.stamp.outcome() == Outcome::Unknown)
+    }
+
+    /// Stamps the new ones of the `pending` bytes of output, and releases the parts that are safe.
+    /// Returns the state of the rest. A part that has waited for `timeout_ms` is `Unknown`.
+    pub fn release(
+        &mut self,
+        log: &ReplicationLog,
+        pending: usize,
+        now_ms: Millis,
+        timeout_ms: Millis,
+    ) -> Outcome {
+        let bytes = pending.saturating_sub(self.free_bytes + self.part_bytes);
+        if let Some(tenure) = self.mark.take() {
+            self.parts.push_back(Part {
+                bytes: 0,
+                stamp: Stamp::new(tenure, log),
+                since_ms: now_ms,
+            });
+        }
+        if let Some(last) = self.parts.back_mut() {
+            last.bytes += bytes;
+            self.part_bytes += bytes;
+        }
+        while let Some(part) = self.parts.front() {
+            match part.stamp.outcome() {
+                Outcome::Safe => {}
+                Outcome::Waiting if now_ms - part.since_ms < timeout_ms => return Outcome::Waiting,
+                Outcome::Waiting | Outcome::Unknown => return Outcome::Unknown,
+            }
+            self.free_bytes += part.bytes;
+            self.part_bytes -= part.bytes;
+            self.parts.pop_front();
+        }
+        Outcome::Safe
+    }
+
+    /// The number of bytes that may be sent now.
+    #[inline]
+    pub fn allowance(&self) -> usize {
+        if self.is_active() { self.free_bytes } else { usize::MAX }
+    }
+
+    /// Takes note that `bytes` of output were sent.
+    #[inline]
+    pub fn advance(&mut self, bytes: usize) {
+        self.free_bytes = self.free_bytes.saturating_sub(bytes);
+    }
+}

@@ -1,0 +1,65 @@
+//! Output that waits for a majority of the group ([`ochre_engine::state::tenure`]).
+//!
+//! Each iteration stamps the new output of the listed connections, and sends what has become safe. If
+//! the outcome of a command is unknown, its connection is closed: a client would take an error for
+//! "not done".
+
+use ochre_engine::session::Wait;
+use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::tenure::Outcome;
+
+use super::EventLoop;
+use crate::persist::aof::Durable;
+use crate::process::log;
+
+impl EventLoop {
+    /// Sends the held output that is safe now.
+    pub(super) fn release_output(&mut self, durable: &Durable) {
+        // The wish comes before the tests, so that no rise of the safe offset is missed.
+        self.engine.group.wake_when_safe(self.worker.index);
+        let mut held = std::mem::take(&mut self.io.held);
+        held.retain(|index| self.release(*index, durable));
+        self.io.held = held;
+    }
+
+    /// Returns whether the connection still has held output.
+    fn release(&mut self, index: usize, durable: &Durable) -> bool {
+        // A connection that is away is listed again when it returns.
+        let Some(connection) = self.io.connections.here(index) else { return false };
+        let session = &mut connection.session;
+        let now_ms = self.worker.now.steady_ms;
+        let timeout_ms = self.worker.runtime.settings.sync_timeout_ms;
+        let before = session.held.allowance();
+        let outcome =
+            session.held.release(&self.engine.log, connection.output.pending(), now_ms, timeout_ms);
+        connection.is_listed_as_held = outcome == Outcome::Waiting;
+        if outcome == Outcome::Unknown {
+            let addr = &session.info.addr;
+            log::verbose(&format!("Closing client {addr}: no majority has confirmed its data"));
+        }
+        if session.held.allowance() != before {
+            if matches!(session.wait, Some(Wait::Paused)) {
+                self.io.messages.push_back(Message::Resume { client: session.id() });
+            }
+            self.flush_secured(index, durable);
+        }
+        if outcome == Outcome::Unknown {
+            self.close(index);
+        }
+        outcome == Outcome::Waiting
+    }
+
+    /// Closes a connection, after its held output has left.
+    pub(super) fn close_after_release(&mut self, index: usize) {
+        if let Some(connection) = self.io.connections.here(index)
+            && connection.is_listed_as_held
+            && !connection.stuck
+        {
+            // Nobody may pop an element for a client that has hung up.
+            connection.session.info.claim_wait();
+            connection.session.close_after_reply = true;
+            return;
+        }
+        self.close(index);
+    }
+}

@@ -1,0 +1,287 @@
+//! The threads of synchronous replication. They exist only while the mode is on.
+//!
+//! The thread `group` carries out the state machine's decisions, and may wait for a slow command or a
+//! slow disk. A primary also has one thread `group-link` for each peer, which sends claims and beats to
+//! that node's client port. Those threads take no lock of the data, so only the network ends a lease.
+//! In a cluster, the thread `group-slots` settles moves, and may wait for other groups.
+//!
+//! Failure: a link that breaks or falls silent is opened again. An error reply is logged once.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ochre_config::Settings;
+use ochre_engine::actions::{group, roster};
+use ochre_engine::cluster::group::SlotKeeper;
+use ochre_engine::engine::Engine;
+use ochre_engine::state::group::config_of;
+use ochre_engine::state::pause::Pause;
+use ochre_engine::state::primary_link::Primary;
+use ochre_os::net::resolve;
+use ochre_os::sync::Mutex;
+use ochre_replication::group::{Address, Answer, Machine};
+use ochre_resp::push_command;
+
+use super::Services;
+use super::node::{self, NodeClient, NodeError};
+use crate::process::{instance, log, reason};
+
+/// The longest time between two looks at the state machine.
+const TICK: Duration = Duration::from_millis(100);
+/// The time between two looks while a primary has no lease.
+const SHORT_TICK: Duration = Duration::from_millis(20);
+/// The wait for a peer. A promise may need an fsync.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The operator's wishes for the thread `group`.
+#[derive(Debug, Default)]
+pub(crate) struct GroupSwitch(Mutex<Wishes>);
+
+#[derive(Debug, Default)]
+struct Wishes {
+    is_wanted: bool,
+    has_thread: bool,
+}
+
+/// Applies the directives of synchronous replication, at the start and for CONFIG SET. Switching on
+/// takes effect at once. Switching off needs all locks, so it is left to the thread.
+pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &Settings) {
+    let mut wishes = services.group.0.lock();
+    wishes.is_wanted = settings.sync_replicas > 0;
+    if wishes.is_wanted {
+        roster::switch_on(engine, config_of(settings));
+    }
+    if !engine.group.is_on() || wishes.has_thread {
+        return;
+    }
+    let driver = Driver {
+        engine,
+        services,
+        links: BTreeMap::new(),
+        slot_keeper: None,
+        has_disk_error: false,
+    };
+    match instance::spawn("group", move || driver.run()) {
+        Ok(()) => wishes.has_thread = true,
+        Err(error) => log::warning(&format!(
+            "Cannot start the thread for min-sync-replicas: {}. Set the directive again.",
+            reason(&error)
+        )),
+    }
+}
+
+/// This server's address for a node that is connected to it at `local_ip`.
+fn own_address(engine: &Engine, services: Services, local_ip: &str) -> Address {
+    let settings = &engine.runtime().0.settings;
+    let announced = &settings.replica.announce_ip;
+    let host = if announced.is_empty() { local_ip } else { announced };
+    Address { host: host.to_owned(), port: services.announced_port(settings) }
+}
+
+/// The state of the thread `group`.
+struct Driver {
+    engine: &'static Engine,
+    services: Services,
+    /// For each peer, whether its link has logged an error. A link ends when its entry is removed.
+    links: BTreeMap<Address, Arc<AtomicBool>>,
+    /// Set once the thread `group-slots` runs. That thread ends when this is dropped.
+    slot_keeper: Option<Arc<()>>,
+    has_disk_error: bool,
+}
+
+impl Driver {
+    fn run(mut self) {
+        let mut version = 0;
+        while !self.engine.is_stopping() && self.follow_wishes() {
+            self.step();
+            let is_eager = group::with(self.engine, |machine| machine.is_eager());
+            version =
+                self.engine.group.await_change(version, if is_eager { SHORT_TICK } else { TICK });
+        }
+    }
+
+    /// Switches the mode off if the operator wants that. Returns false if the thread is to end.
+    fn follow_wishes(&self) -> bool {
+        let is_wanted = self.services.group.0.lock().is_wanted;
+        if !is_wanted {
+            roster::switch_off(self.engine);
+        }
+        let mut wishes = self.services.group.0.lock();
+        wishes.has_thread = self.engine.group.is_on();
+        wishes.has_thread
+    }
+
+    fn step(&mut self) {
+        let engine = self.engine;
+        group::with(engine, Machine::tick);
+        self.tend_links();
+        self.start_slot_keeper();
+        roster::stop_writing(engine);
+        let source = group::with(engine, |machine| machine.source().cloned());
+        engine.primary_link.copy_from(source.map(|Address { host, port }| Primary { host, port }));
+        self.join_new_leader();
+        let candidates = roster::candidates(engine, |ip| own_address(engine, self.services, ip));
+        let proposal = group::with(engine, |machine| machine.proposal(&candidates));
+        let is_stored = self.store(proposal.as_ref().map_or(0, |roster| roster.term));
+        let leadership = group::with(engine, |machine| machine.leadership());
+        if let Some(leadership) = leadership {
+            group::count_offsets(engine, leadership.term, None);
+        }
+        // A failover or a shutdown waits for the log to stand still.
+        let is_paused = engine.pause(engine.host.now().steady_ms) != Pause::Off;
+        let must_rest = (is_paused && leadership.is_some()) || engine.shutdown.is_final();
+        if let Some(roster) = proposal.filter(|_| is_stored && !must_rest) {
+            roster::append(engine, roster.term, &candidates);
+        }
+    }
+
+    /// Stores the node's identity, with a promise of at least `term`. Returns whether that has worked.
+    fn store(&mut self, term: u64) -> bool {
+        let result = self.services.identity.store(self.engine, self.services.aof, term);
+        if let Err(error) = &result
+            && !self.has_disk_error
+        {
+            let why = reason(error);
+            log::warning(&format!("Cannot write sync.id: {why}. This node can promise nothing."));
+        }
+        self.has_disk_error = result.is_err();
+        result.is_ok()
+    }
+
+    /// Keeps one link to each peer.
+    fn tend_links(&mut self) {
+        let peers = group::with(self.engine, |machine| Vec::from_iter(machine.peers().cloned()));
+        self.links.retain(|address, _| peers.contains(address));
+        for address in peers {
+            if self.links.contains_key(&address) {
+                continue;
+            }
+            let entry = Arc::default();
+            let link = PeerLink {
+                engine: self.engine,
+                services: self.services,
+                address: address.clone(),
+                has_complained: Arc::downgrade(&entry),
+                client: None,
+            };
+            // After a failure the peer counts as silent, and the next step tries again.
+            if instance::spawn("group-link", move || link.run()).is_ok() {
+                self.links.insert(address, entry);
+            }
+        }
+    }
+
+    fn start_slot_keeper(&mut self) {
+        let Self { engine, services, .. } = *self;
+        if self.slot_keeper.is_some() || !engine.cluster.is_on() {
+            return;
+        }
+        let owner = Arc::new(());
+        let weak = Arc::downgrade(&owner);
+        // After a failure, the next step tries again.
+        self.slot_keeper =
+            instance::spawn("group-slots", move || keep_slots(engine, services, &weak))
+                .ok()
+                .map(|()| owner);
+    }
+
+    /// Connects a replica to a new leader at once (rule 12).
+    fn join_new_leader(&self) {
+        let link = &self.engine.primary_link;
+        let version = link.version();
+        let Some(leader) = group::with(self.engine, Machine::take_new_leader) else { return };
+        let Some(primary) = link.primary() else { return };
+        link.hurry();
+        let leader = Primary { host: leader.host, port: leader.port };
+        let may_turn = self.engine.group.has_group_data() && !self.engine.cluster.is_on();
+        if may_turn && !is_same_server(&primary, &leader) {
+            roster::turn_to(self.engine, leader, version);
+        }
+    }
+}
+
+/// Runs the thread `group-slots` for as long as its `owner` exists.
+fn keep_slots(engine: &Engine, services: Services, owner: &Weak<()>) {
+    let mut keeper = SlotKeeper::default();
+    let mut version = 0;
+    while owner.strong_count() > 0 {
+        keeper.step(engine, |node, question| {
+            let reply =
+                node::ask(engine, &services.listening.tls, node, &["REPLCONF", "MOVE", question]);
+            Some(reply.ok()?.integer()? == 1)
+        });
+        version = engine.group.await_change(version, TICK);
+    }
+}
+
+fn is_same_server(one: &Primary, other: &Primary) -> bool {
+    let addresses = |it: &Primary| Vec::from_iter(resolve(&it.host, it.port).into_iter().flatten());
+    if one == other {
+        return true;
+    }
+    let others = addresses(other);
+    addresses(one).iter().any(|address| others.contains(address))
+}
+
+/// The state of a thread `group-link`.
+struct PeerLink {
+    engine: &'static Engine,
+    services: Services,
+    address: Address,
+    /// The link's entry in [`Driver::links`].
+    has_complained: Weak<AtomicBool>,
+    client: Option<NodeClient>,
+}
+
+impl PeerLink {
+    fn run(mut self) {
+        let mut version = 0;
+        while let Some(has_complained) = self.has_complained.upgrade()
+            && !self.engine.is_stopping()
+        {
+            match self.exchange() {
+                Ok(()) => has_complained.store(false, Relaxed),
+                Err(error) if !has_complained.swap(true, Relaxed) => {
+                    log::warning(&format!("No answer from group node {}: {error}", self.address));
+                }
+                Err(_) => {}
+            }
+            drop(has_complained);
+            let is_eager = group::with(self.engine, |machine| machine.is_eager());
+            version =
+                self.engine.group.await_change(version, if is_eager { SHORT_TICK } else { TICK });
+        }
+    }
+
+    /// Sends one request, and gives the answer to the state machine.
+    fn exchange(&mut self) -> Result<(), NodeError> {
+        let engine = self.engine;
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => {
+                let uses_tls = engine.runtime().0.settings.tls.replication;
+                let tls = uses_tls.then_some(&self.services.listening.tls);
+                NodeClient::dial(engine, tls, &self.address.host, self.address.port, PATIENCE)?
+            }
+        };
+        let local = client.client.stream().socket().local_addr().map_err(NodeError::Socket)?;
+        let address = own_address(engine, self.services, &local.ip().to_string());
+        let sent_ms = engine.host.boot_ms();
+        let Some(request) = group::with(engine, |machine| machine.request(address)) else {
+            return Ok(());
+        };
+        let mut command = Vec::new();
+        push_command(&mut command, &["REPLCONF", request.option(), &request.to_string()]);
+        let reply = client.ask(&command, PATIENCE)?;
+        let answer = reply.bytes().and_then(|text| Answer::parse(str::from_utf8(text).ok()?));
+        let answer =
+            answer.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
+        group::with(engine, |machine| machine.receive(&self.address, &request, sent_ms, answer));
+        self.client = Some(client);
+        Ok(())
+    }
+}
