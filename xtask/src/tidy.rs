@@ -36,7 +36,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("sentinel", &["base", "resp"]),
     ("cluster", &["os", "base", "resp"]),
     ("sim", &["base", "cluster", "resp", "sentinel"]),
-    ("simulator", &["base", "disk", "engine", "keyspace", "net", "os", "resp", "server"]),
+    (
+        "simulator",
+        &["base", "disk", "engine", "keyspace", "net", "os", "replication", "resp", "server"],
+    ),
     ("acl", &["base", "command"]),
     (
         "engine",

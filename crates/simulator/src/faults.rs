@@ -11,6 +11,7 @@ use ochre_os::thread;
 
 use crate::dice::Dice;
 use crate::history::{Block, Cause, Role, Trouble};
+use crate::plan::Persistence;
 use crate::run::{Run, join, spawn};
 use crate::world::{NodeId, host};
 use crate::{millis, seconds};
@@ -21,8 +22,15 @@ const LOOK: Duration = millis(25);
 const GRACE: Duration = seconds(30);
 /// Maximum number of faults in one run.
 const FAULTS_MAX: usize = 30;
-/// A sentinel and a cluster node log these texts when they act on a won election.
-const WINS: [&str; 2] = ["+failover-state-wait-promotion", "after successful failover"];
+/// A sentinel and a cluster node log these texts when they act on a won election, and a
+/// group's primary at each of its steps.
+const WINS: [&str; 5] = [
+    "leads term",
+    "copies newer data",
+    "is in the roster",
+    "+failover-state-wait-promotion",
+    "after successful failover",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -149,6 +157,10 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
         choose_victims(run, dice, &mut victims);
         let fault = dice.pick(&run.plan.faults);
         let length = choose_length(run, dice);
+        // A group that has lost its majority proves little, so that stays rare.
+        if run.plan.sync_replicas > 0 && ends_ids(run, fault) && !dice.one_in(8) {
+            victims.truncate(1);
+        }
         for &node in &victims {
             let old = old_images[node].clone();
             let blow = Blow { run, node, length, victims: victims.clone(), old };
@@ -172,10 +184,25 @@ fn strike_winner(run: &'static Run, end: Duration, dice: &mut Dice) {
         if !WINS.iter().any(|text| world.history().lives[life].logs(text, since..end)) {
             continue;
         }
+        // A group has many such steps, and the later ones matter as much.
+        if run.plan.sync_replicas > 0 && dice.one_in(2) {
+            thread::sleep(Duration::from_micros(1));
+            continue;
+        }
         thread::sleep(dice.time(millis(5) + run.plan.distance));
         let length = choose_length(run, dice);
         let blow = Blow { run, node, length, victims: vec![node], old: world.image(node) };
         return blow.deal(dice.pick(&run.plan.faults), dice);
+    }
+}
+
+/// Whether a fault gives the nodes of a synchronous group new IDs.
+fn ends_ids(run: &Run, fault: Fault) -> bool {
+    let is_durable = run.plan.servers.iter().all(|it| it.persistence == Persistence::Always);
+    match fault {
+        Fault::EmptyStart | Fault::OldFiles => true,
+        Fault::Terminate | Fault::Kill | Fault::PowerCut => !is_durable,
+        _ => false,
     }
 }
 
@@ -198,6 +225,7 @@ fn choose_victims(run: &Run, dice: &mut Dice, victims: &mut Vec<NodeId>) {
         5 => *victims = run.with_role(Role::Primary),
         6 => *victims = vec![dice.below(nodes.len())],
         7 => *victims = nodes.filter(|_| dice.one_in(2)).collect(),
+        8 if run.plan.sync_replicas > 0 => *victims = nodes.collect(),
         _ => {}
     }
 }

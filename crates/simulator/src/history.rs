@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_os::simulation::Exit;
+use ochre_replication::group::Slots;
 
 use crate::journals::{EntryId, JOURNALS, Journals};
 use crate::world::NodeId;
@@ -137,8 +139,12 @@ pub(crate) struct History {
     pub(crate) blocks: Vec<Block>,
     /// The file with the votes of each node, at the time of each decision.
     pub(crate) configurations: BTreeMap<Duration, Vec<String>>,
+    /// The slots in each node's roster, if it is a member, at each step of a move between groups.
+    pub(crate) slots: BTreeMap<Duration, Vec<Option<Arc<Slots>>>>,
     pub(crate) journals: Journals,
     pub(crate) reads: Vec<Read>,
+    /// The time at which the operator has first given up a synchronous group.
+    pub(crate) group_reset: Option<Duration>,
     /// The rules that were seen to break during the run. The checks find the others afterwards.
     pub(crate) violations: Vec<Violation>,
 }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
-use ochre_simulator::plan::Topology;
-use ochre_simulator::planted::PLANTED;
+use ochre_simulator::plan::{Topology, is_synchronous};
+use ochre_simulator::planted::{PLANTED, PLANTED_IN_GROUPS};
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -28,6 +28,7 @@ struct Options {
     count: Option<usize>,
     minutes: Option<f64>,
     topology: Option<String>,
+    only_groups: bool,
     runs_twice: bool,
     keeps_going: bool,
     planted: Option<&'static str>,
@@ -45,6 +46,7 @@ fn parse() -> Result<Options> {
             Long("count") => options.count = Some(parser.value()?.parse()?),
             Long("minutes") => options.minutes = Some(parser.value()?.parse()?),
             Long("topology") => options.topology = Some(parser.value()?.string()?),
+            Long("sync") => options.only_groups = true,
             Long("twice") => options.runs_twice = true,
             Long("keep-going") => options.keeps_going = true,
             Long("plant") => options.planted = Some(parser.value()?.string()?.leak()),
@@ -55,18 +57,21 @@ fn parse() -> Result<Options> {
             _ => return Err(argument.unexpected().into()),
         }
     }
-    let names = BTreeSet::from_iter(PLANTED.iter().map(|(name, ..)| *name));
+    let names =
+        BTreeSet::from_iter(PLANTED.iter().chain(PLANTED_IN_GROUPS).map(|(name, ..)| *name));
     ensure!(options.planted.is_none_or(|it| names.contains(it)), "--plant takes one of {names:?}");
-    ensure!((0..10).any(|seed| options.wants(seed)), "no such topology: see --help");
+    ensure!((0..30).any(|seed| options.wants(seed)), "no such topology: see --help");
     Ok(options)
 }
 
 impl Options {
     fn wants(&self, seed: u64) -> bool {
         let topology = format!("{:?}", Topology::of(seed));
+        let planted = if is_synchronous(seed) { PLANTED_IN_GROUPS } else { PLANTED };
         let has_fault =
-            |fault| PLANTED.iter().any(|(name, it, _)| *name == fault && *it == Topology::of(seed));
+            |fault| planted.iter().any(|(name, it, _)| *name == fault && *it == Topology::of(seed));
         self.planted.is_none_or(has_fault)
+            && (is_synchronous(seed) || !self.only_groups)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
     }
 }

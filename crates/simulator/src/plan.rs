@@ -44,6 +44,11 @@ impl Topology {
     }
 }
 
+/// Whether the servers of a seed have `min-sync-replicas`.
+pub fn is_synchronous(seed: u64) -> bool {
+    seed / 10 % 3 == 2 && Topology::of(seed) != Topology::Single
+}
+
 /// The files that a server keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Persistence {
@@ -82,6 +87,8 @@ pub(crate) struct Plan {
     pub(crate) sentinels: Range<NodeId>,
     /// The number of primaries at the beginning, which are the first servers.
     pub(crate) shards: usize,
+    /// The `min-sync-replicas` of all servers.
+    pub(crate) sync_replicas: usize,
     /// The silence after which a node counts as failed.
     pub(crate) node_timeout: Duration,
     /// The `failover-timeout` of the sentinels.
@@ -123,16 +130,23 @@ impl Plan {
     pub(crate) fn new(seed: u64, planted: Option<&'static str>, dice: &mut Dice) -> Self {
         let topology = Topology::of(seed);
         let shards = if topology == Topology::Cluster { dice.pick(&[1, 2, 3, 3, 3, 3]) } else { 1 };
+        let sync_replicas = match shards {
+            _ if !is_synchronous(seed) => 0,
+            1 => dice.pick(&[1, 1, 1, 2]),
+            _ => 1,
+        };
         let servers = match topology {
             Topology::Single => 1,
+            _ if sync_replicas > 0 => (2 * sync_replicas + 1) * shards + dice.pick(&[0, 0, 1]),
             _ => 2 * shards + dice.pick(&[0, 1, 1]),
         };
         let sentinels = if topology == Topology::Sentinel { 3 } else { 0 };
         let directives =
             CHOICES.iter().map(|(name, values)| format!("{name} {}", dice.pick(values)));
         let directives = directives.collect();
-        Self {
+        let mut plan = Self {
             topology,
+            sync_replicas,
             system: Settings {
                 seed,
                 preempts_every: dice.pick(&[30, 300, 300, 3000]),
@@ -156,7 +170,37 @@ impl Plan {
             failover_timeout: seconds(dice.pick(&[2, 6])),
             distance: millis(dice.pick(&[0, 40])),
             strikes_winners: dice.one_in(2),
+        };
+        if sync_replicas > 0 {
+            plan.form_groups(dice);
         }
+        plan
+    }
+
+    /// Adapts the plan to synchronous replication.
+    fn form_groups(&mut self, dice: &mut Dice) {
+        self.directives.push(format!("min-sync-replicas {}", self.sync_replicas));
+        self.directives.push(format!("sync-timeout {}", dice.pick(&[500, 1200, 5000])));
+        // Only such servers keep their majority through any crash.
+        let syncs_always = dice.one_in(2);
+        for server in &mut self.servers {
+            server.is_misconfigured = false;
+            if syncs_always {
+                server.persistence = Persistence::Always;
+            }
+        }
+        for order in &mut self.orders {
+            if self.topology == Topology::Cluster
+                && matches!(order, Order::MoveKeys | Order::Reattach)
+            {
+                *order = Order::MoveSlot;
+            }
+        }
+        self.orders.push(match self.topology {
+            Topology::Cluster => Order::MoveSlot,
+            Topology::Sentinel => Order::Force,
+            _ => Order::Promote,
+        });
     }
 
     pub(crate) fn nodes(&self) -> Range<NodeId> {

@@ -3,7 +3,7 @@
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 
 /// Each fault, a topology that has it, and the rules by which random seeds find it. A fault without
-/// rules has been found only by the protocol simulators of `crates/sim`.
+/// rules has been found by no seed. `crates/sim` or a test of its own covers it.
 pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("KeepFirstShard", Cluster, &["recovery"]),
     ("IgnoreFailedSelect", Replicas, &["journal"]),
@@ -16,7 +16,7 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("WaitOutLostElection", Cluster, &["protection"]),
     ("AwaitDiverged", Replicas, &["shutdown"]),
     ("LeaveDivergedBehind", Cluster, &["migration"]),
-    ("ElectAnyReplica", Sentinel, &["protection", "choice"]),
+    ("ElectAnyReplica", Sentinel, &[]),
     ("VoteTwice", Sentinel, &["vote", "majority"]),
     ("ForgetVotes", Sentinel, &["vote", "majority"]),
     ("LeadByPlurality", Sentinel, &["majority"]),
@@ -27,7 +27,7 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("WrongReplica", Sentinel, &["choice"]),
     ("UnsyncedVote", Sentinel, &["majority"]),
     ("TrustEmptyStart", Sentinel, &["protection"]),
-    ("StaleOffsets", Sentinel, &["choice"]),
+    ("StaleOffsets", Sentinel, &[]),
     ("IgnorePromoted", Sentinel, &["choice"]),
     ("UnsyncedVote", Cluster, &["majority"]),
     ("VoteTwice", Cluster, &["vote", "majority"]),
@@ -41,4 +41,14 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"]),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"]),
     ("SkipLeasePings", Cluster, &[]),
+];
+
+/// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
+/// the model's other mistakes. No seed has found those without rules, so `conformance` has a test for each.
+pub const PLANTED_IN_GROUPS: &[(&str, Topology, &[&str])] = &[
+    ("NoCopy", Sentinel, &["linearizable"]),
+    ("GiveUp", Cluster, &["move", "linearizable", "recovery"]),
+    ("GrantEarly", Cluster, &["move", "linearizable", "recovery"]),
+    ("ForgetRefusal", Cluster, &[]),
+    ("AnswerEarly", Cluster, &[]),
 ];

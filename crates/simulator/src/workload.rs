@@ -206,9 +206,15 @@ impl Visit<'_> {
     fn read(&mut self) -> io::Result<Refusal> {
         let world = self.run.world;
         let began = world.now();
-        let replies = self.send(&format!("GETRANGE @ -{ENTRY_BYTES} -1"))?;
+        // Only primaries take GETEX, and only their reads must be linearizable.
+        let is_for_primary = self.run.plan.sync_replicas > 0;
+        let command =
+            if is_for_primary { "GETEX @" } else { &format!("GETRANGE @ -{ENTRY_BYTES} -1") };
+        let replies = self.send(command)?;
         world.observe(self.node);
-        if let Some(Value::Bulk(end)) = replies.last() {
+        if let Some(reply) = replies.last().filter(|reply| reply.error().is_none()) {
+            let value = reply.bytes().unwrap_or_default();
+            let end = &value[value.len().saturating_sub(ENTRY_BYTES)..];
             world.history().reads.push(Read {
                 journal: self.journal,
                 life: self.connection.life,

@@ -195,7 +195,8 @@ impl World {
             image.put(path, bytes);
         }
         for (path, bytes) in old.into_iter().flat_map(Image::files) {
-            if !is_configuration(path) {
+            // The documentation forbids restoring a node's ID.
+            if !is_configuration(path) && !path.ends_with("sync.id") {
                 image.put(path, bytes);
             }
         }
@@ -280,6 +281,13 @@ impl World {
         self.history().configurations.insert(self.now(), texts);
     }
 
+    /// Records the slots in the roster of each member of a group.
+    fn record_slots(&self) {
+        let slots_of = |node: &Node| Some(node.engine?.get()?.group.peek_as_member()?.slots);
+        let slots = self.nodes.lock().iter().map(slots_of).collect();
+        self.history().slots.insert(self.now(), slots);
+    }
+
     /// Adds lines to the configuration file of a node that is down, unless it has them.
     pub(crate) fn reconfigure(&self, node: NodeId, lines: &str) {
         let mut image = self.image(node);
@@ -298,6 +306,9 @@ impl World {
         let text = line.trim_end().splitn(prefix + 1, ' ').last().unwrap_or_default().to_owned();
         if crate::checks::DECISIONS.iter().any(|words| text.contains(words)) {
             self.record_configurations();
+        }
+        if crate::checks::MOVE_STEPS.iter().any(|words| text.contains(words)) {
+            self.record_slots();
         }
         let node = self.history().lives[life].node;
         self.nodes.lock()[node].is_ready |= text.starts_with("Ready to accept");

@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use ochre_simulator::planted::PLANTED;
+use ochre_simulator::planted::{PLANTED, PLANTED_IN_GROUPS};
 
 /// The faults that the first tier tries. Few seeds find them.
 const QUICK: usize = 3;
@@ -26,9 +26,12 @@ fn seeds_pass_and_are_reproducible() {
 /// `OCHRE_PLANT=all` tries all of them.
 #[test]
 fn random_seeds_find_planted_faults() {
-    let count = if std::env::var_os("OCHRE_PLANT").is_some() { PLANTED.len() } else { QUICK };
-    for (fault, topology, rules) in
-        PLANTED[..count].iter().filter(|(_, _, rules)| !rules.is_empty())
+    let count = if std::env::var_os("OCHRE_PLANT").is_some() { usize::MAX } else { QUICK };
+    for (fault, topology, rules) in PLANTED
+        .iter()
+        .chain(PLANTED_IN_GROUPS)
+        .take(count)
+        .filter(|(_, _, rules)| !rules.is_empty())
     {
         let (_, text) =
             simulate(&format!("--from 0 --count 3000 --topology {topology:?} --plant {fault}"));

@@ -26,8 +26,16 @@ fn followed(run: &Run) -> Result<Vec<Option<NodeId>>> {
     Ok(followed)
 }
 
-/// Checks that all nodes agree on roles, slots and shards, and that the replication links match.
+/// Like [`check_topology`], and checks that synchronous groups are whole.
 pub(crate) fn check_roles(run: &Run) -> Result<()> {
+    if run.plan.sync_replicas > 0 {
+        crate::operator::groups::check_whole(run)?;
+    }
+    check_topology(run)
+}
+
+/// Checks that all nodes agree on roles, slots and shards, and that the replication links match.
+pub(crate) fn check_topology(run: &Run) -> Result<()> {
     let followed = followed(run)?;
     if run.plan.topology == Topology::Cluster {
         return check_shards(run, &followed);

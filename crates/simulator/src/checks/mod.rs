@@ -4,6 +4,7 @@ pub(crate) mod agreement;
 mod durability;
 mod elections;
 mod failovers;
+mod groups;
 mod losses;
 mod processes;
 mod protection;
@@ -19,6 +20,9 @@ use crate::plan::Plan;
 /// Log texts at which the simulator records what all nodes have stored, for the checks.
 pub(crate) const DECISIONS: [&str; 3] =
     ["+elected-leader", "+switch-master", "after successful failover"];
+
+/// Log texts at which one end of a move relies on the roster of the other end.
+pub(crate) const MOVE_STEPS: [&str; 2] = ["the slots are taken", "the target has the slots"];
 
 /// The result of all checks.
 #[derive(Debug, Default)]
@@ -43,9 +47,13 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Verdict {
     processes::check(plan, history, &mut verdict);
     replies::check(history, &mut verdict);
     durability::check(plan, history, &mut verdict);
+    elections::check(plan, history, &mut verdict);
+    if plan.sync_replicas > 0 {
+        groups::check(plan, history, &mut verdict);
+        return verdict;
+    }
     losses::check(history, &mut verdict);
     protection::check(plan, history, &mut verdict);
-    elections::check(plan, history, &mut verdict);
     failovers::check(plan, history, &mut verdict);
     verdict
 }

@@ -2,6 +2,7 @@
 //! the repairs that the documentation leaves to a person. Any order may fail halfway.
 
 pub(crate) mod cluster;
+pub(crate) mod groups;
 
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(crate) enum Order {
     HandOver,
     /// A failover without the primary's help.
     Force,
+    /// Promotes a replica, and tells no other server.
+    Promote,
     /// Points a replica at another server.
     Reattach,
     /// Moves slots atomically.
@@ -129,6 +132,12 @@ fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<(
         (Order::KillLinks, _) => {
             tell(run, node, "CLIENT KILL TYPE replica\nCLIENT KILL TYPE master")
         }
+        (Order::Promote, _) => {
+            if dice.one_in(2) {
+                attach(run, primary?, node)?;
+            }
+            tell(run, replica?, "REPLICAOF NO ONE")
+        }
         (Order::MoveSlot, _) => cluster::move_slots(run, primary?, dice),
         (Order::MoveKeys, _) => cluster::move_keys(run, primary?, dice),
         (Order::HandOver, Topology::Cluster) => tell(run, replica?, "CLUSTER FAILOVER"),
@@ -180,6 +189,14 @@ pub(crate) fn repair(run: &Run) -> Result<()> {
             run.ask(node, "CONFIG SET maxmemory 0")?;
         }
     }
+    repair_topology(run)?;
+    if run.plan.sync_replicas > 0 {
+        groups::repair(run)?;
+    }
+    Ok(())
+}
+
+fn repair_topology(run: &Run) -> Result<()> {
     match run.plan.topology {
         Topology::Single | Topology::Sentinel => Ok(()),
         Topology::Replicas => repair_roles(run),

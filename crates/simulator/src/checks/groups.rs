@@ -1,0 +1,167 @@
+//! With `min-sync-replicas`, all that primaries have told their clients is linearizable (I28), and a
+//! node gives up its ID only for a reason.
+//!
+//! An entry's number names the whole journal up to it. So the calls on a journal are linearizable if
+//! their entries lie on one line, and no call returns less than one that had ended before it began.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use ochre_os::simulation::Exit;
+use ochre_replication::group::Slots;
+
+use super::{MOVE_STEPS, Verdict};
+use crate::history::{Cause, History, LifeId, NEVER};
+use crate::journals::{EMPTY, EntryId, JOURNALS, Outcome};
+use crate::operator::Order;
+use crate::plan::{Persistence, Plan};
+
+/// A call that a primary has answered.
+struct Call {
+    life: LifeId,
+    span: Range<Duration>,
+    /// The journal's last entry after the call.
+    last: EntryId,
+}
+
+pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
+    let end = history.group_reset.unwrap_or(NEVER).min(total_loss(plan, history));
+    if end < NEVER {
+        verdict.losses.insert("a majority of a group has lost its data");
+    }
+    for journal in 0..JOURNALS {
+        check_order(history, calls(history, journal, end), verdict);
+    }
+    check_terms(plan, history, end, verdict);
+    check_ids(plan, history, end, verdict);
+    check_moves(plan, history, end, verdict);
+}
+
+/// The time at which a whole group's worth of nodes has restarted without a roster.
+fn total_loss(plan: &Plan, history: &History) -> Duration {
+    let mut emptied = vec![BTreeSet::new(); plan.shards];
+    for life in history.lives.iter().filter(|life| history.life_before(life).is_some()) {
+        let nodes = &mut emptied[life.node % plan.shards];
+        nodes.extend(life.lines("starts at position 0:0").map(|_| life.node));
+        let founds =
+            history.lives.iter().any(|it| it.logs("founds a group", life.span.start..NEVER));
+        if nodes.len() > 2 * plan.sync_replicas && founds {
+            return life.span.start;
+        }
+    }
+    NEVER
+}
+
+/// The answered calls on a journal before `end`.
+fn calls(history: &History, journal: usize, end: Duration) -> Vec<Call> {
+    let entries = &history.journals.entries;
+    let mut calls = Vec::new();
+    for (id, entry) in entries.iter().enumerate().filter(|(_, it)| it.journal == journal) {
+        if let Outcome::Confirmed { time, .. } = entry.outcome {
+            calls.push(Call { life: entry.life, span: entry.sent..time, last: id });
+        }
+    }
+    for read in history.reads.iter().filter(|read| read.journal == journal) {
+        calls.push(Call { life: read.life, span: read.span.clone(), last: read.last });
+    }
+    calls.retain(|it| it.span.end < end && (it.last == EMPTY || entries[it.last].seen.is_some()));
+    calls
+}
+
+fn check_order(history: &History, mut calls: Vec<Call>, verdict: &mut Verdict) {
+    let journals = &history.journals;
+    calls.sort_by_key(|call| call.span.end);
+    // For each call so far, the longest journal that anyone had been told of at its end.
+    let mut longest: Vec<EntryId> = Vec::new();
+    for call in &calls {
+        let ended = calls.partition_point(|other| other.span.end < call.span.start);
+        let known = longest[..ended].last().copied().unwrap_or(EMPTY);
+        let newest = longest.last().copied().unwrap_or(EMPTY);
+        let extends = journals.holds(call.last, newest);
+        let is_on_line = extends || journals.holds(newest, call.last);
+        if !is_on_line || !journals.holds(call.last, known) {
+            let text = format!(
+                "node {} answers with {}, which lacks {}",
+                history.lives[call.life].node,
+                journals.describe(call.last),
+                journals.describe(if is_on_line { known } else { newest }),
+            );
+            return verdict.broken("linearizable", call.span.end, text);
+        }
+        longest.push(if extends { call.last } else { newest });
+    }
+}
+
+/// Checks that a group takes slots, or gives them up, only if a majority of another group has the move.
+fn check_moves(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdict) {
+    for life in &history.lives {
+        for line in MOVE_STEPS.iter().flat_map(|text| life.lines(text)).filter(|it| it.time < end) {
+            let Some(all) = history.slots.get(&line.time) else { continue };
+            let Some(own) = &all[life.node] else { continue };
+            // The target may forget the move as soon as the source has given the slots up.
+            let has_move = |slots: &Slots| {
+                slots.moves.iter().any(|open| line.text.contains(&open.name))
+                    || (line.text.contains(MOVE_STEPS[1]) && slots.owned.intersects(&own.given))
+            };
+            let may_have_majority = |shard: usize| {
+                let nodes = all.iter().skip(shard).step_by(plan.shards);
+                nodes.filter(|slots| slots.as_deref().is_none_or(has_move)).count()
+                    > plan.sync_replicas
+            };
+            let mut others = (0..plan.shards).filter(|shard| *shard != life.node % plan.shards);
+            if !others.any(may_have_majority) {
+                let text = format!("node {} relies on an entry that no majority has", life.node);
+                verdict.broken("move", line.time, text);
+            }
+        }
+    }
+}
+
+/// Checks that only one process leads each term.
+fn check_terms(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdict) {
+    let mut leaders = BTreeMap::new();
+    for (id, life) in history.lives.iter().enumerate() {
+        for line in life.lines("This primary leads term").filter(|line| line.time < end) {
+            let term = line.text.split('.').next();
+            if *leaders.entry((life.node % plan.shards, term)).or_insert(id) != id {
+                let text = format!("node {} leads a term that has had a leader", life.node);
+                verdict.broken("term", line.time, text);
+            }
+        }
+    }
+}
+
+/// Checks that a node keeps its ID where `docs/loss.md` says so. Otherwise a lost majority could
+/// excuse any fault.
+fn check_ids(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdict) {
+    for life in history.lives.iter().filter(|life| life.node < plan.servers.len()) {
+        let node = life.node;
+        let Some(line) = life.lines("the new ID").rfind(|line| line.time < end) else { continue };
+        if history.suffers(node, &[Cause::FailingDisk], Duration::ZERO..line.time) {
+            continue;
+        }
+        let is_needless = match history.life_before(life) {
+            _ if line.text.contains("takes") => true,
+            Some(earlier) if !earlier.lost_files && !plan.orders.contains(&Order::SwitchAof) => {
+                let has_id = earlier.lines("its old ID").next().is_some()
+                    || history.life_before(earlier).is_none();
+                let has_loaded = earlier.lines("during loading").next().is_none();
+                let keeps_it = match plan.servers[node].persistence {
+                    Persistence::Nothing => false,
+                    Persistence::Always => true,
+                    _ => earlier.exit == Some(Exit::Code(0)),
+                };
+                has_id && has_loaded && keeps_it
+            }
+            _ => false,
+        };
+        if is_needless {
+            verdict.broken(
+                "identity",
+                line.time,
+                format!("node {node} gives up its ID without need"),
+            );
+        }
+    }
+}

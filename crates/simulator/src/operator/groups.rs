@@ -1,0 +1,72 @@
+//! The operator's work on synchronous groups. The nodes of a shard never change.
+
+use anyhow::{Context, Result, ensure};
+use ochre_os::thread;
+
+use super::tell;
+use crate::client::field;
+use crate::run::Run;
+use crate::seconds;
+
+/// The section `replication` of INFO, for each node of a shard.
+fn reports(run: &Run, shard: usize) -> Result<Vec<String>> {
+    let nodes = run.plan.server_nodes().filter(|node| node % run.plan.shards == shard);
+    nodes.map(|node| run.ask(node, "INFO replication")).collect()
+}
+
+/// Checks that each group has a leader, all its members, and no open move.
+pub(crate) fn check_whole(run: &Run) -> Result<()> {
+    for shard in 0..run.plan.shards {
+        let reports = reports(run, shard)?;
+        let primary = reports.iter().find(|info| field(info, "role") == Some("master"));
+        let info = primary.with_context(|| format!("shard {shard} has no primary"))?;
+        let is_whole = field(info, "sync_state") == Some("leading")
+            && info.matches("state=up").count() > 2 * run.plan.sync_replicas
+            && (field(info, "sync_open_moves") == Some("0")
+                || run.world.history().group_reset.is_some());
+        let state = Vec::from_iter(info.lines().filter(|line| line.starts_with("sync_")));
+        ensure!(is_whole, "the group of shard {shard} is not whole: {state:?}");
+    }
+    Ok(())
+}
+
+/// Whether a shard can never serve again: most members of its newest roster have lost their IDs, or
+/// its nodes belong to two groups.
+fn has_lost_majority(reports: &[String]) -> Result<bool> {
+    let number = |info, name| field(info, name).and_then(|text| text.parse::<u64>().ok());
+    let mut ids = Vec::new();
+    for info in reports {
+        let is_loading =
+            field(info, "master_sync_in_progress") == Some("1") || info.contains("copying");
+        ensure!(!is_loading, "a node is synchronizing");
+        ids.push(field(info, "sync_id").context("a node is loading")?);
+    }
+    let in_group = || reports.iter().filter(|info| field(info, "sync_group") != Some(""));
+    let newest = in_group().max_by_key(|it| [number(it, "sync_term"), number(it, "sync_offset")]);
+    let Some(newest) = newest else { return Ok(false) };
+    let alive = ids.iter().filter(|id| newest.contains(&format!("id={id}"))).count();
+    let is_split = in_group().any(|info| field(info, "sync_group") != field(newest, "sync_group"));
+    Ok(is_split || Some(2 * alive as u64) <= number(newest, "sync_members"))
+}
+
+/// Starts all groups anew if one has lost its majority, by switching the mode off and on.
+pub(super) fn repair(run: &Run) -> Result<()> {
+    for shard in 0..run.plan.shards {
+        if has_lost_majority(&reports(run, shard)?)? {
+            run.world.history().group_reset.get_or_insert(run.world.now());
+            set_everywhere(run, 0)?;
+            run.retry(seconds(1), || {
+                super::repair_topology(run)?;
+                crate::checks::agreement::check_topology(run)
+            })?;
+            thread::sleep(seconds(1));
+            return set_everywhere(run, run.plan.sync_replicas);
+        }
+    }
+    Ok(())
+}
+
+fn set_everywhere(run: &Run, replicas: usize) -> Result<()> {
+    let command = format!("CONFIG SET min-sync-replicas {replicas}");
+    run.plan.server_nodes().try_for_each(|node| run.retry(seconds(1), || tell(run, node, &command)))
+}
