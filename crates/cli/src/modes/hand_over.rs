@@ -8,13 +8,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use ochre_resp::parse::Value;
 
-use crate::connection::{field, string};
+use crate::connection::{field, is_refusal, string};
 use crate::options::Options;
 use crate::say;
 
 const POLL: Duration = Duration::from_millis(100);
 /// Number of polls before the hand-over counts as failed: 30 seconds.
 const POLLS: u32 = 300;
+/// Number of attempts while the sentinel knows no good replica: 15 seconds.
+const ATTEMPTS: u32 = 150;
 
 pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
     let info = options.target.connect()?.fields("INFO server replication")?;
@@ -30,7 +32,16 @@ pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
         primaries.items().unwrap_or_default().iter().find(|it| text(it, "runid") == *run_id);
     let before = before.context("The sentinel does not know this server as a primary.")?;
     let name = text(before, "name");
-    sentinel.ask(&["SENTINEL", "FAILOVER", &name, "COORDINATED"])?;
+    for attempt in 1.. {
+        match sentinel.ask(&["SENTINEL", "FAILOVER", &name, "COORDINATED"]) {
+            Ok(_) => break,
+            // In a rolling restart, the sentinel may not have seen the replicas again yet.
+            Err(error) if attempt < ATTEMPTS && is_refusal(&error, "NOGOODSLAVE") => {
+                std::thread::sleep(POLL);
+            }
+            Err(error) => return Err(error),
+        }
+    }
     let address = |primary: &Value| format!("{}:{}", text(primary, "ip"), text(primary, "port"));
     for _ in 0..POLLS {
         let now = address(&sentinel.ask(&["SENTINEL", "MASTER", &name])?);
