@@ -44,6 +44,8 @@ pub(crate) enum Mode {
     SwitchCheck(String),
     /// `--hand-over`, with the address of a sentinel.
     HandOver(String),
+    /// `--restart-group`, with the addresses of the survivors.
+    RestartGroup(String),
     Doctor,
     /// `--recover`, with the mass deletion to undo; `None` lists the deletions.
     Recover(Option<String>),
@@ -272,6 +274,7 @@ impl Options {
             "--compare" => Mode::Compare(args.parsed()?),
             "--switch-check" => Mode::SwitchCheck(args.parsed()?),
             "--hand-over" => Mode::HandOver(args.parsed()?),
+            "--restart-group" => Mode::RestartGroup(args.parsed()?),
             "--doctor" => Mode::Doctor,
             "--recover" => {
                 let which = args.words.pop_front_if(|word| !word.starts_with(b"-"));

@@ -12,6 +12,7 @@ mod latency;
 pub(crate) mod links;
 mod pipe;
 mod recover;
+mod restart_group;
 mod stat;
 mod switch_check;
 pub(crate) mod sync;
@@ -47,6 +48,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Mode::Compare(other) => compare::run(options, other),
         Mode::SwitchCheck(server) => switch_check::run(options, server),
         Mode::HandOver(sentinel) => hand_over::run(options, sentinel),
+        Mode::RestartGroup(survivors) => restart_group::run(options, survivors),
         Mode::Doctor => doctor::run(options),
         Mode::Recover(which) => recover::run(options, which.as_deref()),
         Mode::TestHint(line) => {

@@ -4,6 +4,7 @@
 mod book;
 mod cluster;
 mod failures;
+mod group;
 mod incident;
 mod modes;
 mod same_output;
