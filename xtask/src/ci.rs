@@ -48,6 +48,12 @@ const SECOND_TIER: &[Stage] = &[
         simulate(&["--from=0", "--count=1000", "--twice"])
     }),
     stage("mutations", "the simulation with each planted fault, which it must find", mutations),
+    stage("model", "the model of synchronous replication, under Spin", crate::model::check),
+    stage(
+        "partitions",
+        "failovers in network namespaces, judged by Porcupine; needs root",
+        partitions,
+    ),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
     stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
@@ -219,6 +225,14 @@ fn mutations(tally: &mut Tally) -> Result<()> {
             .arg("planted"),
         tally,
     )
+}
+
+fn partitions(_: &mut Tally) -> Result<()> {
+    cargo::build_server()?;
+    let mut script = Command::new("python3");
+    script.arg(root().join("crates/conformance/partitions/run.py"));
+    succeed(script.arg(cargo::target_dir().join("debug/ochre-server")))?;
+    succeed(script.arg(install::peers_bin()?.join("valkey-server")).arg("sentinel:1"))
 }
 
 fn docs(tally: &mut Tally) -> Result<()> {

@@ -29,8 +29,14 @@ const FIRST_TIER: &[(&str, &str)] = &[
 ];
 
 /// Programs that only the second tier runs, with their Debian packages.
-const SECOND_TIER: &[(&str, &str)] =
-    &[("pg_lsclusters", "postgresql"), ("tclsh", "tcl"), ("promtool", "prometheus")];
+const SECOND_TIER: &[(&str, &str)] = &[
+    ("pg_lsclusters", "postgresql"),
+    ("tclsh", "tcl"),
+    ("promtool", "prometheus"),
+    ("spin", "spin"),
+    ("go", "golang-go"),
+    ("ip", "iproute2"),
+];
 
 /// A peer's programs, without the `redis-` or `valkey-` prefix.
 pub(crate) const TOOLS: &[&str] =

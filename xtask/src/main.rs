@@ -6,6 +6,7 @@ mod debian;
 mod dist;
 mod fuzz;
 mod install;
+mod model;
 mod pages;
 mod report;
 mod syncs;
