@@ -134,17 +134,18 @@ def check_limits():
         assert ("may use only 200 MB" in Path(f"{server.root}.log").read_text()) == bool(limits)
 
 
-def from_compose(mode):
+def from_compose(mode, sync):
     file = DIST / f"image/{mode}.yaml"
     words = ["docker-compose", "--file", file, "--profile", "once", "config", "--format", "json"]
-    model = json.loads(run(*words, env=os.environ | {"OCHRE_PASSWORD": PASSWORD}))
+    model = json.loads(run(*words, env=os.environ | {"OCHRE_PASSWORD": PASSWORD, "OCHRE_SYNC": str(sync)}))
     for name, service in model["services"].items():
         files = {it["target"]: model["configs"][it["source"]]["content"] for it in service.get("configs", [])}
         yield Container([name], service["command"], service["environment"], files), {}
 
 
-def from_helm(mode):
+def from_helm(mode, sync):
     chart, values = next(DIST.glob("ochre-*.tgz")), ["--set", f"mode={mode},passwordSecret=secret,podMonitor=true"]
+    values += ["--set", f"minSyncReplicas={sync}"]
     run("helm", "lint", "--strict", chart, *values)
     objects = [it for it in yaml.safe_load_all(run("helm", "template", "db", chart, *values)) if it]
     files = {f"/etc/ochre/{name}": text for it in objects if it["kind"] == "ConfigMap" for name, text in it["data"].items()}
@@ -160,7 +161,7 @@ def from_helm(mode):
             yield Container(names, [expand(word) for word in spec["args"]], env, files), spec
 
 
-def check_deployment(mode, parts):
+def check_deployment(mode, sync, parts):
     """A write survives the stop of its primary, which then returns at a new address."""
     specs = dict(parts)
     jobs = [it for it in specs if "create" in it.names[0]]
@@ -175,8 +176,9 @@ def check_deployment(mode, parts):
     first, last = servers[0], servers[-1]
     # The key b is in the first third of the slots.
     eventually("it takes writes", lambda: first.cli("set b kept") == "OK")
+    assert ("sync_state:leading" in first.cli("info replication")) == bool(sync)
     is_linked = lambda it: "master_link_status:up" in it.cli("info replication")
-    replicas = {"single": 0, "sentinel": 2, "cluster": 3}[mode]
+    replicas = {"single": 0, "sentinel": 2, "cluster": len(servers) - 3}[mode]
     is_whole = lambda: sum(map(is_linked, servers)) == replicas
     eventually("the replicas follow", is_whole)
     is_known = lambda it: re.search(r"slaves=2,sentinels=3", it.cli("-p 26379 info sentinel"))
@@ -209,7 +211,7 @@ IMAGE, SETTINGS = build_image()
 check_command_lines()
 check_limits()
 print("The image works.", flush=True)
-for mode in ("single", "sentinel", "cluster"):
+for mode, sync in [("single", 0), ("sentinel", 0), ("cluster", 0), ("sentinel", 1), ("cluster", 1)]:
     for source in (from_compose, from_helm):
-        check_deployment(mode, source(mode))
-        print(f"{source.__name__[5:]}, {mode}: works.", flush=True)
+        check_deployment(mode, sync, source(mode, sync))
+        print(f"{source.__name__[5:]}, {mode}, min-sync-replicas {sync}: works.", flush=True)

@@ -1,5 +1,6 @@
-# A cluster of three primaries and three replicas. Clients in this network begin at node-1:6379.
+# A cluster of three primaries and six replicas. Clients in this network begin at node-1:6379.
 # OCHRE_PASSWORD=replace-with-a-long-random-password docker compose -f cluster.yaml up
+# With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/sync.md.
 #
 # Once, after the first start: docker compose -f cluster.yaml run --rm create
 x-ochre: &ochre
@@ -33,19 +34,32 @@ services:
     <<: *ochre
     command: [/ochre.conf, --cluster-announce-hostname, node-6]
     volumes: [node-6:/data]
+  node-7:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-7]
+    volumes: [node-7:/data]
+  node-8:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-8]
+    volumes: [node-8:/data]
+  node-9:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-9]
+    volumes: [node-9:/data]
   create:
     <<: *ochre
     profiles: [once]
     restart: "no"
     command: >-
       ochre-cli --cluster create node-1:6379 node-2:6379 node-3:6379 node-4:6379 node-5:6379 node-6:6379
-      --cluster-replicas 1 --cluster-yes
+      node-7:6379 node-8:6379 node-9:6379 --cluster-replicas 2 --cluster-yes
 configs:
   node:
     content: |
       appendonly yes
+      min-sync-replicas ${OCHRE_SYNC:-0}
       requirepass "${OCHRE_PASSWORD}"
       masterauth "${OCHRE_PASSWORD}"
       cluster-enabled yes
       cluster-preferred-endpoint-type hostname
-volumes: {node-1: {}, node-2: {}, node-3: {}, node-4: {}, node-5: {}, node-6: {}}
+volumes: {node-1: {}, node-2: {}, node-3: {}, node-4: {}, node-5: {}, node-6: {}, node-7: {}, node-8: {}, node-9: {}}

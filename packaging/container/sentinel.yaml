@@ -1,5 +1,6 @@
 # A primary, two replicas and three sentinels. Clients in this network ask sentinel-1:26379 for "mymaster".
 # OCHRE_PASSWORD=replace-with-a-long-random-password docker compose -f sentinel.yaml up
+# With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/sync.md.
 #
 # The files under `configs` are used at the first start only. Later, each volume has the current roles.
 x-ochre: &ochre
@@ -42,11 +43,13 @@ configs:
   primary:
     content: |
       appendonly yes
+      min-sync-replicas ${OCHRE_SYNC:-0}
       requirepass "${OCHRE_PASSWORD}"
       masterauth "${OCHRE_PASSWORD}"
   replica:
     content: |
       appendonly yes
+      min-sync-replicas ${OCHRE_SYNC:-0}
       requirepass "${OCHRE_PASSWORD}"
       masterauth "${OCHRE_PASSWORD}"
       replicaof server-1 6379

@@ -15,6 +15,10 @@ passwordSecret: ""
 config: |
   appendonly yes
 
+# With 1, a failover loses no acknowledged write: see docs/sync.md. Each primary then gets at least twice
+# as many replicas. On a running installation, switch by CONFIG SET first, and then change this value.
+minSyncReplicas: 0
+
 sentinel:
   # The name that clients ask the three sentinels for.
   primaryName: mymaster

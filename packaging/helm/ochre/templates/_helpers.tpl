@@ -1,7 +1,13 @@
+{{/* The number of replicas of each primary in a cluster. */}}
+{{- define "ochre.replicasEach" -}}
+{{- max .Values.cluster.replicasEach (mul 2 .Values.minSyncReplicas) -}}
+{{- end }}
+
 {{/* The number of servers. */}}
 {{- define "ochre.servers" -}}
-{{- $cluster := mul .Values.cluster.primaries (add1 .Values.cluster.replicasEach) -}}
-{{- $counts := dict "single" 1 "sentinel" .Values.sentinel.servers "cluster" $cluster -}}
+{{- $cluster := mul .Values.cluster.primaries (add1 (include "ochre.replicasEach" .)) -}}
+{{- $sentinel := max .Values.sentinel.servers (add1 (mul 2 .Values.minSyncReplicas)) -}}
+{{- $counts := dict "single" 1 "sentinel" $sentinel "cluster" $cluster -}}
 {{- get $counts .Values.mode | required "mode must be single, sentinel or cluster" -}}
 {{- end }}
 

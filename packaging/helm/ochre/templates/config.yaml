@@ -11,10 +11,15 @@ data:
     # A primary hands its slots to a replica before it stops.
     shutdown-on-sigterm failover
     {{- end }}
+    {{- if ne .Values.mode "single" }}
+    min-sync-replicas {{ .Values.minSyncReplicas }}
+    {{- else if .Values.minSyncReplicas }}
+    {{- fail "minSyncReplicas needs the mode sentinel or cluster" }}
+    {{- end }}
     {{- .Values.config | nindent 4 }}
   {{- if eq .Values.mode "sentinel" }}
   # Each pod copies its file at its first start. From then on, its volume has its role.
-  {{- range until (int .Values.sentinel.servers) }}
+  {{- range until (int (include "ochre.servers" .)) }}
   {{ $name }}-{{ . }}.conf: {{ if . }}replicaof {{ $primary }} 6379{{ else }}"# The first primary."{{ end }}
   {{- end }}
   {{- range until 3 }}

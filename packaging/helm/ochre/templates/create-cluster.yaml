@@ -19,6 +19,6 @@ spec:
             - {{ $.Release.Name }}-{{ . }}.{{ include "ochre.domain" (list $ $.Release.Name) }}:6379
             {{- end }}
             - --cluster-replicas
-            - {{ quote .Values.cluster.replicasEach }}
+            - {{ include "ochre.replicasEach" . | quote }}
             - --cluster-yes
 {{- end }}
