@@ -195,8 +195,9 @@ impl Machine {
     }
 
     /// Does the periodic work. Call it every 100 ms, and whenever [`Machine::version`] changes.
-    pub fn tick(&mut self) {
-        self.tick_peers();
+    /// `candidates` are the connected replicas.
+    pub fn tick(&mut self, candidates: &[Candidate]) {
+        self.tick_peers(candidates);
         self.tick_claim();
     }
 

@@ -3,7 +3,9 @@
 
 use ochre_base::clock::Millis;
 
-use super::{Address, Answer, BOUND_MS, Grant, Kind, LONG_AGO, Machine, Request, Role, Status};
+use super::{
+    Address, Answer, BOUND_MS, Candidate, Grant, Kind, LONG_AGO, Machine, Request, Role, Status,
+};
 
 /// The silence after which a node counts as unreachable.
 pub(super) const SILENT_MS: Millis = 2000;
@@ -101,7 +103,7 @@ impl Machine {
         self.peers.values().filter_map(|peer| peer.status).filter(|it| !self.is_foreign(it))
     }
 
-    pub(super) fn tick_peers(&mut self) {
+    pub(super) fn tick_peers(&mut self, candidates: &[Candidate]) {
         if matches!(self.role, Role::Follower) {
             return;
         }
@@ -110,6 +112,8 @@ impl Machine {
         let others = members.filter(|member| member.id != self.me.id);
         let mut needed = Vec::from_iter(others.map(|member| member.address.clone()));
         needed.extend(self.source().cloned());
+        // A connection may outlast a long silence, and then no handshake announces the replica again.
+        needed.extend(candidates.iter().take(PEERS_MAX).map(|it| it.address.clone()));
         self.peers.retain(|at, peer| needed.contains(at) || now_ms - peer.followed_ms < FORGET_MS);
         for address in needed {
             self.peers.entry(address).or_default();

@@ -158,7 +158,6 @@ impl World {
 
     /// Does what the threads of a primary do.
     fn lead(&mut self, at: usize) -> Verdict {
-        self.machine(at).tick();
         let mut candidates = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
             if let Some(link) = node.link.filter(|it| node.primary == Some(at) && it.to == at) {
@@ -170,6 +169,7 @@ impl World {
                 });
             }
         }
+        self.machine(at).tick(&candidates);
         // A second founding needs so many empty nodes that the promise does not cover it.
         let may_write = self.entries == 0 || !self.nodes[at].log.is_empty();
         if let Some(roster) = self.machine(at).proposal(&candidates).filter(|_| may_write) {

@@ -117,14 +117,14 @@ impl Driver {
 
     fn step(&mut self) {
         let engine = self.engine;
-        group::with(engine, Machine::tick);
+        let candidates = roster::candidates(engine, |ip| own_address(engine, self.services, ip));
+        group::with(engine, |machine| machine.tick(&candidates));
         self.tend_links();
         self.start_slot_keeper();
         roster::stop_writing(engine);
         let source = group::with(engine, |machine| machine.source().cloned());
         engine.primary_link.copy_from(source.map(|Address { host, port }| Primary { host, port }));
         self.join_new_leader();
-        let candidates = roster::candidates(engine, |ip| own_address(engine, self.services, ip));
         let proposal = group::with(engine, |machine| machine.proposal(&candidates));
         let is_stored = self.store(proposal.as_ref().map_or(0, |roster| roster.term));
         let leadership = group::with(engine, |machine| machine.leadership());

@@ -418,3 +418,17 @@ fn a_server_that_is_started_on_a_backup_claims_nothing() {
     eventually("it refuses", || clone.shown("FLUSHALL").contains("NOSYNCREPLICAS"));
     assert_eq!(nodes[1].server.client().info("replication", "sync_term"), "1");
 }
+
+#[test]
+fn a_spare_that_was_silent_on_an_open_connection_can_still_join() {
+    simulate!();
+    let nodes = group(&[]);
+    let spare = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
+    await_link(&mut spare.server.client());
+    spare.server.signal("-STOP");
+    ochre_os::thread::sleep(Duration::from_secs(20));
+    spare.server.signal("-CONT");
+    withhold_acknowledgements(&nodes[2..]);
+    nodes[0].ok("SET k v");
+    eventually("it joins", || spare.server.client().info("replication", "sync_state") == "member");
+}
