@@ -47,6 +47,9 @@ pub(crate) enum Fault {
     /// Packets between the affected nodes and some others are held back, often in one direction
     /// only.
     Partition,
+    /// Single connections are held back. Only synchronous groups get this fault, because the rules
+    /// of the other seeds know routes, not connections.
+    Stall,
     SlowDisk,
     FailingDisk,
     ClockStep,
@@ -64,13 +67,14 @@ impl Fault {
             Self::Pause => "is stopped for",
             Self::Isolation => "is isolated for",
             Self::Partition => "loses some routes for",
+            Self::Stall => "has stalled connections for",
             Self::SlowDisk => "has a slow disk for",
             Self::FailingDisk => "has a failing disk for",
             Self::ClockStep => "has a wrong date for",
         }
     }
 
-    /// All kinds of faults. Those that find the most bugs are listed twice.
+    /// The faults for any seed. Those that find the most bugs are listed twice.
     pub(crate) const ALL: &[Self] = &[
         Self::Terminate,
         Self::Terminate,
@@ -175,6 +179,7 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
 }
 
 /// Causes a fault on the first node that wins an election before `end`, while it acts on its win.
+/// In a synchronous group, it goes on with later winners.
 fn strike_winner(run: &'static Run, end: Duration, dice: &mut Dice) {
     let world = run.world;
     while world.now() < end {
@@ -192,7 +197,10 @@ fn strike_winner(run: &'static Run, end: Duration, dice: &mut Dice) {
         thread::sleep(dice.time(millis(5) + run.plan.distance));
         let length = choose_length(run, dice);
         let blow = Blow { run, node, length, victims: vec![node], old: world.image(node) };
-        return blow.deal(dice.pick(&run.plan.faults), dice);
+        blow.deal(dice.pick(&run.plan.faults), dice);
+        if run.plan.sync_replicas == 0 {
+            return;
+        }
     }
 }
 
@@ -262,6 +270,10 @@ impl Blow {
             }
             Fault::Isolation => self.partition(dice.time(millis(200)), || true),
             Fault::Partition => self.partition(Duration::ZERO, || dice.one_in(3)),
+            Fault::Stall => {
+                world.simulation.stall_connections(host(node), length);
+                self.endure(Cause::CutOff);
+            }
             Fault::SlowDisk => {
                 let delay = dice.time(seconds(2));
                 world.change_disk(node, |disk| disk.delay = delay);

@@ -189,6 +189,11 @@ impl Plan {
                 server.persistence = Persistence::Always;
             }
         }
+        match dice.below(6) {
+            0 => self.faults = vec![Fault::Stall],
+            1..=2 => self.faults.push(Fault::Stall),
+            _ => {}
+        }
         for order in &mut self.orders {
             if self.topology == Topology::Cluster
                 && matches!(order, Order::MoveKeys | Order::Reattach)

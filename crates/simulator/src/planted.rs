@@ -44,11 +44,11 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
-/// the model's other mistakes. No seed has found those without rules, so `conformance` has a test for each.
+/// the model's other mistakes.
 pub const PLANTED_IN_GROUPS: &[(&str, Topology, &[&str])] = &[
     ("NoCopy", Sentinel, &["linearizable"]),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"]),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"]),
-    ("ForgetRefusal", Cluster, &[]),
-    ("AnswerEarly", Cluster, &[]),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"]),
+    ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"]),
 ];

@@ -101,13 +101,14 @@ impl Report {
         let history = &*world.history();
         let is_logged = |text| history.lives.iter().any(|life| life.lines(text).next().is_some());
         let paths = RARE_PATHS.iter().filter(|(_, text)| is_logged(text));
+        let paths = paths.map(|(name, _)| name).chain(&verdict.reached);
         let losses = verdict.losses.iter().map(|row| format!("an allowed loss: {row}"));
         let violation = verdict.violation.as_ref();
         let end = if detail == Detail::Full { Some(NEVER) } else { violation.map(|it| it.time) };
         Self {
             failure: violation.map(|it| format!("{}: at {:.3?}, {}", it.rule, it.time, it.text)),
             story: end.map(|end| outline(plan) + &story(history, end, detail)).unwrap_or_default(),
-            reached: paths.map(|(name, _)| (*name).to_owned()).chain(losses).collect(),
+            reached: paths.map(|name| (*name).to_owned()).chain(losses).collect(),
             seconds: world.now().as_secs(),
             fingerprint: format!("{:016x}", world.simulation.fingerprint()),
         }

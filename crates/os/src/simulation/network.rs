@@ -54,6 +54,8 @@ pub(crate) struct Endpoint {
     pub(super) window: usize,
     /// Packets on their way, with their earliest times of arrival.
     sent: VecDeque<(Duration, Packet)>,
+    /// No packet of this endpoint arrives before this time.
+    stalled_until: Duration,
     watcher: Option<(PollerId, Token)>,
 }
 
@@ -159,6 +161,7 @@ impl Kernel {
             has_sent_end: false,
             window: self.settings.socket_buffer,
             sent: VecDeque::new(),
+            stalled_until: Duration::ZERO,
             watcher: None,
         });
         self.network.endpoints.len() - 1
@@ -209,7 +212,8 @@ impl Kernel {
         if sender.sent.is_empty() || is_given_up {
             return;
         }
-        if !self.network.reaches(sender.local.ip(), sender.remote.ip()) {
+        let is_stalled = self.agenda.now < sender.stalled_until;
+        if is_stalled || !self.network.reaches(sender.local.ip(), sender.remote.ip()) {
             let delay = self.agenda.random_time(RETRANSMISSION);
             self.agenda.plan(delay, Task::Deliver(from));
             return;
@@ -269,6 +273,17 @@ impl Simulation {
     /// Blocks packets from one host to another. Each call needs one [`Simulation::unblock`].
     pub fn block(self, from: IpAddr, to: IpAddr) {
         *self.kernel().network.blocked.entry((from, to)).or_default() += 1;
+    }
+
+    /// Holds back what a host sends on about half of its open connections, as when one of several
+    /// paths fails. Its other connections and new ones overtake them.
+    pub fn stall_connections(self, host: IpAddr, length: Duration) {
+        let Kernel { network, agenda, .. } = &mut *self.kernel();
+        for endpoint in network.endpoints.iter_mut().filter(|it| it.local.ip() == host) {
+            if agenda.random(2) == 0 {
+                endpoint.stalled_until = agenda.now + length;
+            }
+        }
     }
 
     /// Undoes one call of [`Simulation::block`].

@@ -29,6 +29,8 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     let end = history.group_reset.unwrap_or(NEVER).min(total_loss(plan, history));
     if end < NEVER {
         verdict.losses.insert("a majority of a group has lost its data");
+    } else if has_blackout(plan, history) {
+        verdict.reached.insert("a group survives a power cut on all nodes");
     }
     for journal in 0..JOURNALS {
         check_order(history, calls(history, journal, end), verdict);
@@ -36,6 +38,16 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     check_terms(plan, history, end, verdict);
     check_ids(plan, history, end, verdict);
     check_moves(plan, history, end, verdict);
+}
+
+/// Whether all servers have lost their power within a tenth of a second.
+fn has_blackout(plan: &Plan, history: &History) -> bool {
+    let cuts = || history.lives.iter().filter(|life| life.lost_power);
+    cuts().any(|first| {
+        let span = first.span.end..first.span.end.saturating_add(crate::millis(100));
+        let is_cut = |node| cuts().any(|it| it.node == node && span.contains(&it.span.end));
+        plan.server_nodes().all(is_cut)
+    })
 }
 
 /// The time at which a whole group's worth of nodes has restarted without a roster.

@@ -31,6 +31,8 @@ pub(crate) struct Verdict {
     pub(crate) violation: Option<Violation>,
     /// The rows of `docs/loss.md` that explain the run's lost writes.
     pub(crate) losses: BTreeSet<&'static str>,
+    /// Rare paths that the run has reached, and that no log shows.
+    pub(crate) reached: BTreeSet<&'static str>,
 }
 
 impl Verdict {
