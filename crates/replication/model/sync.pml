@@ -36,7 +36,7 @@
        -DK=2 -DWRITES=0 -DWIPES=0 -DTERMS=2                    423,816
        -DREADS -DWRITES=0                                      650,409   with leases
        -DCOPIES -DWRITES=0                                   1,254,174   see below
-       -DMOVE                                                  229,079   rule 22
+       -DMOVE                                                   82,096   rule 22
 
    To keep these small, data that is not acknowledged arrives only as a claimant's copy, in `win`.
    That hides nothing, because a node with less data may do all that one with more may do.
