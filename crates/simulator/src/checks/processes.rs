@@ -47,7 +47,8 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
     if troubles.any(|it| it.node != node || it.cause != Cause::Down || is_earlier(it)) {
         return;
     }
-    if life.span.end > bound {
+    // Like Redis, a server refuses to end before its first AOF is complete.
+    if life.span.end > bound && !life.logs("Writing initial AOF, can't exit", asked..bound) {
         verdict.broken("shutdown", bound, format!("node {node} still runs 6 s after SIGTERM"));
     }
     let role = |life: &Life, time| life.state_at(time).map(|state| state.role);
