@@ -138,6 +138,8 @@ impl Plan {
         let servers = match topology {
             Topology::Single => 1,
             _ if sync_replicas > 0 => (2 * sync_replicas + 1) * shards + dice.pick(&[0, 0, 1]),
+            Topology::Sentinel if is_crowded(seed) => 5,
+            Topology::Cluster if is_crowded(seed) => 14,
             _ => 2 * shards + dice.pick(&[0, 1, 1]),
         };
         let sentinels = if topology == Topology::Sentinel { 3 } else { 0 };
@@ -173,8 +175,30 @@ impl Plan {
         };
         if sync_replicas > 0 {
             plan.form_groups(dice);
+        } else if is_crowded(seed) {
+            plan.form_crowd(dice);
         }
         plan
+    }
+
+    /// Adapts the plan to many replicas, some of them far away.
+    fn form_crowd(&mut self, dice: &mut Dice) {
+        match self.topology {
+            Topology::Cluster => {
+                // These settings save as many PINGs as the defaults do in a far larger cluster.
+                self.node_timeout = seconds(5);
+                self.directives.push("cluster-message-gossip-perc 100".to_owned());
+                self.directives.push("cluster-ping-interval 4000".to_owned());
+            }
+            Topology::Sentinel => {
+                self.distance = millis(400);
+                // Only a primary that falls silent leaves its replicas far apart.
+                if dice.one_in(2) {
+                    self.faults = vec![Fault::Isolation];
+                }
+            }
+            Topology::Single | Topology::Replicas => {}
+        }
     }
 
     /// Adapts the plan to synchronous replication.
@@ -267,6 +291,11 @@ impl Plan {
             self.failover_timeout.as_millis(),
         )
     }
+}
+
+/// Whether a seed has many replicas. Gossip then stands in for PINGs, and electors have a real choice.
+fn is_crowded(seed: u64) -> bool {
+    seed / 10 % 15 == 4
 }
 
 fn choose_servers(count: usize, dice: &mut Dice) -> Vec<Server> {

@@ -3,7 +3,7 @@
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 
 /// Each fault, a topology that has it, and the rules by which random seeds find it. A fault without
-/// rules has been found by no seed. `crates/sim` or a test of its own covers it.
+/// rules has been found by no seed. A test of its own covers it.
 pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("KeepFirstShard", Cluster, &["recovery"]),
     ("IgnoreFailedSelect", Replicas, &["journal"]),
@@ -27,7 +27,7 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("WrongReplica", Sentinel, &["choice"]),
     ("UnsyncedVote", Sentinel, &["majority"]),
     ("TrustEmptyStart", Sentinel, &["protection"]),
-    ("StaleOffsets", Sentinel, &[]),
+    ("StaleOffsets", Sentinel, &["choice"]),
     ("IgnorePromoted", Sentinel, &["choice"]),
     ("UnsyncedVote", Cluster, &["majority"]),
     ("VoteTwice", Cluster, &["vote", "majority"]),
@@ -40,7 +40,7 @@ pub const PLANTED: &[(&str, Topology, &[&str])] = &[
     ("ReportsNeverAge", Cluster, &["suspicion"]),
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"]),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"]),
-    ("SkipLeasePings", Cluster, &[]),
+    ("SkipLeasePings", Cluster, &["suspicion"]),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant

@@ -109,7 +109,7 @@ impl Run {
         self.retry(seconds(1), || {
             recover()?;
             workload::write_everywhere(self, dice)?;
-            thread::sleep(millis(300));
+            thread::sleep(millis(300).max(5 * self.plan.distance));
             checks::agreement::check_data(self)
         })
     }

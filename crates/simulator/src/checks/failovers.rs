@@ -21,6 +21,9 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
         for line in life.lines("as failing (quorum") {
             check.quorum(life, line);
         }
+        for line in life.lines("part of a minority") {
+            check.minority(life, line);
+        }
         for line in life.lines("Migrating to orphaned") {
             check.migration(life, line);
         }
@@ -135,6 +138,16 @@ impl Check<'_> {
         let witnesses = self.plan.server_nodes().filter(is_witness).count();
         if !is_known && witnesses <= self.plan.shards / 2 {
             let text = format!("node {suspect} is marked as failed, by {witnesses} primaries");
+            self.verdict.broken("suspicion", line.time, text);
+        }
+    }
+
+    /// Checks that no node finds itself in a minority between the first write and the first fault.
+    fn minority(&mut self, life: &Life, line: &Line) {
+        let history = self.history;
+        let has_served = history.journals.entries.iter().any(|it| it.sent < line.time);
+        if has_served && history.troubles.iter().all(|it| line.time < it.span.start) {
+            let text = format!("node {} finds itself in a minority without a fault", life.node);
             self.verdict.broken("suspicion", line.time, text);
         }
     }
