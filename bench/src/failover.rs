@@ -40,11 +40,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for pair in 0..options.pairs {
         // Alternate the order within each pair.
         let (ours, theirs) = if pair % 2 == 0 {
-            let ours = outage(&options.ochre)?;
-            (ours, outage(&options.peer)?)
+            let ours = outage(&options.ochre, 0)?;
+            (ours, outage(&options.peer, 0)?)
         } else {
-            let theirs = outage(&options.peer)?;
-            (outage(&options.ochre)?, theirs)
+            let theirs = outage(&options.peer, 0)?;
+            (outage(&options.ochre, 0)?, theirs)
         };
         println!("A {ours:.0} ms, B {theirs:.0} ms");
         pairs.push((ours, theirs));
@@ -143,9 +143,13 @@ pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) -> Result<
     Ok(())
 }
 
-/// Starts servers and sentinels of one program. The first server is the primary.
-fn set_up(program: &Program) -> Result<(Vec<Server>, Vec<Sentinel>)> {
-    let options = ["--repl-diskless-sync-delay", "0"];
+/// Starts a primary and then two replicas, with this value of `min-sync-replicas`.
+pub(crate) fn start_servers(program: &Program, sync_replicas: usize) -> Result<Vec<Server>> {
+    let count = sync_replicas.to_string();
+    let mut options = vec!["--repl-diskless-sync-delay", "0"];
+    if sync_replicas > 0 {
+        options.extend(["--min-sync-replicas", &count]);
+    }
     let servers: Vec<Server> = (0..3).map(|_| Server::start(program, &options)).collect();
     let port = servers[0].port();
     for replica in &servers[1..] {
@@ -155,6 +159,15 @@ fn set_up(program: &Program) -> Result<(Vec<Server>, Vec<Sentinel>)> {
             client.info("replication", "master_link_status") == "up"
         })?;
     }
+    let is_member = |it: &Server| it.client().info("replication", "sync_state") == "member";
+    eventually("the group is whole", || sync_replicas == 0 || servers[1..].iter().all(is_member))?;
+    Ok(servers)
+}
+
+/// Starts servers and sentinels of one program. The first server is the primary.
+fn set_up(program: &Program, sync_replicas: usize) -> Result<(Vec<Server>, Vec<Sentinel>)> {
+    let servers = start_servers(program, sync_replicas)?;
+    let port = servers[0].port();
     let folder = |n: usize| -> &Path { servers[n].dir() };
     let sentinels: Vec<Sentinel> = (0..3)
         .map(|n| Sentinel::start(program, folder(n).join("sentinel"), port))
@@ -171,8 +184,8 @@ fn set_up(program: &Program) -> Result<(Vec<Server>, Vec<Sentinel>)> {
 }
 
 /// Measures the write downtime of one failover, in milliseconds.
-fn outage(program: &Program) -> Result<f64> {
-    let (mut servers, sentinels) = set_up(program)?;
+pub(crate) fn outage(program: &Program, sync_replicas: usize) -> Result<f64> {
+    let (mut servers, sentinels) = set_up(program, sync_replicas)?;
     let old = servers[0].port();
     let mut client = servers[0].client();
     for count in 0..WRITES {

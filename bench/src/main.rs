@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -17,6 +17,7 @@
 //! * `persistence`: saves, loads, a full sync, and the cost of the AOF ([`persistence`]);
 //! * `failover`: write downtime when a primary dies ([`failover`]);
 //! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
+//! * `sync`: the cost of `min-sync-replicas` ([`sync`]);
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
 //! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]);
 //! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]).
@@ -52,6 +53,7 @@ mod report;
 mod slow;
 mod speed;
 mod stats;
+mod sync;
 mod tls;
 mod workload;
 
@@ -79,6 +81,7 @@ fn main() -> Result<()> {
             options::Part::Persistence => persistence::run(&options)?,
             options::Part::Failover => failover::run(&options)?,
             options::Part::Replication => replication::run(&options)?,
+            options::Part::Sync => sync::run(&options)?,
             options::Part::Slow => slow::run(&options)?,
             options::Part::Cluster => cluster::run(&options)?,
             options::Part::Modules => modules::run(&options)?,

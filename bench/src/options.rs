@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
+    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -24,13 +24,14 @@ pub(crate) enum Part {
     Persistence,
     Failover,
     Replication,
+    Sync,
     Slow,
     Cluster,
     Modules,
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 14] = [
+const PARTS: [(&str, Part); 15] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -42,6 +43,7 @@ const PARTS: [(&str, Part); 14] = [
     ("persistence", Part::Persistence),
     ("failover", Part::Failover),
     ("replication", Part::Replication),
+    ("sync", Part::Sync),
     ("slow", Part::Slow),
     ("cluster", Part::Cluster),
     ("modules", Part::Modules),

@@ -45,7 +45,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const CALIBRATION: u64 = 200_000;
 
 /// The CPU list for the lag workload.
-const ALL: &str = "0,1";
+pub(crate) const ALL: &str = "0,1";
 const OF_PRIMARY: &str = "0";
 const OF_OTHERS: &str = "1";
 
@@ -154,10 +154,15 @@ fn applied(replica: &mut Client) -> Result<u64> {
 }
 
 /// A benchmark client that writes at full speed, stopped on drop.
-struct Load(Child);
+pub(crate) struct Load(Child);
 
 impl Load {
-    fn start(client: &Path, server: &Server, requests: u64, processors: &str) -> Result<Load> {
+    pub(crate) fn start(
+        client: &Path,
+        server: &Server,
+        requests: u64,
+        processors: &str,
+    ) -> Result<Load> {
         let port = server.port().to_string();
         let requests = requests.to_string();
         let child = Command::new("taskset")
@@ -174,7 +179,7 @@ impl Load {
     }
 
     /// Waits until all requests are answered.
-    fn finish(mut self) -> Result<()> {
+    pub(crate) fn finish(mut self) -> Result<()> {
         ensure!(self.0.wait()?.success(), "the benchmark client failed");
         Ok(())
     }

@@ -1,0 +1,88 @@
+//! The cost of `min-sync-replicas 1`: three servers with it (A), and three without (B).
+//!
+//! All servers and the client share the machine. Runs alternate between the two groups.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use ochre_testkit::{Server, Value};
+
+use crate::chart::{self, Bar};
+use crate::failover::{eventually, outage, start_servers};
+use crate::options::Options;
+use crate::replication::{ALL, Load};
+use crate::report::{self, Table};
+use crate::stats::{Ratio, median};
+
+const PIPELINED_WRITES: u64 = 500_000;
+const SINGLE_WRITES: u32 = 5000;
+
+const NOTES: &str = "Here A and B are both Ochre: a primary and two replicas with `min-sync-replicas 1` (A) and 0 (B), \
+    without persistence, on one machine with the client. Pipelined: 50 clients, 16 at a time; B does not wait for its \
+    replicas. One client: in B, each SET is followed by WAIT 1. Outage: as in `failover`.\n";
+
+/// Measures one run with a value of `min-sync-replicas`.
+type Measure = fn(&Options, usize) -> Result<f64>;
+
+const ROWS: [(&str, &str, Measure); 4] = [
+    ("pipelined", "pipelined SET, us", pipelined),
+    ("single", "one client's SET, us", single),
+    ("outage", "outage after SIGKILL, ms", |options, replicas| outage(&options.ochre, replicas)),
+    ("forced", "promotion beside a live primary, ms", forced),
+];
+
+/// Runs the benchmark.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    println!("\n## Synchronous replication\n");
+    let mut table = Table::new(&["Time", "A", "B", "A/B"]);
+    let mut bars = Vec::new();
+    for (name, label, measure) in ROWS.iter().filter(|(name, ..)| options.wants(name)) {
+        let mut pairs = Vec::new();
+        for _ in 0..options.pairs {
+            pairs.push((measure(options, 1)?, measure(options, 0)?));
+        }
+        let ratio = Ratio::of(&pairs);
+        let (on, off): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+        let [on, off] = [on, off].map(|times| format!("{:.2}", median(&times)));
+        table.row(&[label.to_string(), on, off, ratio.text()]);
+        // Without a group, a promotion takes almost no time. Its bar would dwarf the others.
+        if *name != "forced" {
+            let quartiles = Some(ratio.quartiles);
+            bars.push(Bar { label: label.to_string(), value: ratio.median, quartiles, tick: None });
+        }
+    }
+    let chart = chart::svg("With min-sync-replicas / without", "lower is better", &bars);
+    report::write(options, "sync", "Synchronous replication", &table, NOTES, &chart)
+}
+
+fn pipelined(options: &Options, sync_replicas: usize) -> Result<f64> {
+    let servers = start_servers(&options.ochre, sync_replicas)?;
+    let began = Instant::now();
+    Load::start(&options.client, &servers[0], PIPELINED_WRITES, ALL)?.finish()?;
+    Ok(began.elapsed().as_secs_f64() * 1e6 / PIPELINED_WRITES as f64)
+}
+
+fn single(options: &Options, sync_replicas: usize) -> Result<f64> {
+    let servers = start_servers(&options.ochre, sync_replicas)?;
+    let mut client = servers[0].client();
+    let began = Instant::now();
+    for _ in 0..SINGLE_WRITES {
+        ensure!(matches!(client.cmd(&["SET", "k", "v"]), Value::Status(_)), "SET has failed");
+        ensure!(sync_replicas > 0 || client.integer("WAIT 1 0") > 0, "no replica has the write");
+    }
+    Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(SINGLE_WRITES))
+}
+
+/// Promotes a replica as a sentinel does, without a word to the old primary.
+fn forced(options: &Options, sync_replicas: usize) -> Result<f64> {
+    let servers = start_servers(&options.ochre, sync_replicas)?;
+    let began = Instant::now();
+    servers[1].client().cmd(&["REPLICAOF", "NO", "ONE"]);
+    servers[2].client().cmd(&["REPLICAOF", "127.0.0.1", &servers[1].port().to_string()]);
+    eventually("the new primary takes a write", || takes_write(&servers[1]))?;
+    Ok(began.elapsed().as_secs_f64() * 1000.0)
+}
+
+fn takes_write(server: &Server) -> bool {
+    matches!(server.client().try_cmd(&["SET", "k", "v"]), Ok(Value::Status(_)))
+}
