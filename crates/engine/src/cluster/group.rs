@@ -4,7 +4,8 @@
 //! slot if both agree, and claims it on the bus again if they do not.
 //!
 //! A move has no time limit once its slots are leaving. Each end asks the other one's leader until it
-//! has an answer that can never change.
+//! has an answer that can never change. A new group in that shard cannot know it, so then an operator
+//! must decide.
 
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ use crate::state::tenure::Outcome;
 
 /// The time between two looks at whether an entry is safe, in seconds.
 const POLL_S: f64 = 0.001;
+/// The time between two log lines about a move that stays open.
+const REMINDER_MS: i64 = 30_000;
 
 /// This group as an end of a new move; `None` if the mode is off.
 pub fn party(engine: &Engine, job: &Move) -> Result<Option<Party>, ReplyError> {
@@ -116,6 +119,8 @@ pub struct SlotKeeper {
     swept: Option<(u64, SlotSet)>,
     /// The earliest time for another claim on the bus.
     next_claim_ms: i64,
+    /// The time for the next log line about an open move, while one gets no answer.
+    reminder_ms: Option<i64>,
 }
 
 impl SlotKeeper {
@@ -152,6 +157,7 @@ impl SlotKeeper {
         let running =
             [Side::Export, Side::Import].map(|side| engine.cluster.running(side)).concat();
         let is_over = |open: &&OpenMove| running.iter().all(|job| job.name.as_str() != open.name);
+        let mut unanswered = None;
         for open in roster.slots.moves.iter().filter(is_over) {
             let question = format!("{} {}", open.partner, open.name);
             let partners = view.nodes.iter().filter(|it| it.shard.as_str() == open.shard);
@@ -159,7 +165,27 @@ impl SlotKeeper {
             let answer = answer.or(is_planted("GiveUp").then_some(false));
             if let Some(has_it) = answer.filter(|has_it| open.is_leaving || !has_it) {
                 settle(engine, own, open, has_it);
+            } else if answer.is_none() {
+                unanswered = Some(open);
             }
+        }
+        self.remind(engine, unanswered);
+    }
+
+    /// Tells the operator of a move whose other end has long given no answer.
+    fn remind(&mut self, engine: &Engine, unanswered: Option<&OpenMove>) {
+        let Some(OpenMove { name, partner, shard, .. }) = unanswered else {
+            self.reminder_ms = None;
+            return;
+        };
+        let now_ms = engine.host.boot_ms();
+        if now_ms >= *self.reminder_ms.get_or_insert(now_ms + REMINDER_MS) {
+            self.reminder_ms = None;
+            engine.host.log(&format!(
+                "Slot migration {name} still waits for the group {} in shard {shard}. If that shard has \
+                 another sync_group now, or none, switch min-sync-replicas off and on in this shard.",
+                partner.group
+            ));
         }
     }
 

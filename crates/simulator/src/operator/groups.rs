@@ -5,6 +5,7 @@ use ochre_os::thread;
 
 use super::tell;
 use crate::client::field;
+use crate::history::before;
 use crate::run::Run;
 use crate::seconds;
 
@@ -49,10 +50,30 @@ fn has_lost_majority(reports: &[String]) -> Result<bool> {
     Ok(is_split || Some(2 * alive as u64) <= number(newest, "sync_members"))
 }
 
+/// Whether a log has just said that a move waits for a group which no node has any more.
+fn has_lost_partner(run: &Run) -> Result<bool> {
+    let span = before(run.world.now(), seconds(30));
+    let mut awaited = Vec::new();
+    for line in run.world.history().lives.iter().flat_map(|life| &life.log) {
+        if let Some((_, rest)) = line.text.split_once("still waits for the group ")
+            && span.contains(&line.time)
+        {
+            awaited.extend(rest.split(' ').next().map(|name| format!("sync_group:{name}")));
+        }
+    }
+    if awaited.is_empty() {
+        return Ok(false);
+    }
+    let all = (0..run.plan.shards).map(|shard| reports(run, shard)).collect::<Result<Vec<_>>>()?;
+    let all = all.concat();
+    let waits = all.iter().any(|info| field(info, "sync_open_moves").is_some_and(|it| it != "0"));
+    Ok(waits && awaited.iter().any(|group| all.iter().all(|info| !info.contains(group))))
+}
+
 /// Starts all groups anew if one has lost its majority, by switching the mode off and on.
 pub(super) fn repair(run: &Run) -> Result<()> {
     for shard in 0..run.plan.shards {
-        if has_lost_majority(&reports(run, shard)?)? {
+        if has_lost_majority(&reports(run, shard)?)? || has_lost_partner(run)? {
             run.world.history().group_reset.get_or_insert(run.world.now());
             set_everywhere(run, 0)?;
             run.retry(seconds(1), || {
