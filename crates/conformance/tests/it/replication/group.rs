@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
 
 use super::replica::{await_link, follow};
@@ -426,7 +427,7 @@ fn a_spare_that_was_silent_on_an_open_connection_can_still_join() {
     let spare = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
     await_link(&mut spare.server.client());
     spare.server.signal("-STOP");
-    ochre_os::thread::sleep(Duration::from_secs(20));
+    sleep(Duration::from_secs(20));
     spare.server.signal("-CONT");
     withhold_acknowledgements(&nodes[2..]);
     nodes[0].ok("SET k v");
