@@ -76,6 +76,26 @@ impl Survivor {
         bail!("{} has not changed its {name} in ten minutes. Its log has the reason.", self.address)
     }
 
+    /// The replication ID and the offset of the node's data.
+    fn stream_end(&mut self) -> Result<(String, u64)> {
+        let info = self.connection.fields("INFO replication")?;
+        let field = |name: &str| info.get(name).with_context(|| format!("INFO has no {name}."));
+        Ok((field("master_replid")?.clone(), field("master_repl_offset")?.parse()?))
+    }
+
+    /// Waits until this replica has all that `primary` has now.
+    fn catch_up_with(&mut self, primary: &mut Self) -> Result<()> {
+        let (_, wanted) = primary.stream_end()?;
+        for _ in 0..POLLS {
+            let (id, offset) = self.stream_end()?;
+            if offset >= wanted && id == primary.stream_end()?.0 {
+                return self.await_field("master_link_status", Some("up"));
+            }
+            std::thread::sleep(POLL);
+        }
+        bail!("{} has not caught up in ten minutes. Its log has the reason.", self.address)
+    }
+
     /// Sets the directive, also for the node's next start.
     fn set_replicas(&mut self, replicas: usize) -> Result<()> {
         self.tell(&format!("CONFIG SET min-sync-replicas {replicas}"))?;
@@ -134,7 +154,8 @@ fn end_group(best: &mut Survivor, others: &mut [Survivor]) -> Result<()> {
         other.await_field("role", Some("slave"))?;
         other.switch_off()?;
     }
-    others.iter_mut().try_for_each(|other| other.await_field("master_link_status", Some("up")))
+    // A replica that lacks the end of the old group would never join the new one.
+    others.iter_mut().try_for_each(|other| other.catch_up_with(best))
 }
 
 fn found_group(best: &mut Survivor, others: &mut [Survivor], replicas: usize) -> Result<()> {
