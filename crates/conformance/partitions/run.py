@@ -157,6 +157,8 @@ class Run:
 
     def form_cluster(self, program):
         lines = "cluster-enabled yes\ncluster-node-timeout 2000\ncluster-allow-replica-migration no"
+        # Without a group, a replica would not replace a primary that it has never reached.
+        lines += "\ncluster-replica-validity-factor 0"
         for slots in ["0 5460", "5461 10922", "10923 16383"]:
             shard = [self.add_server(program, lines) for _ in range(3)]
             self.shards.append(shard)
