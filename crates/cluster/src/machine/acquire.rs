@@ -38,7 +38,9 @@ impl Machine {
     /// Makes this node the owner of an imported slot. [`Machine::announce_acquired`] must follow.
     pub(super) fn acquire(&mut self, slot: u16) {
         let emptied = self.importing.remove(&slot);
-        if let Some(source) = emptied.or(self.nodes.owner(slot)) {
+        // A slot that this shard has already needs no defence, least of all against a successor.
+        let is_foreign = |owner: &Key| self.nodes[*owner].facts.shard != self.my().facts.shard;
+        if let Some(source) = emptied.or(self.nodes.owner(slot).filter(is_foreign)) {
             let emptied_source = emptied.map(|key| self.nodes[key].facts.id);
             let source_shard = self.nodes[source].facts.shard;
             let until = self.now + self.config.node_timeout;
