@@ -306,7 +306,8 @@ fn state(client: &mut Client) -> Vec<Value> {
         fields.retain(|[name, _]| !["memoryUsage", "chunkCount"].contains(&show(name).as_str()));
         for [name, value] in &mut fields {
             // Redis Stack shows null for the default policy.
-            if show(name) == "duplicatePolicy" && show(value) == "block" {
+            if show(name) == "duplicatePolicy" && ["block", "(nil)"].contains(&show(value).as_str())
+            {
                 *value = Value::Null;
             }
         }
