@@ -170,8 +170,13 @@ impl Machine {
         for candidate in all.iter().rev() {
             let is_new = !roster.has(candidate.status.id)
                 && roster.members.iter().all(|member| member.address != candidate.address);
+            // The ID of a handshake may have ended since, and a group of such IDs could never serve.
+            let is_confirmed = self.peers.get(&candidate.address).is_some_and(|peer| {
+                self.is_recent(peer.answered_ms)
+                    && peer.status.is_some_and(|status| status.id == candidate.status.id)
+            });
             // No write runs now, but messages move the end of the log all the time.
-            if is_new && self.is_fit(candidate, 0) {
+            if is_new && is_confirmed && self.is_fit(candidate, 0) {
                 roster.members.push(candidate.member());
                 roster.term = roster.term.max(candidate.status.promised + 1);
             }
