@@ -182,8 +182,10 @@ impl SlotKeeper {
         if now_ms >= *self.reminder_ms.get_or_insert(now_ms + REMINDER_MS) {
             self.reminder_ms = None;
             engine.host.log(&format!(
-                "Slot migration {name} still waits for the group {} in shard {shard}. If that shard has \
-                 another sync_group now, or none, switch min-sync-replicas off and on in this shard.",
+                "Slot migration {name} still waits for the group {} in shard {shard}. It ends by \
+                 itself when that group has a leader. If all nodes of that shard run and none has \
+                 that sync_group, the group is gone. Then take a backup of this shard, and switch \
+                 its min-sync-replicas off and on.",
                 partner.group
             ));
         }

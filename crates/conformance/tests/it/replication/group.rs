@@ -350,6 +350,30 @@ fn a_source_keeps_the_keys_until_a_majority_of_the_target_has_taken_the_slot() {
 }
 
 #[test]
+fn switching_the_source_off_and_on_ends_a_move_whose_target_group_is_gone() {
+    simulate!();
+    let mut cluster = granted_move();
+    for node in [1, 3, 5] {
+        cluster.0[node].kill();
+    }
+    for node in [1, 3, 5] {
+        cluster.0[node].restart();
+    }
+    for (shard, open_moves) in [([1, 3, 5], "1"), ([0, 2, 4], "0")] {
+        for replicas in [0, 1] {
+            for node in shard {
+                cluster.0[node].ok(&format!("CONFIG SET min-sync-replicas {replicas}"));
+            }
+            sleep(Duration::from_secs(20));
+        }
+        assert!(cluster.0[0].log().contains("still waits for the group"));
+        assert_eq!(cluster.0[0].client().info("replication", "sync_open_moves"), open_moves);
+    }
+    await_settled(&cluster);
+    assert_eq!(cluster.0[0].client().shown("GET b"), "\"v\"");
+}
+
+#[test]
 fn a_message_about_a_write_crosses_the_bus_only_when_the_write_is_safe() {
     simulate!();
     let cluster = two_groups();
