@@ -430,6 +430,26 @@ fn random_histories_find_each_mistake_of_the_model() {
 }
 
 #[test]
+fn a_founder_takes_no_id_that_has_ended_since_its_handshake() {
+    let mut world = World::new(1, None);
+    world.nodes.truncate(3);
+    world.lead(0).unwrap();
+    world.follow(1).unwrap();
+    world.follow(2).unwrap();
+    let old_link = world.nodes[2].link;
+    world.nodes[2].machine = Machine::new(world.config, 7, None);
+    world.machine(2).start(None);
+    for (link, is_founded) in [(old_link, false), (world.connect(2, 0), true)] {
+        world.nodes[2].link = link;
+        for _ in 0..100 {
+            world.now_ms += 50;
+            world.lead(0).unwrap();
+        }
+        assert_eq!(roster_of(&world.nodes[0].log).is_some(), is_founded);
+    }
+}
+
+#[test]
 fn a_roster_survives_its_text_form() {
     let text = "ochre-roster 0000000000000001 7 0000000000000002@::1:6379 owned=0-5,9-9 given=6-8 \
                 move=leaving/n/0000000000000003,2/s/4-5";

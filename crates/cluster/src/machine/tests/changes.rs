@@ -80,6 +80,17 @@ fn a_slot_moves_key_by_key() {
 }
 
 #[test]
+fn a_primary_that_has_claimed_its_own_slot_again_gives_it_to_its_successor() {
+    let mut net = Net::cluster(1);
+    assert_eq!(net.run(0, "TAKESLOTS 7 7"), Answer::Ok);
+    net.pass(100);
+    assert_eq!(net.run(3, "FAILOVER TAKEOVER"), Answer::Ok);
+    net.pass(1000);
+    assert_eq!(net.view(2).owner(7).unwrap().id, net.id(3));
+    assert!(net.view(0).me().is_replica);
+}
+
+#[test]
 fn a_promoted_replica_knows_the_migrating_and_importing_slots() {
     let mut net = Net::cluster(1);
     let primary = net.id(0);
