@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use ochre_resp::parse::Value;
 
-use crate::connection::{field, is_refusal, string};
+use crate::connection::{Connection, field, is_refusal, string};
 use crate::options::Options;
 use crate::say;
 
 const POLL: Duration = Duration::from_millis(100);
 /// Number of polls before the hand-over counts as failed: 30 seconds.
 const POLLS: u32 = 300;
-/// Number of attempts while the sentinel knows no good replica: 15 seconds.
+/// Number of attempts while the sentinel does not know the primary, or no good replica: 15 seconds.
 const ATTEMPTS: u32 = 150;
 
 pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
@@ -26,11 +26,7 @@ pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
     }
     let run_id = info.get("run_id").context("The server's INFO has no run_id.")?;
     let sentinel = &mut options.target.at_address(sentinel)?.connect()?;
-    let text = |primary: &Value, name| field(primary, name).map(string).unwrap_or_default();
-    let primaries = sentinel.ask_line("SENTINEL MASTERS")?;
-    let before =
-        primaries.items().unwrap_or_default().iter().find(|it| text(it, "runid") == *run_id);
-    let before = before.context("The sentinel does not know this server as a primary.")?;
+    let before = &await_known(sentinel, run_id)?;
     let name = text(before, "name");
     for attempt in 1.. {
         match sentinel.ask(&["SENTINEL", "FAILOVER", &name, "COORDINATED"]) {
@@ -52,4 +48,22 @@ pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
         std::thread::sleep(POLL);
     }
     bail!("The failover has not ended after 30 seconds. The sentinel's log has the reason.")
+}
+
+/// The sentinel's description of the primary with this run ID. After a failover, a sentinel may need
+/// ten seconds to learn the new ID.
+fn await_known(sentinel: &mut Connection, run_id: &str) -> Result<Value> {
+    for _ in 0..ATTEMPTS {
+        let primaries = sentinel.ask_line("SENTINEL MASTERS")?;
+        let primaries = primaries.items().unwrap_or_default();
+        if let Some(primary) = primaries.iter().find(|it| text(it, "runid") == run_id) {
+            return Ok(primary.clone());
+        }
+        std::thread::sleep(POLL);
+    }
+    bail!("The sentinel does not know this server as a primary.")
+}
+
+fn text(primary: &Value, name: &str) -> String {
+    field(primary, name).map(string).unwrap_or_default()
 }
