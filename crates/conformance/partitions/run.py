@@ -6,7 +6,7 @@ as valkey-server. A RUN is a topology and a value of the directive, such as clus
 
 Clients append unique numbers to lists and read them, also by transactions and scripts. They reach
 every server at all times. Porcupine (check.go) must accept the history with the mode on, and must
-reject it with the mode off.
+reject it with the mode off. With the mode on, a rolling restart must also refuse no command.
 """
 
 import itertools
@@ -157,8 +157,10 @@ class Run:
 
     def form_cluster(self, program):
         lines = "cluster-enabled yes\ncluster-node-timeout 2000\ncluster-allow-replica-migration no"
-        # Without a group, a replica would not replace a primary that it has never reached.
-        lines += "\ncluster-replica-validity-factor 0"
+        lines += "\nshutdown-on-sigterm failover"
+        if not self.replicas:
+            # Without a group, a replica would not replace a primary that it has never reached.
+            lines += "\ncluster-replica-validity-factor 0"
         for slots in ["0 5460", "5461 10922", "10923 16383"]:
             shard = [self.add_server(program, lines) for _ in range(3)]
             self.shards.append(shard)
@@ -252,6 +254,48 @@ class Run:
             replicas[0].call("CLUSTER FAILOVER TAKEOVER")
         self.await_writes(replicas)
 
+    def rolling_restart(self, *nodes):
+        refusals = []
+        is_done = threading.Event()
+        writer = threading.Thread(target=self.follow_primary, args=(is_done, refusals), daemon=True)
+        writer.start()
+        for node in nodes:
+            if len(self.shards) == 1:
+                self.hand_over(node)
+            node.process.terminate()
+            node.process.wait()
+            node.start()
+            self.settle()
+        is_done.set()
+        writer.join()
+        assert not refusals, refusals
+
+    def hand_over(self, node):
+        words = [Path(node.command[0]).with_name("ochre-cli"), "-h", node.host, "-a", PASSWORD, "--no-auth-warning"]
+        words += ["--hand-over", f"{self.nodes[3].host}:{PORT}"]
+        subprocess.run(words, stdout=subprocess.DEVNULL, check=True)
+
+    def primary_host(self):
+        """Asks a sentinel, or a node of another shard, for the primary of the lists."""
+        if len(self.shards) == 1:
+            return self.nodes[3].call("SENTINEL GET-MASTER-ADDR-BY-NAME m")[0]
+        return self.nodes[3].call("CLUSTER SLOTS")[0][2][0]
+
+    def follow_primary(self, is_done, refusals):
+        """Writes as a client library does, and collects the errors that an application would see."""
+        while not is_done.wait(0.02):
+            try:
+                client = Client(self.primary_host())
+                if client.call("ROLE")[0] != "master":
+                    continue
+                while not is_done.wait(0.005):
+                    self.operate(client, KEYS[0], next(self.values))
+            except OSError:
+                continue
+            except Refused as error:
+                if not str(error).startswith("MOVED"):
+                    refusals.append(error)
+
     def slot_move_during_a_failover(self, source, *replicas):
         target = self.shards[1][0]
         source.call(f"CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE " + target.call("CLUSTER MYID"))
@@ -268,7 +312,8 @@ class Run:
         servers = [node for shard in self.shards[:2] for node in shard]
         for node, writes in itertools.product(servers, [True, True, False]):
             threading.Thread(target=self.work, args=(node, writes), daemon=True).start()
-        faults = [self.partition_of_the_primary, self.only_a_lagging_replica_is_in_reach, self.empty_restart]
+        faults = [self.rolling_restart] if self.replicas else []
+        faults += [self.partition_of_the_primary, self.only_a_lagging_replica_is_in_reach, self.empty_restart]
         faults += [self.two_failovers_in_a_row, self.forced_failover]
         faults += [self.slot_move_during_a_failover] if len(self.shards) > 1 else []
         self.await_writes(servers)
