@@ -11,12 +11,14 @@ use std::process::Command;
 #[derive(Debug)]
 pub(crate) struct Table {
     text: String,
+    /// Whether B is Ochre with other settings, instead of the peer.
+    pub(crate) compares_settings: bool,
 }
 
 impl Table {
     /// A table with these column names; printed as it grows.
     pub(crate) fn new(columns: &[&str]) -> Table {
-        let mut table = Table { text: String::new() };
+        let mut table = Table { text: String::new(), compares_settings: false };
         table.row(&columns.iter().map(|c| (*c).to_owned()).collect::<Vec<_>>());
         table.line(&format!("|{}", "---|".repeat(columns.len())));
         table
@@ -48,14 +50,18 @@ pub(crate) fn write(
     let ours = Command::new(&options.ochre_path).arg("--version").output()?.stdout;
     let ours = String::from_utf8_lossy(&ours);
     let client = options.client.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let other = if table.compares_settings {
+        "itself with other settings".to_owned()
+    } else {
+        let version = options.peer.version().unwrap_or_else(|| "?".into());
+        format!("{} {version}", options.peer.name())
+    };
     let mut text = format!("# {title}\n\n");
     writeln!(
         text,
-        "Ochre {} (A) beside {} {} (B), driven by {client}; {} interleaved pairs of {:.1} s each.\n\
+        "Ochre {} (A) beside {other} (B), driven by {client}; {} interleaved pairs of {:.1} s each.\n\
          Machine: {}.\n\n![chart]({name}.svg)\n",
         ours.split_once("ochre=").map_or("?", |(_, version)| version.trim()),
-        options.peer.name(),
-        options.peer.version().unwrap_or_else(|| "?".into()),
         options.pairs,
         options.seconds,
         machine::description(),

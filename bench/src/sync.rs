@@ -35,6 +35,7 @@ const ROWS: [(&str, &str, Measure); 4] = [
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Synchronous replication\n");
     let mut table = Table::new(&["Time", "A", "B", "A/B"]);
+    table.compares_settings = true;
     let mut bars = Vec::new();
     for (name, label, measure) in ROWS.iter().filter(|(name, ..)| options.wants(name)) {
         let mut pairs = Vec::new();
