@@ -72,7 +72,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
     }
 }
 
-/// Checks that a primary that steps down at `time` soon has a successor, unless more faults occur.
+/// Checks that a primary that steps down at `time` has a successor soon after the faults have ended.
 fn check_progress(
     plan: &Plan,
     history: &History,
@@ -80,26 +80,47 @@ fn check_progress(
     time: Duration,
     verdict: &mut Verdict,
 ) {
-    // A sentinel waits for twice its failover timeout after an attempt, and for 30 s after a stall.
-    let due = time + seconds(if plan.topology == Topology::Cluster { 10 } else { 28 });
-    let is_calm = history.troubles_in(time + seconds(2)..due).next().is_none()
-        && history.troubles_in(time..due).all(|it| it.span.start < time)
-        && !history
-            .lives
-            .iter()
-            .any(|life| life.logs("+tilt", before(time + seconds(2), seconds(32))));
+    let due = match plan.topology {
+        Topology::Cluster => due_in_cluster(history, time),
+        _ => due_with_sentinels(history, time),
+    };
+    let Some(due) = due else { return };
     let is_waiting = |life: &Life| {
         life.logs(HOLDS_OUT, time..time + seconds(1))
             && life.primary_at(due) == Some(primary.node)
             && life.logs("Connecting to MASTER", before(due, seconds(2)))
     };
-    if is_calm && history.lives.iter().any(is_waiting) {
+    if history.lives.iter().any(is_waiting) {
         verdict.broken(
             "protection",
             due,
             format!("node {} still waits for a failover", primary.node),
         );
     }
+}
+
+/// The end of the first eight seconds without a fault after `time`; `None` if they begin too late.
+fn due_in_cluster(history: &History, time: Duration) -> Option<Duration> {
+    let mut calm = time;
+    while calm < time + seconds(30) {
+        let due = calm + seconds(8);
+        match history.troubles_in(calm..due).find(|it| it.span.end > calm) {
+            Some(trouble) => calm = trouble.span.end,
+            None => return Some(due),
+        }
+    }
+    None
+}
+
+/// The time by which sentinels must have acted; `None` if a fault may have spoiled their attempt.
+/// They then wait for twice the failover timeout, or for 30 s after a stall.
+fn due_with_sentinels(history: &History, time: Duration) -> Option<Duration> {
+    let calm = time + seconds(2);
+    let due = time + seconds(28);
+    let is_calm = history.troubles_in(calm..due).next().is_none()
+        && history.troubles_in(time..due).all(|it| it.span.start < time)
+        && !history.lives.iter().any(|life| life.logs("+tilt", before(calm, seconds(32))));
+    is_calm.then_some(due)
 }
 
 /// Checks that the successor of a healthy primary that steps down at `time` has no less data than
