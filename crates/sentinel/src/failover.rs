@@ -240,7 +240,6 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         // The replica that was ahead has lost that data since.
         return None;
     }
-    let least = least.filter(|_| !core.has(Mutation::ElectAnyReplica));
     let has_enough = |one: &&Replica| {
         let Some(least) = least else { return true };
         if may_have_restarted(core, one) {

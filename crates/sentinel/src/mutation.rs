@@ -29,8 +29,6 @@ pub enum Mutation {
     IgnorePromoted,
     /// Keeps a primary that has restarted without its data.
     TrustEmptyStart,
-    /// Replaces a primary that steps down with a replica that lags behind it.
-    ElectAnyReplica,
 }
 
 impl Mutation {
@@ -38,7 +36,6 @@ impl Mutation {
     pub fn named(name: &str) -> Option<Self> {
         use Mutation::*;
         let all = [
-            ElectAnyReplica,
             VoteTwice,
             ForgetVotes,
             LeadByPlurality,

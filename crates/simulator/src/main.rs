@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
-use ochre_simulator::plan::{Topology, is_synchronous};
-use ochre_simulator::planted::{PLANTED, PLANTED_IN_GROUPS};
+use ochre_simulator::plan::{Topology, is_synchronous, may_diverge};
+use ochre_simulator::planted::{NEED_DIVERGENCE, PLANTED, PLANTED_IN_GROUPS};
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -60,7 +60,7 @@ fn parse() -> Result<Options> {
     let names =
         BTreeSet::from_iter(PLANTED.iter().chain(PLANTED_IN_GROUPS).map(|(name, ..)| *name));
     ensure!(options.planted.is_none_or(|it| names.contains(it)), "--plant takes one of {names:?}");
-    ensure!((0..30).any(|seed| options.wants(seed)), "no such topology: see --help");
+    ensure!((0..1000).any(|seed| options.wants(seed)), "no such topology: see --help");
     Ok(options)
 }
 
@@ -68,9 +68,12 @@ impl Options {
     fn wants(&self, seed: u64) -> bool {
         let topology = format!("{:?}", Topology::of(seed));
         let planted = if is_synchronous(seed) { PLANTED_IN_GROUPS } else { PLANTED };
-        let has_fault =
-            |fault| planted.iter().any(|(name, it, _)| *name == fault && *it == Topology::of(seed));
+        let has_fault = |fault| {
+            planted.iter().any(|(name, it, ..)| *name == fault && *it == Topology::of(seed))
+        };
+        let needs_divergence = self.planted.is_some_and(|fault| NEED_DIVERGENCE.contains(&fault));
         self.planted.is_none_or(has_fault)
+            && (!needs_divergence || may_diverge(seed))
             && (is_synchronous(seed) || !self.only_groups)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
     }

@@ -49,6 +49,12 @@ pub fn is_synchronous(seed: u64) -> bool {
     seed / 10 % 3 == 2 && Topology::of(seed) != Topology::Single
 }
 
+/// Whether a seed has a server that cannot apply some writes of its primary.
+pub fn may_diverge(seed: u64) -> bool {
+    let plan = Plan::new(seed, None, &mut Dice::new(seed));
+    plan.servers.iter().any(|server| server.is_misconfigured)
+}
+
 /// The files that a server keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Persistence {

@@ -2,53 +2,59 @@
 
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 
-/// Each fault, a topology that has it, and the rules by which random seeds find it. A fault without
-/// rules has been found by no seed. A test of its own covers it.
-pub const PLANTED: &[(&str, Topology, &[&str])] = &[
-    ("KeepFirstShard", Cluster, &["recovery"]),
-    ("IgnoreFailedSelect", Replicas, &["journal"]),
-    ("WriteWhileYielding", Sentinel, &["hold"]),
-    ("OnlyLastId", Sentinel, &["hold", "protection"]),
-    ("HoldOutOnGuess", Sentinel, &["hold", "recovery"]),
-    ("NoCopyAfterRestart", Replicas, &["copy"]),
-    ("HandOverAsClient", Cluster, &["hand-over"]),
-    ("ExitBeforeElection", Cluster, &["hand-over"]),
-    ("WaitOutLostElection", Cluster, &["protection"]),
-    ("AwaitDiverged", Replicas, &["shutdown"]),
-    ("LeaveDivergedBehind", Cluster, &["migration"]),
-    ("ElectAnyReplica", Sentinel, &[]),
-    ("VoteTwice", Sentinel, &["vote", "majority"]),
-    ("ForgetVotes", Sentinel, &["vote", "majority"]),
-    ("LeadByPlurality", Sentinel, &["majority"]),
-    ("FollowOldConfig", Sentinel, &["epoch"]),
-    ("SkipElection", Sentinel, &["majority"]),
-    ("NeverDemote", Sentinel, &["recovery"]),
-    ("HastyDown", Sentinel, &["suspicion"]),
-    ("WrongReplica", Sentinel, &["choice"]),
-    ("UnsyncedVote", Sentinel, &["majority"]),
-    ("TrustEmptyStart", Sentinel, &["protection"]),
-    ("StaleOffsets", Sentinel, &["choice"]),
-    ("IgnorePromoted", Sentinel, &["choice"]),
-    ("UnsyncedVote", Cluster, &["majority"]),
-    ("VoteTwice", Cluster, &["vote", "majority"]),
-    ("CountReplicas", Cluster, &["suspicion"]),
-    ("KeepEpoch", Cluster, &["recovery", "loss"]),
-    ("WinByPlurality", Cluster, &["majority"]),
-    ("ServeInMinority", Cluster, &["lease"]),
-    ("TrustOldClaims", Cluster, &["recovery", "loss", "majority"]),
-    ("TrustEmptyStart", Cluster, &["protection"]),
-    ("ReportsNeverAge", Cluster, &["suspicion"]),
-    ("ForgetOpenSlots", Cluster, &["loss", "recovery"]),
-    ("YieldImportedSlots", Cluster, &["loss", "recovery"]),
-    ("SkipLeasePings", Cluster, &["suspicion"]),
+/// A fault, a topology that has it, the rules by which random seeds find it, and the seed at which a
+/// search last found it. The next search begins there, and goes on if that history has changed.
+pub type Planted = (&'static str, Topology, &'static [&'static str], u64);
+
+/// The faults for seeds without `min-sync-replicas`.
+pub const PLANTED: &[Planted] = &[
+    ("KeepFirstShard", Cluster, &["recovery"], 6),
+    ("IgnoreFailedSelect", Replicas, &["journal"], 272),
+    ("WriteWhileYielding", Sentinel, &["hold"], 4),
+    ("OnlyLastId", Sentinel, &["hold", "protection"], 65),
+    ("HoldOutOnGuess", Sentinel, &["hold", "recovery"], 424),
+    ("NoCopyAfterRestart", Replicas, &["copy"], 312),
+    ("HandOverAsClient", Cluster, &["hand-over"], 947),
+    ("ExitBeforeElection", Cluster, &["hand-over"], 947),
+    ("WaitOutLostElection", Cluster, &["protection"], 1367),
+    ("AwaitDiverged", Replicas, &["shutdown"], 1602),
+    ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
+    ("VoteTwice", Sentinel, &["vote", "majority"], 404),
+    ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
+    ("LeadByPlurality", Sentinel, &["majority"], 345),
+    ("FollowOldConfig", Sentinel, &["epoch"], 34),
+    ("SkipElection", Sentinel, &["majority"], 4),
+    ("NeverDemote", Sentinel, &["recovery"], 4),
+    ("HastyDown", Sentinel, &["suspicion"], 4),
+    ("WrongReplica", Sentinel, &["choice"], 45),
+    ("UnsyncedVote", Sentinel, &["majority"], 4),
+    ("TrustEmptyStart", Sentinel, &["protection"], 123),
+    ("StaleOffsets", Sentinel, &["choice"], 794),
+    ("IgnorePromoted", Sentinel, &["choice"], 583),
+    ("UnsyncedVote", Cluster, &["majority"], 6),
+    ("VoteTwice", Cluster, &["vote", "majority"], 6),
+    ("CountReplicas", Cluster, &["suspicion"], 99),
+    ("KeepEpoch", Cluster, &["recovery", "loss"], 17),
+    ("WinByPlurality", Cluster, &["majority"], 6),
+    ("ServeInMinority", Cluster, &["lease"], 137),
+    ("TrustOldClaims", Cluster, &["recovery", "loss", "majority"], 7),
+    ("TrustEmptyStart", Cluster, &["protection"], 16),
+    ("ReportsNeverAge", Cluster, &["suspicion"], 137),
+    ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
+    ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
+    ("SkipLeasePings", Cluster, &["suspicion"], 46),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
 /// the model's other mistakes.
-pub const PLANTED_IN_GROUPS: &[(&str, Topology, &[&str])] = &[
-    ("NoCopy", Sentinel, &["linearizable"]),
-    ("GiveUp", Cluster, &["move", "linearizable", "recovery"]),
-    ("GrantEarly", Cluster, &["move", "linearizable", "recovery"]),
-    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"]),
-    ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"]),
+pub const PLANTED_IN_GROUPS: &[Planted] = &[
+    ("NoCopy", Sentinel, &["linearizable"], 23),
+    ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 119),
+    ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 237),
+    ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
+
+/// The faults that only a diverged replica can show. A search skips the seeds without one.
+pub const NEED_DIVERGENCE: &[&str] =
+    &["IgnoreFailedSelect", "AwaitDiverged", "LeaveDivergedBehind"];

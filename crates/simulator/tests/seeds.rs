@@ -27,17 +27,16 @@ fn seeds_pass_and_are_reproducible() {
 #[test]
 fn random_seeds_find_planted_faults() {
     let count = if std::env::var_os("OCHRE_PLANT").is_some() { usize::MAX } else { QUICK };
-    for (fault, topology, rules) in PLANTED
-        .iter()
-        .chain(PLANTED_IN_GROUPS)
-        .take(count)
-        .filter(|(_, _, rules)| !rules.is_empty())
-    {
-        let (_, text) =
-            simulate(&format!("--from 0 --count 3000 --topology {topology:?} --plant {fault}"));
+    for (fault, topology, rules, from) in PLANTED.iter().chain(PLANTED_IN_GROUPS).take(count) {
+        let (_, text) = simulate(&format!(
+            "--from {from} --count 3000 --topology {topology:?} --plant {fault}"
+        ));
         let failure = text.lines().find(|line| line.starts_with("seed ")).unwrap_or_default();
         println!("{fault}: {failure}");
         let rule = failure.split(": ").nth(1).unwrap_or_default();
         assert!(rules.contains(&rule), "{fault} was not found:\n{text}");
+        let seed = failure.split([' ', ':']).nth(1).unwrap();
+        let (has_passed, text) = simulate(&format!("--from {seed} --count 1"));
+        assert!(has_passed, "the seed fails without {fault} too:\n{text}");
     }
 }

@@ -181,6 +181,24 @@ fn replicas_rank_by_priority_offset_and_run_id() {
 }
 
 #[test]
+fn a_primary_does_not_give_way_to_a_preferred_replica_that_lags() {
+    let mut one = sentinel();
+    let ahead = "10.0.0.2:6379";
+    let preferred = "10.0.0.3:6379";
+    let Sentinel { core, primaries } = &mut one;
+    let primary = primaries.get_mut("m").unwrap();
+    for (key, priority, offset) in [(ahead, 100, 9), (preferred, 10, 5)] {
+        let replica = primary.replicas.get_mut(key).unwrap();
+        replica.priority = priority;
+        replica.offset = offset;
+        replica.node.info_at = Some(core.now);
+    }
+    assert_eq!(best_replica(core, primary).as_deref(), Some(preferred));
+    primary.replicas.get_mut(ahead).unwrap().holds_out = true;
+    assert_eq!(best_replica(core, primary).as_deref(), Some(ahead));
+}
+
+#[test]
 fn a_primary_does_not_give_way_to_a_replica_that_has_restarted_during_the_election() {
     let mut one = sentinel();
     let ahead = "10.0.0.2:6379";
