@@ -101,6 +101,8 @@ const EDGES: &[(&str, &[&str])] = &[
 const UNSAFE: &[&str] = &[
     "crates/base/src/word_lock.rs",
     "crates/script/src/luau.rs",
+    "crates/script/src/luau/numbers.rs",
+    "crates/script/src/luau/stack.rs",
     "crates/types/src/bitmap/popcount.rs",
     "crates/types/src/table/bucket.rs",
     "crates/types/src/table/prefetch.rs",

@@ -213,12 +213,25 @@ fn stop(reason: Stop) -> Stop {
 /// Runs work that changes nothing, and so may end at any point. Fails if it was stopped.
 #[inline]
 pub fn stoppable<R>(read: impl FnOnce() -> R) -> Result<R, Stop> {
-    let was_stoppable = IS_STOPPABLE.replace(true);
+    let _read = Read { is_nested: IS_STOPPABLE.replace(true) };
     let result = read();
-    IS_STOPPABLE.set(was_stoppable);
-    // A nested read leaves the reason in place, so that the outer read stops too.
-    let stopped = if was_stoppable { STOPPED.get() } else { STOPPED.take() };
-    stopped.map_or(Ok(result), Err)
+    STOPPED.get().map_or(Ok(result), Err)
+}
+
+/// Ends a stoppable read, also when an error of the Lua interpreter unwinds through it.
+struct Read {
+    is_nested: bool,
+}
+
+impl Drop for Read {
+    #[inline]
+    fn drop(&mut self) {
+        // A nested read leaves the reason in place, so that the outer read stops too.
+        if !self.is_nested {
+            IS_STOPPABLE.set(false);
+            STOPPED.set(None);
+        }
+    }
 }
 
 /// Runs side work of a command, such as indexing, with a separate memory budget of the same size.

@@ -3,20 +3,19 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, LuaString, MultiValue, Result, Table, Value};
 use ochre_base::compat::Compat;
 use ochre_base::token;
 use ochre_resp::Protocol;
 use smallvec::SmallVec;
 
-use crate::convert::{self, Names};
+use crate::convert;
 use crate::lua::{
-    Fault, Native, STEP_BYTES, bad_argument, broken, format_g, int, lower, number, reserve,
-    results, to_number, translate,
+    Fault, Native, STEP_BYTES, bad_argument, format_g, int, number, reserve, string, to_number,
 };
+use crate::luau::{Args, Frame, Stack, Value};
 use crate::random::Random;
 use crate::vm::{Host, Shared};
-use crate::{luau, source, wording};
+use crate::{luau, shebang, source, wording};
 
 /// The constants exposed in the `redis` table.
 #[derive(Debug, Clone)]
@@ -40,209 +39,186 @@ fn version_number(version: &str) -> u32 {
         .fold(0, |n, part| n << 8 | part)
 }
 
-fn constants(lua: &Lua, of: &Constants) -> Result<Table> {
-    let table = lua.create_table()?;
-    table.raw_set("REDIS_VERSION", of.version)?;
-    table.raw_set("REDIS_VERSION_NUM", version_number(of.version))?;
-    table.raw_set("SERVER_NAME", of.server_name)?;
-    table.raw_set("SERVER_VERSION", of.server_version)?;
-    table.raw_set("SERVER_VERSION_NUM", version_number(of.server_version))?;
-    for (level, name) in
-        ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"].iter().enumerate()
-    {
-        table.raw_set(*name, level)?;
+fn push_constants(stack: &mut Stack<'_>, of: &Constants) {
+    stack.push_table(0, 0);
+    for (name, text) in [
+        (c"REDIS_VERSION", of.version),
+        (c"SERVER_NAME", of.server_name),
+        (c"SERVER_VERSION", of.server_version),
+    ] {
+        stack.add_field(name, Value::String(text.as_bytes()));
     }
-    for (name, bits) in
-        [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_REPLICA", 2), ("REPL_SLAVE", 2), ("REPL_ALL", 3)]
-    {
-        table.raw_set(name, bits)?;
+    for (name, number) in [
+        (c"REDIS_VERSION_NUM", version_number(of.version)),
+        (c"SERVER_VERSION_NUM", version_number(of.server_version)),
+        (c"LOG_DEBUG", 0),
+        (c"LOG_VERBOSE", 1),
+        (c"LOG_NOTICE", 2),
+        (c"LOG_WARNING", 3),
+        (c"REPL_NONE", 0),
+        (c"REPL_AOF", 1),
+        (c"REPL_REPLICA", 2),
+        (c"REPL_SLAVE", 2),
+        (c"REPL_ALL", 3),
+    ] {
+        stack.add_field(name, Value::Number(number.into()));
     }
-    Ok(table)
 }
 
-/// Builds the native functions that are passed to the prelude.
-pub(crate) fn natives<H: Host>(
-    lua: &Lua,
+/// Pushes the table of native functions that is passed to the prelude.
+pub(crate) fn push_natives<H: Host>(
+    stack: &mut Stack<'_>,
     shared: &Rc<RefCell<Shared<H>>>,
-    names: &Rc<Names>,
     of: &Constants,
-) -> Result<Table> {
-    let table = lua.create_table()?;
-    for (name, raises) in [("call", true), ("pcall", false)] {
-        let state = Rc::clone(shared);
-        let fields = Rc::clone(names);
-        let f = lua.create_function(move |lua, args: MultiValue| {
-            call(lua, &state, &fields, &args, raises)
-        })?;
-        table.raw_set(name, f)?;
-    }
-    let add = |name: &str, run: fn(&Lua, &mut Shared<H>, &MultiValue) -> Checked| {
-        let state = Rc::clone(shared);
-        let f = lua.create_function(move |lua, args: MultiValue| {
-            let done = run(lua, &mut state.borrow_mut(), &args);
-            lower(lua, done.map(results))
-        })?;
-        table.raw_set(name, f)
+) {
+    stack.push_table(0, 0);
+    let mut add = |name: &str, run: fn(&mut Stack<'_>, &mut Shared<H>, Args<'_>) -> Native<()>| {
+        let shared = Rc::clone(shared);
+        stack.add_function(name, move |stack, args| {
+            let shared = &mut *shared.borrow_mut();
+            run(stack, shared, args).map_err(|fault| reworded(fault, shared.compat))
+        });
     };
-    add("log", log)?;
-    add("sha1hex", sha1hex)?;
-    add("setresp", setresp)?;
-    add("set_repl", set_repl)?;
-    add("acl_check_cmd", acl_check_cmd)?;
-    add("random", random)?;
+    add("call", call);
+    add("pcall", pcall);
+    add("log", log);
+    add("sha1hex", sha1hex);
+    add("setresp", setresp);
+    add("set_repl", set_repl);
+    add("acl_check_cmd", acl_check_cmd);
+    add("random", random);
     add("randomseed", |_, shared, args| {
-        let seed = int(args, 1, "randomseed")?;
-        shared.random = Random::new(seed);
-        Ok(None)
-    })?;
-    add("clock", |_, shared, _| {
-        let seconds = shared.host.as_ref().map_or(0.0, Host::cpu_seconds);
-        Ok(Some(Value::Number(seconds)))
-    })?;
-    table.raw_set("where", lua.create_function(|lua, ()| Ok(position(lua)))?)?;
-    let lift = lua.create_function(|lua, ()| lua.set_memory_limit(0).map(|_| ()))?;
-    table.raw_set("lift_memory_limit", lift)?;
-    table.raw_set("translate", {
-        let fields = Rc::clone(names);
-        lua.create_function(move |lua, error: Value| match &error {
-            Value::Error(error) => raised(lua, &fields, translate(error)),
-            Value::String(text) => match worded(lua, &text.as_bytes()) {
-                Some(text) => lua.create_string(text).map(Value::String),
-                None => Ok(error),
-            },
-            _ => Ok(error),
-        })?
-    })?;
-    table.raw_set("compile", lua.create_function(compile)?)?;
-    table.raw_set("find", lua.create_function(find)?)?;
-    table.raw_set("check_function", lua.create_function(check_function)?)?;
-    table.raw_set("constants", constants(lua, of)?)?;
-    table.raw_set("bit", crate::lib_bit::table(lua)?)?;
-    table.raw_set("cjson", crate::lib_cjson::table(lua)?)?;
-    table.raw_set("cjson_new", lua.create_function(|lua, ()| crate::lib_cjson::table(lua))?)?;
-    table.raw_set("cmsgpack", crate::lib_cmsgpack::table(lua)?)?;
-    table.raw_set("struct", crate::lib_struct::table(lua)?)?;
-    Ok(table)
+        shared.random = Random::new(int(args, 1, "randomseed")?);
+        Ok(())
+    });
+    add("clock", |stack, shared, _| {
+        stack.push_number(shared.host.as_ref().map_or(0.0, Host::cpu_seconds));
+        Ok(())
+    });
+    stack.add_function("where", position);
+    stack.add_function("lift_memory_limit", |stack, _| {
+        stack.heap().limit.set(usize::MAX);
+        Ok(())
+    });
+    stack.add_function("translate", translate);
+    stack.add_function("compile", compile);
+    stack.add_function("find", find);
+    stack.add_function("collectgarbage", collect_garbage);
+    stack.add_function("check_function", check_function);
+    stack.add_function("cjson_new", |stack, _| {
+        crate::lib_cjson::push_library(stack);
+        Ok(())
+    });
+    push_constants(stack, of);
+    stack.set_field(c"constants");
+    crate::lib_bit::push_library(stack);
+    stack.set_field(c"bit");
+    crate::lib_cjson::push_library(stack);
+    stack.set_field(c"cjson");
+    crate::lib_cmsgpack::push_library(stack);
+    stack.set_field(c"cmsgpack");
+    crate::lib_struct::push_library(stack);
+    stack.set_field(c"struct");
 }
-
-/// The result of a `redis.*` function.
-type Checked = Native<Option<Value>>;
 
 /// An error that is raised as a table.
 fn fault(text: &str) -> Fault {
     Fault::Reply { text: text.as_bytes().to_vec(), counted: false }
 }
 
-/// Converts a fault to the string or table that Redis' C function would raise.
-fn raised(lua: &Lua, names: &Names, fault: Fault) -> Result<Value> {
+/// Gives a fault the wording of the emulated server. A command's error reply has that already.
+fn reworded(fault: Fault, compat: Compat) -> Fault {
     match fault {
-        Fault::Text(text) => lua.create_string(text).map(Value::String),
-        Fault::Reply { mut text, counted } => {
-            // A command's error reply is already worded correctly.
-            if !counted {
-                text = wording::reword_bytes(names.compat, &text);
-            }
-            let table = lua.create_table_with_capacity(0, 4)?;
-            table.raw_set(&names.err, lua.create_string(text)?)?;
-            if counted {
-                table.raw_set(&names.ignore, true)?;
-            }
-            Ok(Value::Table(table))
+        Fault::Reply { text, counted: false } => {
+            Fault::Reply { text: wording::reword_bytes(compat, &text), counted: false }
         }
+        other => other,
     }
 }
 
-/// Appends a number that a script passes to a command.
-fn push_number(number: f64, compat: Compat, out: &mut Vec<u8>) {
+/// Formats a number that a script passes to a command.
+fn number_text<'f>(stack: &mut Stack<'f>, number: f64, compat: Compat) -> &'f [u8] {
     let mut room = [0; ochre_base::num::F64_TEXT_MAX];
     if compat == Compat::Redis70 || number.is_nan() {
-        out.extend_from_slice(format_g(number, 17).as_bytes());
+        stack.push_string(format_g(number, 17));
     } else {
         // Adding zero turns -0 into 0.
-        out.extend_from_slice(ochre_base::num::format_f64(number + 0.0, &mut room));
+        stack.push_string(ochre_base::num::format_f64(number + 0.0, &mut room));
     }
+    stack.pin().as_string().unwrap_or_default()
 }
 
-/// Implements `redis.call` and `redis.pcall`. The latter returns errors instead of raising them.
-// HOT PATH: arguments are copied into a reused buffer, and the reply is parsed in place.
-fn call<H: Host>(
-    lua: &Lua,
-    shared: &RefCell<Shared<H>>,
-    names: &Names,
-    args: &MultiValue,
-    raises: bool,
-) -> Result<Value> {
-    let error = |text: &[u8], counted: bool| {
-        let fault = Fault::Reply { text: text.to_vec(), counted };
-        if raises { Err(mlua::Error::external(fault)) } else { raised(lua, names, fault) }
-    };
+/// The words of a command. They stay in the interpreter's strings.
+type Words<'f> = SmallVec<[&'f [u8]; 16]>;
+
+fn read_words<'w, 'f: 'w>(
+    stack: &mut Stack<'f>,
+    args: Args<'w>,
+    compat: Compat,
+    words: &mut Words<'w>,
+) -> Native<()> {
+    const BAD_TYPE: &str = "ERR Lua redis lib command arguments must be strings or integers";
     if args.is_empty() {
-        return error(b"ERR Please specify at least one argument for this redis lib call", false);
+        return Err(fault("ERR Please specify at least one argument for this redis lib call"));
     }
-    let mut shared = shared.borrow_mut();
-    let Shared { host, args: bytes, out, protocol, compat, .. } = &mut *shared;
-    bytes.clear();
-    // One string may be passed many times.
-    let size: usize = args.iter().filter_map(Value::as_string).map(|it| it.as_bytes().len()).sum();
+    for arg in args.iter() {
+        words.push(match arg {
+            Value::String(text) => text,
+            Value::Number(number) => number_text(stack, number, compat),
+            _ => return Err(fault(BAD_TYPE)),
+        });
+    }
+    Ok(())
+}
+
+/// Implements `redis.call`.
+// HOT PATH: the arguments are read in place, and the reply goes from a reused buffer to the stack.
+fn call<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
+    let Shared { host, out, protocol, compat, .. } = shared;
+    let mut words = Words::new();
+    read_words(stack, args, *compat, &mut words)?;
+    // One string may be passed many times, and the command may copy each.
+    let size: usize = words.iter().map(|word| word.len()).sum();
     if size > KEEP && token::reserve(size).is_err() {
-        return error(b"ERR not enough memory for the arguments of the command", false);
-    }
-    bytes.reserve(size);
-    let mut ends: SmallVec<[usize; 16]> = SmallVec::new();
-    for arg in args {
-        match arg {
-            Value::String(text) => bytes.extend_from_slice(&text.as_bytes()),
-            Value::Number(n) => push_number(*n, *compat, bytes),
-            Value::Integer(n) => push_number(*n as f64, *compat, bytes),
-            _ => {
-                let text = b"ERR Lua redis lib command arguments must be strings or integers";
-                return error(text, false);
-            }
-        }
-        ends.push(bytes.len());
+        return Err(fault("ERR not enough memory for the arguments of the command"));
     }
     let Some(host) = host else {
-        return error(b"ERR redis.call/pcall can only be called inside a script invocation", false);
+        return Err(fault("ERR redis.call/pcall can only be called inside a script invocation"));
     };
-    let mut start = 0;
-    let words: SmallVec<[&[u8]; 16]> = ends
-        .iter()
-        .map(|&end| {
-            let word = &bytes[start..end];
-            start = end;
-            word
-        })
-        .collect();
     out.clear();
     host.call(&words, *protocol, out);
-    drop(words);
-    luau::add_steps(COMMAND_STEPS + (bytes.len() + out.len()) / STEP_BYTES);
+    luau::add_steps(COMMAND_STEPS + (size + out.len()) / STEP_BYTES);
     let answer = match out.strip_prefix(b"-") {
-        Some(line) => error(line.strip_suffix(b"\r\n").unwrap_or(line), true),
-        None => convert::read(lua, names, out),
+        Some(line) => Err(Fault::Reply { text: convert::trim(line).to_vec(), counted: true }),
+        None => convert::read(stack, out),
     };
     if out.capacity() > KEEP {
         *out = Vec::new();
     }
-    if bytes.capacity() > KEEP {
-        *bytes = Vec::new();
-    }
     answer
+}
+
+/// Implements `redis.pcall`, which returns an error reply instead of raising it.
+fn pcall<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
+    match call(stack, shared, args) {
+        Err(fault @ Fault::Reply { .. }) => reworded(fault, shared.compat).push(stack),
+        other => other?,
+    }
+    Ok(())
 }
 
 /// Number of execution steps charged per command call.
 const COMMAND_STEPS: usize = 8;
 
-/// Capacity that the buffers of arguments and replies keep between calls, in bytes.
+/// Capacity that the buffer of replies keeps between calls, in bytes.
 pub(crate) const KEEP: usize = 64 * 1024;
 
-fn log<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
+fn log<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
     if args.len() < 2 {
         return Err(fault("ERR redis.log() requires two arguments or more."));
     }
-    let level = match &args[0] {
-        Value::Number(n) => *n as i64,
-        Value::Integer(n) => *n,
+    let level = match args.get(0).unwrap_or(Value::Nil) {
+        Value::Number(n) => n as i64,
         _ => return Err(fault("ERR First argument must be a number (log level).")),
     };
     let level = u8::try_from(level).ok().filter(|level| *level <= 3);
@@ -254,8 +230,8 @@ fn log<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
         }
         match arg {
             Value::String(text) => {
-                reserve(text.as_bytes().len())?;
-                line.extend_from_slice(&text.as_bytes());
+                reserve(text.len())?;
+                line.extend_from_slice(text);
             }
             other => {
                 if let Some(n) = to_number(other) {
@@ -267,44 +243,44 @@ fn log<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
     if let Some(host) = &mut shared.host {
         host.log(level, &String::from_utf8_lossy(&line));
     }
-    Ok(None)
+    Ok(())
 }
 
-fn sha1hex<H: Host>(lua: &Lua, _: &mut Shared<H>, args: &MultiValue) -> Checked {
+fn sha1hex<H: Host>(stack: &mut Stack<'_>, _: &mut Shared<H>, args: Args<'_>) -> Native<()> {
     if args.len() != 1 {
         return Err(fault("ERR wrong number of arguments"));
     }
-    let digest = match &args[0] {
+    let digest = match args.get(0).unwrap_or(Value::Nil) {
         Value::String(text) => {
-            let text = text.as_bytes();
             luau::add_steps(text.len() / STEP_BYTES);
-            crate::sha1_hex(&text)
+            crate::sha1_hex(text)
         }
         other => match to_number(other) {
             Some(n) => crate::sha1_hex(format_g(n, 14).as_bytes()),
             None => crate::sha1_hex(b""),
         },
     };
-    Ok(Some(Value::String(lua.create_string(digest).map_err(broken)?)))
+    stack.push_string(digest);
+    Ok(())
 }
 
-fn setresp<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
+fn setresp<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
     if args.len() != 1 {
         return Err(fault("ERR redis.setresp() requires one argument."));
     }
-    shared.protocol = match to_number(&args[0]) {
+    shared.protocol = match args.get(0).and_then(to_number) {
         Some(2.0) => Protocol::Resp2,
         Some(3.0) => Protocol::Resp3,
         _ => return Err(fault("ERR RESP version must be 2 or 3.")),
     };
-    Ok(None)
+    Ok(())
 }
 
-fn set_repl<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
+fn set_repl<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
     if args.len() != 1 {
         return Err(fault("ERR redis.set_repl() requires one argument."));
     }
-    let bits = to_number(&args[0]).map_or(0, |n| n as i64);
+    let bits = args.get(0).and_then(to_number).map_or(0, |n| n as i64);
     if !(0..=3).contains(&bits) {
         return Err(fault(
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
@@ -313,36 +289,28 @@ fn set_repl<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Chec
     if let Some(host) = &mut shared.host {
         host.set_logged(bits != 0);
     }
-    Ok(None)
+    Ok(())
 }
 
-fn acl_check_cmd<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
-    if args.is_empty() {
-        return Err(fault("ERR Please specify at least one argument for this redis lib call"));
-    }
-    let mut words: Vec<Vec<u8>> = Vec::with_capacity(args.len());
-    for arg in args {
-        reserve(0)?;
-        words.push(match arg {
-            Value::String(text) => text.as_bytes().to_vec(),
-            Value::Number(n) => format_g(*n, 17).into_bytes(),
-            Value::Integer(n) => n.to_string().into_bytes(),
-            _ => {
-                return Err(fault(
-                    "ERR Lua redis lib command arguments must be strings or integers",
-                ));
-            }
-        });
-    }
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+fn acl_check_cmd<H: Host>(
+    stack: &mut Stack<'_>,
+    shared: &mut Shared<H>,
+    args: Args<'_>,
+) -> Native<()> {
+    let mut words = Words::new();
+    read_words(stack, args, shared.compat, &mut words)?;
+    let size: usize = words.iter().map(|word| word.len()).sum();
+    reserve(size)?;
+    luau::add_steps(size / STEP_BYTES);
     let allowed = shared.host.as_mut().and_then(|host| host.allows(&words));
     let allowed =
         allowed.ok_or_else(|| fault("ERR Invalid command passed to redis.acl_check_cmd()"))?;
-    Ok(Some(Value::Boolean(allowed)))
+    stack.push(Value::Boolean(allowed));
+    Ok(())
 }
 
 /// `math.random`, with Redis' generator.
-fn random<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
+fn random<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
     let draw = shared.random.next();
     let empty = |at| Err(bad_argument(at, "random", "interval is empty"));
     let value = match args.len() {
@@ -367,110 +335,123 @@ fn random<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checke
             return Err("wrong number of arguments".into());
         }
     };
-    Ok(Some(Value::Number(value)))
+    stack.push_number(value);
+    Ok(())
 }
 
 /// Implements `loadstring`. Returns a function that shares the caller's globals, or nil and the
 /// error.
-fn compile(lua: &Lua, args: (LuaString, LuaString)) -> Result<(Option<Function>, Value)> {
-    let (code, name) = args;
-    match source::compile(lua, &code.as_bytes(), &name.to_string_lossy()) {
-        Ok(function) => Ok((Some(function), Value::Nil)),
-        Err(text) => Ok((None, Value::String(lua.create_string(text)?))),
+fn compile(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
+    let code = string(args, 1, "loadstring")?;
+    let name = string(args, 2, "loadstring")?;
+    if let Err(text) = source::compile(stack, &code, &name) {
+        stack.push(Value::Nil);
+        stack.push_string(text);
     }
+    Ok(())
 }
 
 /// Implements plain `string.find` for long strings. Returns the zero-based offset of the first
 /// match.
-fn find(_: &Lua, args: (LuaString, LuaString, usize)) -> Result<Option<usize>> {
-    let (text, what, from) = args;
-    let text = text.as_bytes();
-    let what = what.as_bytes();
-    luau::add_steps(text.len() / STEP_BYTES);
-    let rest = text.get(from..).unwrap_or_default();
-    Ok(memchr::memmem::find(rest, &what).map(|at| from + at))
+fn find(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
+    let text = string(args, 1, "find")?;
+    let what = string(args, 2, "find")?;
+    let from = number(args, 3, "find")? as usize;
+    if let Some(at) = text.get(from..).and_then(|rest| memchr::memmem::find(rest, &what)) {
+        stack.push_number((from + at) as f64);
+    }
+    Ok(())
+}
+
+/// Implements `collectgarbage`. Stopping the collector, or tuning it, would outlive the script.
+fn collect_garbage(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
+    let result = match args.get(0) {
+        Some(Value::String(b"count")) => Value::Number(stack.value_kilobytes()),
+        Some(Value::String(b"step")) => {
+            let kilobytes = args.get(1).and_then(to_number).unwrap_or(0.0);
+            Value::Boolean(stack.collect_some(kilobytes as i32))
+        }
+        None | Some(Value::Nil | Value::String(b"collect")) => {
+            stack.collect();
+            Value::Number(0.0)
+        }
+        _ => Value::Number(0.0),
+    };
+    stack.push(result);
+    Ok(())
 }
 
 /// The prelude's chunk name in error positions.
 pub(crate) const PRELUDE: &str = "=ochre";
 
-/// A frame of the Lua stack.
-struct Frame {
-    is_native: bool,
-    /// The name of the chunk.
-    source: String,
-    /// The current line; -1 if it is unknown.
-    line: i64,
+/// The running functions, from `level` outwards.
+fn frames(stack: &Stack<'_>, level: i32) -> impl Iterator<Item = Frame> {
+    (level..).map_while(|level| stack.frame(level))
 }
 
-fn frame(lua: &Lua, level: usize) -> Option<Frame> {
-    lua.inspect_stack(level, |debug| {
-        let source = debug.source();
-        let name = source.source.map(|text| text.into_owned()).unwrap_or_default();
-        let line = debug.current_line().map_or(-1, |line| line as i64);
-        Frame { is_native: source.what == "C", source: name, line }
-    })
-}
-
-/// The source and line of the error being handled. For a native or prelude function, uses its
+/// Returns the source and line of the error being handled. For a native or prelude function, uses its
 /// caller.
-fn position(lua: &Lua) -> (Option<String>, Option<i64>) {
+fn position(stack: &mut Stack<'_>, _: Args<'_>) -> Native<()> {
     // Level 0 is this function, 1 is the handler, and 2 is the function that raised the error.
-    let mut level = 2;
-    let mut has_skipped = false;
-    loop {
-        let Some(Frame { is_native, source, line }) = frame(lua, level) else {
-            return (None, None);
-        };
-        if source == PRELUDE || (is_native && !has_skipped) {
-            has_skipped = true;
-            level += 1;
-            continue;
-        }
-        return (Some(source), Some(line));
+    let raiser_is_native = stack.frame(2).is_some_and(|frame| frame.is_native());
+    let level = if raiser_is_native { 3 } else { 2 };
+    let found = frames(stack, level).find(|frame| frame.source != PRELUDE);
+    if let Some(frame) = found {
+        stack.push_string(frame.source);
+        stack.push_number(frame.line as f64);
     }
+    Ok(())
 }
 
 /// The position of an interrupted script: its innermost frame outside native and prelude code.
-pub(crate) fn interrupted(lua: &Lua) -> (String, i64) {
-    let mut level = 0;
-    while let Some(Frame { is_native, source, line }) = frame(lua, level) {
-        if !is_native && source != PRELUDE {
-            return (source, line);
-        }
-        level += 1;
+pub(crate) fn interrupted(stack: &Stack<'_>) -> (String, i64) {
+    let found = frames(stack, 0).find(|frame| !frame.is_native() && frame.source != PRELUDE);
+    found.map_or((String::new(), -1), |frame| (frame.source, frame.line))
+}
+
+/// Returns a caught error as Lua 5.1 would have raised it.
+fn translate(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
+    let error = args.get(0).unwrap_or(Value::Nil);
+    match error.as_string().and_then(|text| worded(stack, text)) {
+        Some(text) => stack.push_string(text),
+        None => stack.push(error),
     }
-    (String::new(), -1)
+    Ok(())
 }
 
 /// Rewords an error as Lua 5.1 would; `None` if unchanged. A position in the prelude is replaced by
 /// the script's own.
-fn worded(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
+fn worded(stack: &Stack<'_>, text: &[u8]) -> Option<Vec<u8>> {
     let named = text.strip_prefix(b"ochre:").and_then(|rest| {
         let digits = rest.iter().take_while(|b| b.is_ascii_digit()).count();
         rest[digits..].strip_prefix(b": ")
     });
     let Some(rest) = named else { return wording::reword_luau_error(text) };
-    let (source, line) = interrupted(lua);
+    let (source, line) = interrupted(stack);
     let place = format!("{}:{line}: ", source.trim_start_matches(['@', '=']));
     let rest = wording::reword_luau_error(rest).unwrap_or_else(|| rest.to_vec());
     Some([place.as_bytes(), rest.as_slice()].concat())
 }
 
-/// Validates a function's name and flags.
-fn check_function(_: &Lua, args: (LuaString, Option<Table>)) -> Result<Option<&'static str>> {
-    let (name, flags) = args;
-    if !crate::shebang::is_name(&name.as_bytes()) {
-        return Ok(Some(crate::shebang::BAD_NAME));
+/// Validates a function's name and flags. Returns a message if one is wrong.
+fn check_function(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
+    if !shebang::is_name(&string(args, 1, "register_function")?) {
+        stack.push_string(shebang::BAD_NAME);
+    } else if flags(stack, args.get(1).unwrap_or(Value::Nil)).is_none() {
+        stack.push_string("unknown flag given");
     }
-    for flag in flags.iter().flat_map(Table::sequence_values::<Value>) {
-        let known = match flag? {
-            Value::String(text) => crate::shebang::flag(&text.as_bytes()).is_some(),
-            _ => false,
-        };
-        if !known {
-            return Ok(Some("unknown flag given"));
+    Ok(())
+}
+
+/// The flags in a list of their names; `None` if one is unknown.
+pub(crate) fn flags(stack: &mut Stack<'_>, list: Value<'_>) -> Option<shebang::Flags> {
+    let mut flags = shebang::Flags::default();
+    let Value::Table(list) = list else { return Some(flags) };
+    for index in 1.. {
+        match stack.item(list, index) {
+            Value::Nil => break,
+            name => flags.0 |= shebang::flag(name.as_string()?)?.0,
         }
     }
-    Ok(None)
+    Some(flags)
 }

@@ -5,7 +5,7 @@
 //! * [`api`]: the `redis` table; [`convert`]: replies to Lua values and back;
 //! * [`lib_cjson`], [`lib_cmsgpack`], [`lib_struct`], [`lib_bit`]: the libraries, our own code;
 //! * `source`: translation of script source for Luau; `shape`: its limits;
-//!   `luau`: number formatting and step counting;
+//!   `luau`: the safe interface to the interpreter;
 //! * [`proof`]: finds scripts that access only their declared keys; `tokens`: the tokenizer;
 //! * [`shebang`]: the first line; [`store`]: scripts and libraries by name; [`dump`]: FUNCTION DUMP;
 //! * [`wording`]: Valkey's variants of error texts.
@@ -23,7 +23,7 @@ pub mod lib_cjson;
 pub mod lib_cmsgpack;
 pub mod lib_struct;
 mod lua;
-#[expect(unsafe_code, reason = "adapts Luau below its Rust interface")]
+#[expect(unsafe_code, reason = "calls Luau's C API")]
 mod luau;
 pub mod proof;
 mod random;

@@ -5,9 +5,8 @@
 //!
 //! Source: the documentation of LuaBitOp 1.0; texts and edges of redis-server 7.0.15.
 
-use mlua::{Lua, MultiValue, Result, Table, Value};
-
-use crate::lua::{Native, int, lower, number, results};
+use crate::lua::{Native, int, number};
+use crate::luau::{Args, Stack};
 
 /// Converts a number to 32 bits by adding a bias and taking the low mantissa bits. Above 2^51 the
 /// result is inexact, but matches Redis and Valkey.
@@ -17,37 +16,35 @@ fn bits(n: f64) -> u32 {
     (n + SHIFT).to_bits() as u32
 }
 
-fn operand(args: &MultiValue, at: usize, function: &str) -> Native<u32> {
+fn operand(args: Args<'_>, at: usize, function: &str) -> Native<u32> {
     Ok(bits(number(args, at, function)?))
 }
 
-fn answer(value: u32) -> MultiValue {
-    results([Value::Number(f64::from(value as i32))])
+fn answer(stack: &mut Stack<'_>, value: u32) -> Native<()> {
+    stack.push_number(value as i32);
+    Ok(())
 }
 
-/// The library's table of native functions.
-pub(crate) fn table(lua: &Lua) -> Result<Table> {
-    let table = lua.create_table()?;
+/// Pushes the library's table.
+pub(crate) fn push_library(stack: &mut Stack<'_>) {
+    stack.push_table(0, 0);
     for (name, run) in
         [("tobit", (|x| x) as fn(u32) -> u32), ("bnot", |x| !x), ("bswap", |x| x.swap_bytes())]
     {
-        let f = lua.create_function(move |lua, args: MultiValue| {
-            lower(lua, operand(&args, 1, name).map(|x| answer(run(x))))
-        })?;
-        table.raw_set(name, f)?;
+        stack.add_function(name, move |stack, args| answer(stack, run(operand(args, 1, name)?)));
     }
     for (name, run) in [
         ("band", (|a, b| a & b) as fn(u32, u32) -> u32),
         ("bor", |a, b| a | b),
         ("bxor", |a, b| a ^ b),
     ] {
-        let fold = move |args: &MultiValue| {
-            let first = operand(args, 1, name)?;
-            (2..=args.len()).try_fold(first, |sum, at| Ok(run(sum, operand(args, at, name)?)))
-        };
-        let f =
-            lua.create_function(move |lua, args: MultiValue| lower(lua, fold(&args).map(answer)))?;
-        table.raw_set(name, f)?;
+        stack.add_function(name, move |stack, args| {
+            let mut result = operand(args, 1, name)?;
+            for at in 2..=args.len() {
+                result = run(result, operand(args, at, name)?);
+            }
+            answer(stack, result)
+        });
     }
     for (name, run) in [
         ("lshift", (|x, n| x << n) as fn(u32, u32) -> u32),
@@ -56,28 +53,22 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
         ("rol", u32::rotate_left),
         ("ror", u32::rotate_right),
     ] {
-        let shift =
-            move |args: &MultiValue| Ok(run(operand(args, 1, name)?, operand(args, 2, name)? & 31));
-        let f =
-            lua.create_function(move |lua, args: MultiValue| lower(lua, shift(&args).map(answer)))?;
-        table.raw_set(name, f)?;
+        stack.add_function(name, move |stack, args| {
+            answer(stack, run(operand(args, 1, name)?, operand(args, 2, name)? & 31))
+        });
     }
-    table.raw_set(
-        "tohex",
-        lua.create_function(|lua, args: MultiValue| lower(lua, tohex(lua, &args)))?,
-    )?;
-    Ok(table)
+    stack.add_function("tohex", tohex);
 }
 
 /// Implements `bit.tohex`. The second argument is the digit count (default 8); a negative count
 /// selects uppercase.
-fn tohex(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
+fn tohex(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let value = operand(args, 1, "tohex")?;
     let digits = if args.len() < 2 { 8 } else { int(args, 2, "tohex")? };
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
     let count = digits.unsigned_abs().min(8) as usize;
-    let text = lua.create_string(&text[8 - count..]).map_err(crate::lua::broken)?;
-    Ok(results([Value::String(text)]))
+    stack.push_string(&text[8 - count..]);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -13,18 +13,14 @@ mod decode;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use mlua::{Lua, MultiValue, Result, Table, Value};
-
-use crate::lua::{
-    Fault, Native, Work, bad_argument, broken, format_g, lower, made, number, results, string,
-    to_number, type_name,
-};
+use crate::lua::{Fault, Native, Work, bad_argument, format_g, made, number, string, type_name};
+use crate::luau::{Args, Stack, Table, Value};
 
 /// Hard limit on nesting depth. Each level uses a few hundred bytes of stack.
 const DEPTH_MAX: i32 = 1000;
 
 /// The field of a metatable that makes its table an array.
-const ARRAY_MARK: &str = "__is_cjson_array";
+const ARRAY_MARK: &std::ffi::CStr = c"__is_cjson_array";
 
 /// The handling of NaN and infinities, which JSON lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,92 +65,100 @@ impl Default for Settings {
 
 type Shared = Rc<RefCell<Settings>>;
 
-/// The library's table of native functions, with settings of its own.
-pub(crate) fn table(lua: &Lua) -> Result<Table> {
+/// Pushes the library's table, with settings of its own.
+pub(crate) fn push_library(stack: &mut Stack<'_>) {
     let shared = Shared::default();
-    let table = lua.create_table()?;
-    table.raw_set("_NAME", "cjson")?;
-    table.raw_set("_VERSION", "2.1.0")?;
-    table.raw_set("null", Value::NULL)?;
-    let add = |name: &'static str, run: fn(&Lua, &Shared, &MultiValue) -> Native<MultiValue>| {
+    stack.push_table(0, 0);
+    stack.add_field(c"_NAME", Value::String(b"cjson"));
+    stack.add_field(c"_VERSION", Value::String(b"2.1.0"));
+    stack.add_field(c"null", Value::Null);
+    let mut add = |name: &str, run: fn(&mut Stack<'_>, &Shared, Args<'_>) -> Native<()>| {
         let shared = Rc::clone(&shared);
-        let f =
-            lua.create_function(move |lua, args: MultiValue| lower(lua, run(lua, &shared, &args)))?;
-        table.raw_set(name, f)
+        stack.add_function(name, move |stack, args| run(stack, &shared, args));
     };
-    add("encode", encode)?;
-    add("decode", decode::decode)?;
-    add("encode_sparse_array", |_, shared, args| {
+    add("encode", encode);
+    add("decode", decode::decode);
+    add("encode_sparse_array", |stack, shared, args| {
         let name = "encode_sparse_array";
         at_most(args, 3, name)?;
         let mut settings = shared.borrow_mut();
         settings.sparse_convert = flag(args, 1, name, settings.sparse_convert)?;
         settings.sparse_ratio = count(args, 2, name, settings.sparse_ratio, 0, i32::MAX)?;
         settings.sparse_safe = count(args, 3, name, settings.sparse_safe, 0, i32::MAX)?;
-        Ok(results([
-            Value::Boolean(settings.sparse_convert),
-            integer(settings.sparse_ratio),
-            integer(settings.sparse_safe),
-        ]))
-    })?;
-    add("encode_max_depth", |_, shared, args| {
+        answer(
+            stack,
+            &[
+                Value::Boolean(settings.sparse_convert),
+                integer(settings.sparse_ratio),
+                integer(settings.sparse_safe),
+            ],
+        )
+    });
+    add("encode_max_depth", |stack, shared, args| {
         at_most(args, 1, "encode_max_depth")?;
         let mut settings = shared.borrow_mut();
         let now = settings.encode_depth;
         settings.encode_depth = count(args, 1, "encode_max_depth", now, 1, i32::MAX)?;
-        Ok(results([integer(settings.encode_depth)]))
-    })?;
-    add("decode_max_depth", |_, shared, args| {
+        answer(stack, &[integer(settings.encode_depth)])
+    });
+    add("decode_max_depth", |stack, shared, args| {
         at_most(args, 1, "decode_max_depth")?;
         let mut settings = shared.borrow_mut();
         let now = settings.decode_depth;
         settings.decode_depth = count(args, 1, "decode_max_depth", now, 1, i32::MAX)?;
-        Ok(results([integer(settings.decode_depth)]))
-    })?;
-    add("encode_number_precision", |_, shared, args| {
+        answer(stack, &[integer(settings.decode_depth)])
+    });
+    add("encode_number_precision", |stack, shared, args| {
         at_most(args, 1, "encode_number_precision")?;
         let mut settings = shared.borrow_mut();
         let now = settings.precision;
         settings.precision = count(args, 1, "encode_number_precision", now, 1, 14)?;
-        Ok(results([integer(settings.precision)]))
-    })?;
-    add("encode_keep_buffer", |_, shared, args| {
+        answer(stack, &[integer(settings.precision)])
+    });
+    add("encode_keep_buffer", |stack, shared, args| {
         at_most(args, 1, "encode_keep_buffer")?;
         let mut settings = shared.borrow_mut();
         settings.keep_buffer = flag(args, 1, "encode_keep_buffer", settings.keep_buffer)?;
-        Ok(results([Value::Boolean(settings.keep_buffer)]))
-    })?;
-    add("encode_invalid_numbers", |lua, shared, args| {
+        answer(stack, &[Value::Boolean(settings.keep_buffer)])
+    });
+    add("encode_invalid_numbers", |stack, shared, args| {
         at_most(args, 1, "encode_invalid_numbers")?;
         let mut settings = shared.borrow_mut();
         settings.encode_invalid = invalid(args, settings.encode_invalid)?;
-        Ok(results([match settings.encode_invalid {
-            Invalid::Refuse => Value::Boolean(false),
-            Invalid::Accept => Value::Boolean(true),
-            Invalid::Null => Value::String(lua.create_string("null").map_err(broken)?),
-        }]))
-    })?;
-    add("decode_array_with_array_mt", |_, shared, args| {
+        answer(
+            stack,
+            &[match settings.encode_invalid {
+                Invalid::Refuse => Value::Boolean(false),
+                Invalid::Accept => Value::Boolean(true),
+                Invalid::Null => Value::String(b"null"),
+            }],
+        )
+    });
+    add("decode_array_with_array_mt", |stack, shared, args| {
         let name = "decode_array_with_array_mt";
         at_most(args, 1, name)?;
         let mut settings = shared.borrow_mut();
         settings.marks_arrays = flag(args, 1, name, settings.marks_arrays)?;
-        Ok(results([Value::Boolean(settings.marks_arrays)]))
-    })?;
-    add("decode_invalid_numbers", |_, shared, args| {
+        answer(stack, &[Value::Boolean(settings.marks_arrays)])
+    });
+    add("decode_invalid_numbers", |stack, shared, args| {
         at_most(args, 1, "decode_invalid_numbers")?;
         let mut settings = shared.borrow_mut();
         settings.decode_invalid = flag(args, 1, "decode_invalid_numbers", settings.decode_invalid)?;
-        Ok(results([Value::Boolean(settings.decode_invalid)]))
-    })?;
-    Ok(table)
+        answer(stack, &[Value::Boolean(settings.decode_invalid)])
+    });
 }
 
-fn integer(n: i32) -> Value {
+fn answer(stack: &mut Stack<'_>, values: &[Value<'_>]) -> Native<()> {
+    values.iter().for_each(|value| stack.push(*value));
+    Ok(())
+}
+
+fn integer(n: i32) -> Value<'static> {
     Value::Number(f64::from(n))
 }
 
-fn at_most(args: &MultiValue, max: usize, function: &str) -> Native<()> {
+fn at_most(args: Args<'_>, max: usize, function: &str) -> Native<()> {
     if args.len() > max {
         return Err(bad_argument(max + 1, function, "found too many arguments"));
     }
@@ -162,14 +166,7 @@ fn at_most(args: &MultiValue, max: usize, function: &str) -> Native<()> {
 }
 
 /// Parses an optional integer argument and checks its range.
-fn count(
-    args: &MultiValue,
-    at: usize,
-    function: &str,
-    now: i32,
-    min: i32,
-    max: i32,
-) -> Native<i32> {
+fn count(args: Args<'_>, at: usize, function: &str, now: i32, min: i32, max: i32) -> Native<i32> {
     if matches!(args.get(at - 1), None | Some(Value::Nil)) {
         return Ok(now);
     }
@@ -182,11 +179,11 @@ fn count(
 }
 
 /// Parses an optional boolean argument, also accepting `on` and `off`.
-fn flag(args: &MultiValue, at: usize, function: &str, now: bool) -> Native<bool> {
+fn flag(args: Args<'_>, at: usize, function: &str, now: bool) -> Native<bool> {
     match args.get(at - 1) {
         None | Some(Value::Nil) => Ok(now),
-        Some(Value::Boolean(value)) => Ok(*value),
-        _ => match string(args, at, function)?.as_slice() {
+        Some(Value::Boolean(value)) => Ok(value),
+        _ => match string(args, at, function)?.as_ref() {
             b"on" => Ok(true),
             b"off" => Ok(false),
             other => Err(invalid_option(at, function, other)),
@@ -194,13 +191,13 @@ fn flag(args: &MultiValue, at: usize, function: &str, now: bool) -> Native<bool>
     }
 }
 
-fn invalid(args: &MultiValue, now: Invalid) -> Native<Invalid> {
+fn invalid(args: Args<'_>, now: Invalid) -> Native<Invalid> {
     let function = "encode_invalid_numbers";
-    match args.front() {
+    match args.get(0) {
         None | Some(Value::Nil) => Ok(now),
         Some(Value::Boolean(false)) => Ok(Invalid::Refuse),
         Some(Value::Boolean(true)) => Ok(Invalid::Accept),
-        _ => match string(args, 1, function)?.as_slice() {
+        _ => match string(args, 1, function)?.as_ref() {
             b"off" => Ok(Invalid::Refuse),
             b"on" => Ok(Invalid::Accept),
             b"null" => Ok(Invalid::Null),
@@ -215,68 +212,66 @@ fn invalid_option(at: usize, function: &str, given: &[u8]) -> Fault {
 
 // Encoding.
 
-fn encode(lua: &Lua, shared: &Shared, args: &MultiValue) -> Native<MultiValue> {
-    if args.len() != 1 {
+fn encode(stack: &mut Stack<'_>, shared: &Shared, args: Args<'_>) -> Native<()> {
+    let Some(value) = args.get(0).filter(|_| args.len() == 1) else {
         return Err(bad_argument(1, "encode", "expected 1 argument"));
-    }
+    };
     let settings = shared.borrow();
-    let mut encoder = Encoder { settings: &settings, out: Vec::new(), work: Work::new(lua) };
-    encoder.value(&args[0], 0)?;
-    made(lua, &encoder.out)
+    let mut encoder = Encoder { settings: &settings, out: Vec::new(), work: Work::default() };
+    encoder.value(stack, value, 0)?;
+    made(stack, &encoder.out)
 }
 
 struct Encoder<'a> {
     settings: &'a Settings,
     out: Vec<u8>,
-    work: Work<'a>,
+    work: Work,
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: i32) -> Native<()> {
-        self.work.step()?;
+    fn value(&mut self, stack: &mut Stack<'_>, value: Value<'_>, depth: i32) -> Native<()> {
+        self.work.step(stack)?;
         match value {
-            Value::String(text) => self.string(&text.as_bytes()),
-            Value::Number(n) => self.number(*n)?,
-            Value::Integer(n) => self.number(*n as f64)?,
+            Value::String(text) => self.string(text),
+            Value::Number(n) => self.number(n)?,
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::Nil => self.out.extend_from_slice(b"null"),
-            Value::LightUserData(data) if data.0.is_null() => self.out.extend_from_slice(b"null"),
-            Value::Table(table) => self.table(table, depth + 1)?,
+            Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
+            Value::Table(table) => self.table(stack, table, depth + 1)?,
             other => return Err(cannot(type_name(Some(other)), "type not supported")),
         }
         Ok(())
     }
 
-    fn table(&mut self, table: &Table, depth: i32) -> Native<()> {
+    fn table(&mut self, stack: &mut Stack<'_>, table: Table<'_>, depth: i32) -> Native<()> {
         if depth > self.settings.encode_depth.min(DEPTH_MAX) {
             return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
         }
-        match self.array_len(table)? {
-            Some(len) => self.array(table, len, depth),
-            None => self.object(table, depth),
+        match self.array_len(stack, table)? {
+            Some(len) => self.array(stack, table, len, depth),
+            None => self.object(stack, table, depth),
         }
     }
 
     /// The length of an array; `None` for an object.
-    fn array_len(&self, table: &Table) -> Native<Option<usize>> {
-        if let Some(meta) = table.metatable()
-            && meta.raw_get::<bool>(ARRAY_MARK).map_err(broken)?
+    fn array_len(&self, stack: &mut Stack<'_>, table: Table<'_>) -> Native<Option<usize>> {
+        if let Some(meta) = stack.metatable(table)
+            && !matches!(stack.field(meta, ARRAY_MARK), Value::Nil | Value::Boolean(false))
         {
-            return Ok(Some(table.raw_len()));
+            return Ok(Some(stack.len_of(table)));
         }
         let mut max = 0f64;
         let mut items = 0f64;
-        for pair in table.pairs::<Value, Value>() {
-            let (key, _) = pair.map_err(broken)?;
+        let mut has_other_keys = false;
+        stack.each_pair(table, |_, key, _| {
             match key {
                 Value::Number(n) if n >= 1.0 && n.floor() == n => max = max.max(n),
-                Value::Integer(n) if n >= 1 => max = max.max(n as f64),
-                _ => return Ok(None),
+                _ => has_other_keys = true,
             }
             items += 1.0;
-        }
-        if items == 0.0 {
+            Ok(())
+        })?;
+        if has_other_keys || items == 0.0 {
             return Ok(None);
         }
         let settings = self.settings;
@@ -292,33 +287,40 @@ impl Encoder<'_> {
         Ok(Some(max as usize))
     }
 
-    fn array(&mut self, table: &Table, len: usize, depth: i32) -> Native<()> {
+    fn array(
+        &mut self,
+        stack: &mut Stack<'_>,
+        table: Table<'_>,
+        len: usize,
+        depth: i32,
+    ) -> Native<()> {
         self.out.push(b'[');
         for at in 1..=len {
             if at > 1 {
                 self.out.push(b',');
             }
-            let item: Value = table.raw_get(at).map_err(broken)?;
-            self.value(&item, depth)?;
+            stack.scope(|stack| {
+                let item = stack.item(table, at);
+                self.value(stack, item, depth)
+            })?;
         }
         self.out.push(b']');
         Ok(())
     }
 
-    fn object(&mut self, table: &Table, depth: i32) -> Native<()> {
+    fn object(&mut self, stack: &mut Stack<'_>, table: Table<'_>, depth: i32) -> Native<()> {
         self.out.push(b'{');
         let mut first = true;
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair.map_err(broken)?;
+        stack.each_pair(table, |stack, key, value| {
             if !first {
                 self.out.push(b',');
             }
             first = false;
-            match &key {
-                Value::String(text) => self.string(&text.as_bytes()),
-                Value::Number(_) | Value::Integer(_) => {
+            match key {
+                Value::String(text) => self.string(text),
+                Value::Number(n) => {
                     self.out.push(b'"');
-                    self.number(to_number(&key).unwrap_or_default())?;
+                    self.number(n)?;
                     self.out.push(b'"');
                 }
                 other => {
@@ -327,8 +329,8 @@ impl Encoder<'_> {
                 }
             }
             self.out.push(b':');
-            self.value(&value, depth)?;
-        }
+            self.value(stack, value, depth)
+        })?;
         self.out.push(b'}');
         Ok(())
     }

@@ -12,9 +12,8 @@
 //!
 //! Source: the MessagePack specification; texts and edges of redis-server 7.0.15.
 
-use mlua::{Lua, MultiValue, Result, Table, Value};
-
-use crate::lua::{Fault, Native, Work, bad_argument, broken, int, lower, made, results, string};
+use crate::lua::{Fault, Native, Work, bad_argument, int, made, string};
+use crate::luau::{Args, Stack, Table, Value};
 
 /// Maximum nesting depth when packing.
 const PACK_DEPTH: usize = 16;
@@ -22,52 +21,52 @@ const PACK_DEPTH: usize = 16;
 /// Maximum nesting depth when unpacking, which protects the native stack.
 const UNPACK_DEPTH: usize = 1000;
 
-/// The library's table of native functions.
-pub(crate) fn table(lua: &Lua) -> Result<Table> {
-    let table = lua.create_table()?;
-    table.raw_set("_NAME", "cmsgpack")?;
-    table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
-    table.raw_set("_COPYRIGHT", "Ochre contributors")?;
-    table.raw_set("_DESCRIPTION", "MessagePack for Lua")?;
-    let add = |name: &str, run: fn(&Lua, &MultiValue) -> Native<MultiValue>| {
-        let f = lua.create_function(move |lua, args: MultiValue| lower(lua, run(lua, &args)))?;
-        table.raw_set(name, f)
-    };
-    add("pack", pack)?;
-    add("unpack", |lua, args| unpack(lua, args, "unpack", Mode::All))?;
-    add("unpack_one", |lua, args| {
+/// Pushes the library's table.
+pub(crate) fn push_library(stack: &mut Stack<'_>) {
+    stack.push_table(0, 0);
+    stack.add_field(c"_NAME", Value::String(b"cmsgpack"));
+    stack.add_field(c"_VERSION", Value::String(b"lua-cmsgpack 0.4.0"));
+    stack.add_field(c"_COPYRIGHT", Value::String(b"Ochre contributors"));
+    stack.add_field(c"_DESCRIPTION", Value::String(b"MessagePack for Lua"));
+    stack.add_function("pack", pack);
+    stack.add_function("unpack", |stack, args| unpack(stack, args, "unpack", Mode::All));
+    stack.add_function("unpack_one", |stack, args| {
         let offset = if args.len() > 1 { int(args, 2, "unpack_one")? } else { 0 };
-        unpack(lua, args, "unpack_one", Mode::Some { limit: 1, offset })
-    })?;
-    add("unpack_limit", |lua, args| {
+        unpack(stack, args, "unpack_one", Mode::Some { limit: 1, offset })
+    });
+    stack.add_function("unpack_limit", |stack, args| {
         let limit = int(args, 2, "unpack_limit")?;
         let offset = if args.len() > 2 { int(args, 3, "unpack_limit")? } else { 0 };
-        unpack(lua, args, "unpack_limit", Mode::Some { limit, offset })
-    })?;
-    Ok(table)
+        unpack(stack, args, "unpack_limit", Mode::Some { limit, offset })
+    });
 }
 
-fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
+fn pack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     if args.is_empty() {
         return Err(bad_argument(0, "pack", "MessagePack pack needs input."));
     }
     let mut out = Vec::new();
-    let mut work = Work::new(lua);
-    for value in args {
-        pack_value(value, &mut out, &mut work, 0)?;
+    let mut work = Work::default();
+    for value in args.iter() {
+        pack_value(stack, value, &mut out, &mut work, 0)?;
     }
-    made(lua, &out)
+    made(stack, &out)
 }
 
-fn pack_value(value: &Value, out: &mut Vec<u8>, work: &mut Work<'_>, depth: usize) -> Native<()> {
-    work.step()?;
+fn pack_value(
+    stack: &mut Stack<'_>,
+    value: Value<'_>,
+    out: &mut Vec<u8>,
+    work: &mut Work,
+    depth: usize,
+) -> Native<()> {
+    work.step(stack)?;
     match value {
-        Value::String(text) => pack_string(&text.as_bytes(), out),
-        Value::Boolean(value) => out.push(if *value { 0xC3 } else { 0xC2 }),
-        Value::Number(n) => pack_number(*n, out),
-        Value::Integer(n) => pack_int(*n, out),
+        Value::String(text) => pack_string(text, out),
+        Value::Boolean(value) => out.push(if value { 0xC3 } else { 0xC2 }),
+        Value::Number(n) => pack_number(n, out),
         Value::Table(_) if depth == PACK_DEPTH => out.push(0xC0),
-        Value::Table(table) => pack_table(table, out, work, depth + 1)?,
+        Value::Table(table) => pack_table(stack, table, out, work, depth + 1)?,
         _ => out.push(0xC0),
     }
     Ok(())
@@ -135,21 +134,26 @@ fn pack_int(n: i64, out: &mut Vec<u8>) {
     }
 }
 
-fn pack_table(table: &Table, out: &mut Vec<u8>, work: &mut Work<'_>, depth: usize) -> Native<()> {
+fn pack_table(
+    stack: &mut Stack<'_>,
+    table: Table<'_>,
+    out: &mut Vec<u8>,
+    work: &mut Work,
+    depth: usize,
+) -> Native<()> {
     let mut count = 0usize;
     let mut highest = 0usize;
     let mut array = true;
-    for pair in table.pairs::<Value, Value>() {
-        let (key, _) = pair.map_err(broken)?;
+    stack.each_pair(table, |_, key, _| {
         count += 1;
         let index = match key {
             Value::Number(n) if n >= 1.0 && n.fract() == 0.0 => n as usize,
-            Value::Integer(n) if n >= 1 => n as usize,
             _ => 0,
         };
         array &= index > 0;
         highest = highest.max(index);
-    }
+        Ok(())
+    })?;
     if array && highest == count {
         match count {
             0..=15 => out.push(0x90 | count as u8),
@@ -157,8 +161,10 @@ fn pack_table(table: &Table, out: &mut Vec<u8>, work: &mut Work<'_>, depth: usiz
             _ => header32(0xDD, count, out),
         }
         for at in 1..=count {
-            let item: Value = table.raw_get(at).map_err(broken)?;
-            pack_value(&item, out, work, depth)?;
+            stack.scope(|stack| {
+                let item = stack.item(table, at);
+                pack_value(stack, item, out, work, depth)
+            })?;
         }
         return Ok(());
     }
@@ -167,12 +173,10 @@ fn pack_table(table: &Table, out: &mut Vec<u8>, work: &mut Work<'_>, depth: usiz
         16..=0xFFFF => header16(0xDE, count, out),
         _ => header32(0xDF, count, out),
     }
-    for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair.map_err(broken)?;
-        pack_value(&key, out, work, depth)?;
-        pack_value(&value, out, work, depth)?;
-    }
-    Ok(())
+    stack.each_pair(table, |stack, key, value| {
+        pack_value(stack, key, out, work, depth)?;
+        pack_value(stack, value, out, work, depth)
+    })
 }
 
 enum Mode {
@@ -180,7 +184,7 @@ enum Mode {
     Some { limit: i32, offset: i32 },
 }
 
-fn unpack(lua: &Lua, args: &MultiValue, function: &str, mode: Mode) -> Native<MultiValue> {
+fn unpack(stack: &mut Stack<'_>, args: Args<'_>, function: &str, mode: Mode) -> Native<()> {
     let text = string(args, 1, function)?;
     let (limit, offset) = match mode {
         Mode::All => (i32::MAX, 0),
@@ -198,23 +202,24 @@ fn unpack(lua: &Lua, args: &MultiValue, function: &str, mode: Mode) -> Native<Mu
             format!("Start offset {offset} greater than input length {}.", text.len()).into()
         );
     }
-    let mut reader = Reader { lua, text: &text, at: offset as usize, work: Work::new(lua) };
-    let mut values = Vec::new();
-    while reader.at < text.len() && values.len() < limit as usize {
-        values.push(reader.value(0)?);
+    let mut reader = Reader { text: &text, at: offset as usize, work: Work::default() };
+    let mut count = 0;
+    while reader.at < text.len() && count < limit {
+        reader.value(stack, 0)?;
+        count += 1;
     }
     if let Mode::Some { .. } = mode {
         let next = if reader.at == text.len() { -1.0 } else { reader.at as f64 };
-        values.insert(0, Value::Number(next));
+        stack.push_number(next);
+        stack.move_to_front();
     }
-    Ok(results(values))
+    Ok(())
 }
 
 struct Reader<'a> {
-    lua: &'a Lua,
     text: &'a [u8],
     at: usize,
-    work: Work<'a>,
+    work: Work,
 }
 
 impl<'a> Reader<'a> {
@@ -236,13 +241,14 @@ impl<'a> Reader<'a> {
         Ok((self.uint(len)? << shift) as i64 >> shift)
     }
 
-    fn value(&mut self, depth: usize) -> Native<Value> {
+    /// Reads a value, and pushes it.
+    fn value(&mut self, stack: &mut Stack<'_>, depth: usize) -> Native<()> {
         if depth > UNPACK_DEPTH {
             return Err("Bad data format in input.".into());
         }
-        self.work.step()?;
+        self.work.step(stack)?;
         let kind = self.take(1)?[0];
-        Ok(match kind {
+        let value = match kind {
             0x00..=0x7F => Value::Number(f64::from(kind)),
             0xE0..=0xFF => Value::Number(f64::from(kind as i8)),
             0xC0 => Value::Nil,
@@ -252,55 +258,55 @@ impl<'a> Reader<'a> {
             0xCB => Value::Number(f64::from_bits(self.uint(8)?)),
             0xCC..=0xCF => Value::Number(self.uint(1 << (kind - 0xCC))? as f64),
             0xD0..=0xD3 => Value::Number(self.int(1 << (kind - 0xD0))? as f64),
-            0xA0..=0xBF => self.string(usize::from(kind & 0x1F))?,
+            0xA0..=0xBF => Value::String(self.take(usize::from(kind & 0x1F))?),
             0xD9..=0xDB => {
                 let len = self.uint(1 << (kind - 0xD9))?;
-                self.string(len as usize)?
+                Value::String(self.take(len as usize)?)
             }
             0xC4..=0xC6 => {
                 let len = self.uint(1 << (kind - 0xC4))?;
-                self.string(len as usize)?
+                Value::String(self.take(len as usize)?)
             }
-            0x90..=0x9F => self.array(u64::from(kind & 0x0F), depth + 1)?,
+            0x90..=0x9F => return self.array(stack, u64::from(kind & 0x0F), depth + 1),
             0xDC | 0xDD => {
                 let len = self.uint(2 << (kind - 0xDC))?;
-                self.array(len, depth + 1)?
+                return self.array(stack, len, depth + 1);
             }
-            0x80..=0x8F => self.map(u64::from(kind & 0x0F), depth + 1)?,
+            0x80..=0x8F => return self.map(stack, u64::from(kind & 0x0F), depth + 1),
             0xDE | 0xDF => {
                 let len = self.uint(2 << (kind - 0xDE))?;
-                self.map(len, depth + 1)?
+                return self.map(stack, len, depth + 1);
             }
             _ => return Err("Bad data format in input.".into()),
-        })
+        };
+        stack.push(value);
+        Ok(())
     }
 
-    fn string(&mut self, len: usize) -> Native<Value> {
-        let text = self.take(len)?;
-        Ok(Value::String(self.lua.create_string(text).map_err(broken)?))
-    }
-
-    fn array(&mut self, len: u64, depth: usize) -> Native<Value> {
+    fn array(&mut self, stack: &mut Stack<'_>, len: u64, depth: usize) -> Native<()> {
         // Do not preallocate from the untrusted length. Each item consumes at least one input byte.
-        let table = self.lua.create_table().map_err(broken)?;
+        stack.push_table(0, 0);
         for at in 1..=len {
-            let value = self.value(depth)?;
-            table.raw_set(at, value).map_err(broken)?;
+            self.value(stack, depth)?;
+            stack.set_item(at as usize);
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn map(&mut self, len: u64, depth: usize) -> Native<Value> {
-        let table = self.lua.create_table().map_err(broken)?;
+    fn map(&mut self, stack: &mut Stack<'_>, len: u64, depth: usize) -> Native<()> {
+        stack.push_table(0, 0);
         for _ in 0..len {
-            let key = self.value(depth)?;
-            let value = self.value(depth)?;
-            let unusable = key.is_nil() || matches!(key, Value::Number(n) if n.is_nan());
-            if unusable {
+            self.value(stack, depth)?;
+            let is_unusable = match stack.peek() {
+                Value::Number(n) => n.is_nan(),
+                key => matches!(key, Value::Nil),
+            };
+            self.value(stack, depth)?;
+            if is_unusable {
                 return Err("Bad data format in input.".into());
             }
-            table.raw_set(key, value).map_err(broken)?;
+            stack.set_pair();
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 }

@@ -9,9 +9,10 @@
 //!
 //! Source: the documentation of struct by R. Ierusalimschy; texts and edges of redis-server 7.0.15.
 
-use mlua::{Lua, MultiValue, Result, Table, Value};
+use std::borrow::Cow;
 
-use crate::lua::{Fault, Native, bad_argument, broken, int, lower, number, results, string};
+use crate::lua::{Fault, Native, bad_argument, int, number, string};
+use crate::luau::{Args, Stack, Value};
 
 /// Maximum width of a packed integer, in bytes.
 const INT_MAX_BYTES: i32 = 32;
@@ -19,17 +20,12 @@ const INT_MAX_BYTES: i32 = 32;
 /// The alignment of `!` without a number.
 const NATIVE_ALIGN: usize = 8;
 
-/// The library's table of native functions.
-pub(crate) fn table(lua: &Lua) -> Result<Table> {
-    let table = lua.create_table()?;
-    let add = |name: &str, run: fn(&Lua, &MultiValue) -> Native<MultiValue>| {
-        let f = lua.create_function(move |lua, args: MultiValue| lower(lua, run(lua, &args)))?;
-        table.raw_set(name, f)
-    };
-    add("pack", pack)?;
-    add("unpack", unpack)?;
-    add("size", |_, args| size(args))?;
-    Ok(table)
+/// Pushes the library's table.
+pub(crate) fn push_library(stack: &mut Stack<'_>) {
+    stack.push_table(0, 0);
+    stack.add_function("pack", pack);
+    stack.add_function("unpack", unpack);
+    stack.add_function("size", size);
 }
 
 /// A parser for `struct` format strings.
@@ -129,7 +125,7 @@ fn is_string(option: u8) -> bool {
     matches!(option, b's' | b'c')
 }
 
-fn size(args: &MultiValue) -> Native<MultiValue> {
+fn size(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let text = string(args, 1, "size")?;
     let mut format = Format::new(&text);
     let mut total = 0usize;
@@ -141,17 +137,18 @@ fn size(args: &MultiValue) -> Native<MultiValue> {
         }
         total = (total + item.padding).checked_add(item.size).ok_or_else(too_large)?;
     }
-    Ok(results([Value::Number(total as f64)]))
+    stack.push_number(total as f64);
+    Ok(())
 }
 
 fn too_large() -> Fault {
     "integral size overflow".into()
 }
 
-fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
+fn pack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let text = string(args, 1, "pack")?;
     let mut format = Format::new(&text);
-    let mut out: Vec<u8> = Vec::new();
+    let mut out: Vec<u8> = Vec::with_capacity(64);
     let mut arg = 2;
     while let Some(item) = format.next(out.len(), "pack")? {
         crate::lua::reserve(item.padding)?;
@@ -167,6 +164,7 @@ fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
                 if text.len() < size {
                     return Err(bad_argument(arg + 1, "pack", "string too short"));
                 }
+                crate::lua::reserve(size)?;
                 out.extend_from_slice(&text[..size]);
                 if item.option == b's' {
                     out.push(0);
@@ -189,18 +187,19 @@ fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
         }
         arg += 1;
     }
-    Ok(results([Value::String(lua.create_string(&out).map_err(broken)?)]))
+    stack.push_string(out);
+    Ok(())
 }
 
 /// Reads a number argument. A missing argument is reported as nil, as in Redis and Valkey.
-fn number_or_nil(args: &MultiValue, at: usize) -> Native<f64> {
+fn number_or_nil(args: Args<'_>, at: usize) -> Native<f64> {
     if at > args.len() {
         return Err(bad_argument(at, "pack", "number expected, got nil"));
     }
     number(args, at, "pack")
 }
 
-fn string_or_nil(args: &MultiValue, at: usize) -> Native<Vec<u8>> {
+fn string_or_nil(args: Args<'_>, at: usize) -> Native<Cow<'_, [u8]>> {
     if at > args.len() {
         return Err(bad_argument(at, "pack", "string expected, got nil"));
     }
@@ -220,7 +219,7 @@ fn put_int(n: f64, size: usize, big: bool, out: &mut Vec<u8>) {
     }
 }
 
-fn unpack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
+fn unpack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let text = string(args, 1, "unpack")?;
     let data = string(args, 2, "unpack")?;
     let start = if args.len() > 2 { int(args, 3, "unpack")? } else { 1 };
@@ -229,7 +228,7 @@ fn unpack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
     }
     let mut at = (start as i64 - 1) as usize;
     let mut format = Format::new(&text);
-    let mut values: Vec<Value> = Vec::new();
+    let mut has_results = false;
     let short = || bad_argument(2, "unpack", "data string too short");
     while let Some(item) = format.next(at, "unpack")? {
         at = at.checked_add(item.padding).ok_or_else(short)?;
@@ -237,29 +236,28 @@ fn unpack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
         let bytes = &data[at..end];
         at = end;
         match item.option {
-            b'x' => {}
+            b'x' => continue,
             b'c' => {
                 let piece = if item.size > 0 {
                     bytes
                 } else {
-                    let (piece, end) = counted(&mut values, &data, at)?;
+                    let (piece, end) = counted(stack, has_results, &data, at)?;
                     at = end;
                     piece
                 };
-                values.push(Value::String(lua.create_string(piece).map_err(broken)?));
+                stack.push_string(piece);
             }
             b's' => {
                 let len = data[at..].iter().position(|&b| b == 0);
                 let len = len.ok_or_else(|| Fault::from("unfinished string in data"))?;
-                let piece = lua.create_string(&data[at..at + len]).map_err(broken)?;
-                values.push(Value::String(piece));
+                stack.push_string(&data[at..at + len]);
                 at += len + 1;
             }
             b'f' => {
                 let bits = take_uint(bytes, format.big) as u32;
-                values.push(Value::Number(f64::from(f32::from_bits(bits))));
+                stack.push_number(f64::from(f32::from_bits(bits)));
             }
-            b'd' => values.push(Value::Number(f64::from_bits(take_uint(bytes, format.big)))),
+            b'd' => stack.push_number(f64::from_bits(take_uint(bytes, format.big))),
             option => {
                 let bits = take_uint(bytes, format.big);
                 let value = if option.is_ascii_lowercase() {
@@ -268,21 +266,28 @@ fn unpack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
                 } else {
                     bits as f64
                 };
-                values.push(Value::Number(value));
+                stack.push_number(value);
             }
         }
+        has_results = true;
     }
-    values.push(Value::Number(at as f64 + 1.0));
-    Ok(results(values))
+    stack.push_number(at as f64 + 1.0);
+    Ok(())
 }
 
 /// Unpacks a `c0` string, whose length is the previously unpacked number. Also returns its end
 /// offset.
-fn counted<'d>(values: &mut Vec<Value>, data: &'d [u8], at: usize) -> Native<(&'d [u8], usize)> {
-    let size = match values.pop() {
-        Some(Value::Number(n)) if n >= 0.0 => n as usize,
+fn counted<'d>(
+    stack: &mut Stack<'_>,
+    has_results: bool,
+    data: &'d [u8],
+    at: usize,
+) -> Native<(&'d [u8], usize)> {
+    let size = match stack.peek() {
+        Value::Number(n) if has_results && n >= 0.0 => n as usize,
         _ => return Err("format 'c0' needs a previous size".into()),
     };
+    stack.pop();
     let end = at.checked_add(size).filter(|end| *end <= data.len());
     let end = end.ok_or_else(|| bad_argument(2, "unpack", "data string too short"))?;
     Ok((&data[at..end], end))

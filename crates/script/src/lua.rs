@@ -1,15 +1,11 @@
 //! Helpers for the native libraries: errors, `luaL_check...`-style argument checks, and number
 //! formatting.
-//!
-//! Lua raises strings and tables; a native function can only raise an object. So natives raise a
-//! [`Fault`], and whatever catches errors (`pcall`, `xpcall`, `coroutine.resume`, the runner) sees it
-//! translated by the prelude to what Redis' C functions would have raised. (Raising from Lua wrappers
-//! instead would lose positions: a tail call to a Lua function drops its caller's frame.)
 
-use std::rc::Rc;
+use std::borrow::Cow;
 
-use mlua::{Lua, MultiValue, Result, Value};
 use ochre_base::token;
+
+use crate::luau::{Args, Stack, Value};
 
 /// An error of a native function.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,14 +21,34 @@ pub(crate) enum Fault {
     },
 }
 
-impl std::fmt::Display for Fault {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl Fault {
+    /// Pushes the string or table that Redis' C function would raise. Like `luaL_error`, adds the
+    /// caller's position to a message unless the caller is also native.
+    pub(crate) fn push(self, stack: &mut Stack<'_>) {
+        match self {
+            Self::Text(text) => {
+                let caller = stack.frame(1).filter(|frame| !frame.is_native());
+                let place = caller.map(|it| format!("{}:{}: ", it.short_source, it.line));
+                stack.push_string([place.unwrap_or_default().as_bytes(), &text].concat());
+            }
+            Self::Reply { text, counted } => {
+                stack.push_table(0, 4);
+                stack.add_field(c"err", Value::String(&text));
+                if counted {
+                    stack.add_field(COUNTED, Value::Boolean(true));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn into_text(self) -> Vec<u8> {
         let (Self::Text(text) | Self::Reply { text, .. }) = self;
-        f.write_str(&String::from_utf8_lossy(text))
+        text
     }
 }
 
-impl std::error::Error for Fault {}
+/// The field of an error table that says that the statistics have counted the error.
+pub(crate) const COUNTED: &std::ffi::CStr = c"ignore_error_stats_update";
 
 impl From<String> for Fault {
     fn from(text: String) -> Self {
@@ -49,48 +65,6 @@ impl From<&str> for Fault {
 /// The result of a native function.
 pub(crate) type Native<T> = std::result::Result<T, Fault>;
 
-/// Collects the return values of a native function.
-pub(crate) fn results(values: impl IntoIterator<Item = Value>) -> MultiValue {
-    values.into_iter().collect()
-}
-
-/// Converts a native function's fault to a Lua error. Like `luaL_error`, adds the caller's position
-/// to a message unless the caller is also native.
-pub(crate) fn lower<T>(lua: &Lua, done: Native<T>) -> Result<T> {
-    done.map_err(|mut fault| {
-        if let Fault::Text(text) = &mut fault {
-            // Stack level 0 is the native function itself.
-            let place = lua.inspect_stack(1, |debug| {
-                let source = debug.source().short_src.map(|text| text.into_owned());
-                source.zip(debug.current_line())
-            });
-            if let Some(Some((source, line))) = place {
-                text.splice(0..0, format!("{source}:{line}: ").into_bytes());
-            }
-        }
-        mlua::Error::external(fault)
-    })
-}
-
-/// Converts a raised error back to a fault.
-pub(crate) fn translate(error: &mlua::Error) -> Fault {
-    match error {
-        mlua::Error::CallbackError { cause, .. } => translate(cause),
-        mlua::Error::ExternalError(inner) => match inner.downcast_ref::<Fault>() {
-            Some(fault) => fault.clone(),
-            None => inner.to_string().into(),
-        },
-        mlua::Error::MemoryError(_) => NO_MEMORY.into(),
-        mlua::Error::RuntimeError(text) => text.clone().into(),
-        other => other.to_string().into(),
-    }
-}
-
-/// Converts an interpreter error, such as memory or stack exhaustion, to a fault.
-pub(crate) fn broken(error: mlua::Error) -> Fault {
-    translate(&error)
-}
-
 /// Bytes processed by a native function that count as one execution step.
 pub(crate) const STEP_BYTES: usize = 64;
 
@@ -102,35 +76,23 @@ pub(crate) fn reserve(bytes: usize) -> Native<()> {
 /// The interpreter's own text for a refused allocation.
 pub(crate) const NO_MEMORY: &str = "not enough memory";
 
-/// A callback that returns an error if the script must stop.
-pub(crate) type LookFn = dyn Fn(&Lua) -> Result<()>;
-
-/// The interrupt callback, which long-running native functions poll.
-#[derive(Clone)]
-pub(crate) struct Look(pub(crate) Rc<LookFn>);
-
 /// Work accounting for native functions that traverse or build tables. A few mutually nested tables
 /// can expand to exponential time and output.
-pub(crate) struct Work<'l> {
-    lua: &'l Lua,
+#[derive(Default)]
+pub(crate) struct Work {
     values: usize,
 }
 
-impl<'l> Work<'l> {
-    pub(crate) fn new(lua: &'l Lua) -> Self {
-        Self { lua, values: 0 }
-    }
-
+impl Work {
     /// Accounts for one value and checks the limits.
-    pub(crate) fn step(&mut self) -> Native<()> {
+    pub(crate) fn step(&mut self, stack: &Stack<'_>) -> Native<()> {
         const LOOK_EVERY: usize = 4096;
         reserve(0)?;
         self.values += 1;
         if self.values.is_multiple_of(LOOK_EVERY) {
             crate::luau::add_steps(LOOK_EVERY);
-            let look = self.lua.app_data_ref::<Look>().map(|look| look.clone());
-            if let Some(Look(look)) = look {
-                look(self.lua).map_err(broken)?;
+            if let Some(text) = stack.must_stop() {
+                return Err(text.into());
             }
         }
         Ok(())
@@ -138,18 +100,23 @@ impl<'l> Work<'l> {
 }
 
 /// Converts a native function's output to a Lua string result.
-pub(crate) fn made(lua: &Lua, text: &[u8]) -> Native<MultiValue> {
+pub(crate) fn made(stack: &mut Stack<'_>, text: &[u8]) -> Native<()> {
     crate::luau::add_steps(text.len() / STEP_BYTES);
-    Ok(results([Value::String(lua.create_string(text).map_err(broken)?)]))
+    stack.push_string(text);
+    Ok(())
 }
 
 /// The name of a value's type; `no value` beyond the last argument.
-pub(crate) fn type_name(value: Option<&Value>) -> &'static str {
+pub(crate) fn type_name(value: Option<Value<'_>>) -> &'static str {
     match value {
         None => "no value",
-        Some(Value::LightUserData(_)) => "userdata",
-        Some(Value::Integer(_)) => "number",
-        Some(value) => value.type_name(),
+        Some(Value::Nil) => "nil",
+        Some(Value::Null) => "userdata",
+        Some(Value::Boolean(_)) => "boolean",
+        Some(Value::Number(_)) => "number",
+        Some(Value::String(_)) => "string",
+        Some(Value::Table(_)) => "table",
+        Some(Value::Other(name, _)) => name,
     }
 }
 
@@ -159,7 +126,7 @@ pub(crate) fn bad_argument(at: usize, function: &str, text: &str) -> Fault {
 }
 
 /// Reads a number argument like `luaL_checknumber`, accepting numeric strings.
-pub(crate) fn number(args: &MultiValue, at: usize, function: &str) -> Native<f64> {
+pub(crate) fn number(args: Args<'_>, at: usize, function: &str) -> Native<f64> {
     let value = args.get(at - 1);
     value.and_then(to_number).ok_or_else(|| {
         let got = format!("number expected, got {}", type_name(value));
@@ -168,11 +135,10 @@ pub(crate) fn number(args: &MultiValue, at: usize, function: &str) -> Native<f64
 }
 
 /// Coerces a Lua value to a number, if possible.
-pub(crate) fn to_number(value: &Value) -> Option<f64> {
+pub(crate) fn to_number(value: Value<'_>) -> Option<f64> {
     match value {
-        Value::Number(n) => Some(*n),
-        Value::Integer(n) => Some(*n as f64),
-        Value::String(text) => parse_number(text.as_bytes().as_ref()),
+        Value::Number(n) => Some(n),
+        Value::String(text) => parse_number(text),
         _ => None,
     }
 }
@@ -195,22 +161,19 @@ fn parse_number(text: &[u8]) -> Option<f64> {
 }
 
 /// Reads an integer argument like `luaL_checkint`, truncated to 32 bits.
-pub(crate) fn int(args: &MultiValue, at: usize, function: &str) -> Native<i32> {
+pub(crate) fn int(args: Args<'_>, at: usize, function: &str) -> Native<i32> {
     Ok(number(args, at, function)? as i64 as i32)
 }
 
 /// Reads a string argument like `luaL_checkstring`, accepting numbers.
-pub(crate) fn string(args: &MultiValue, at: usize, function: &str) -> Native<Vec<u8>> {
+pub(crate) fn string<'f>(args: Args<'f>, at: usize, function: &str) -> Native<Cow<'f, [u8]>> {
     let value = args.get(at - 1);
     match value {
         Some(Value::String(text)) => {
-            let text = text.as_bytes();
             crate::luau::add_steps(text.len() / STEP_BYTES);
-            reserve(text.len())?;
-            Ok(text.to_vec())
+            Ok(text.into())
         }
-        Some(Value::Number(n)) => Ok(format_g(*n, 14).into_bytes()),
-        Some(Value::Integer(n)) => Ok(format_g(*n as f64, 14).into_bytes()),
+        Some(Value::Number(n)) => Ok(format_g(n, 14).into_bytes().into()),
         _ => {
             let got = format!("string expected, got {}", type_name(value));
             Err(bad_argument(at, function, &got))

@@ -1,94 +1,40 @@
-//! Two places where Luau is adapted below its Rust interface, and the only unsafe code of this crate.
+//! A safe interface to Luau's C API, and the only unsafe code of this crate.
 //!
-//! **Number formatting.** Lua 5.1 writes a number with 14 significant digits, Luau with as many as
-//! it takes. Scripts build key names from numbers, so the text has to be the same. Luau calls two
-//! functions for this; the ones here take their place, because the linker leaves a library's object
-//! file out when its symbols are defined already. A test and [`crate::Vm::new`] check a formatted
-//! number, so that a release of Luau that renames them is noticed.
+//! **One protected call.** All work on Lua values happens inside [`Interpreter::protect`], on a
+//! [`Stack`]. No single operation is protected. One that runs out of memory throws a C++ exception,
+//! which unwinds the Rust frames up to the nearest `pcall` or to `protect`. So code that uses a stack
+//! must leave its cleaning up to destructors.
 //!
-//! **Safe points.** Luau calls an interrupt function at every loop pass, call and step of a pattern. The function of
-//! the Rust interface costs more than a short loop pass. The one here counts, and calls that one only after
-//! [`WINDOW`] steps.
+//! **Memory.** The interpreter allocates through Rust's allocator, and is refused beyond its limit.
+//!
+//! **Safe points.** Luau calls an interrupt function at every loop pass, call and step of a pattern.
+//! The one here counts, and asks the interpreter's watch only after [`WINDOW`] steps.
+//!
+//! Miri cannot run C++. `cargo xtask fuzz` runs this code under the address sanitizer instead.
 
+mod numbers;
+mod stack;
+
+use std::alloc::{self, Layout};
 use std::cell::Cell;
-use std::ffi::{c_char, c_int};
+use std::ffi::{c_int, c_void};
+use std::ptr;
+use std::rc::Rc;
 
-use mlua::Lua;
-use mlua::ffi::{lua_State, lua_callbacks};
+use mlua_sys::{self as ffi, lua_State};
 
-use crate::lua::format_g;
-
-/// Bytes that Luau reserves for the text of a number.
-const NUMBER_TEXT_MAX: usize = 48;
-
-/// Writes `text` to `to` and returns its end.
-///
-/// # Safety
-///
-/// `to` points to at least `NUMBER_TEXT_MAX` writable bytes.
-unsafe fn put(to: *mut c_char, text: &[u8]) -> *mut c_char {
-    let len = text.len().min(NUMBER_TEXT_MAX - 1);
-    // SAFETY: the caller guarantees that `len` bytes fit, and `text` does not overlap them.
-    unsafe {
-        std::ptr::copy_nonoverlapping(text.as_ptr(), to.cast::<u8>(), len);
-        to.add(len)
-    }
-}
-
-/// Replaces Luau's `char* luai_num2str(char* buf, double n)` to format numbers as Lua 5.1 does.
-///
-/// # Safety
-///
-/// `to` must hold `LUAI_MAXNUM2STR` (48) bytes, which Luau guarantees.
-#[unsafe(export_name = "_Z12luai_num2strPcd")]
-unsafe extern "C" fn num2str(to: *mut c_char, number: f64) -> *mut c_char {
-    let whole = number as i64;
-    if whole as f64 == number && whole.unsigned_abs() < 100_000_000_000_000 && whole != 0 {
-        let mut digits = [0; ochre_base::num::I64_TEXT_MAX];
-        // SAFETY: the caller guarantees the buffer size that `put` needs.
-        return unsafe { put(to, ochre_base::num::format_i64(whole, &mut digits)) };
-    }
-    // SAFETY: the caller guarantees the buffer size that `put` needs.
-    unsafe { put(to, format_g(number, 14).as_bytes()) }
-}
-
-/// Replaces Luau's `char* luai_int2str(char* buf, int64_t n)`. Scripts cannot create Luau integers,
-/// but this symbol shares an object file with `luai_num2str`.
-///
-/// # Safety
-///
-/// Luau calls it with a buffer of `LUAI_MAXINT2STR` (30) bytes; an integer takes at most 20.
-#[cfg_attr(
-    any(target_vendor = "apple", target_pointer_width = "32"),
-    unsafe(export_name = "_Z12luai_int2strPcx")
-)]
-#[cfg_attr(
-    not(any(target_vendor = "apple", target_pointer_width = "32")),
-    unsafe(export_name = "_Z12luai_int2strPcl")
-)]
-unsafe extern "C" fn int2str(to: *mut c_char, number: i64) -> *mut c_char {
-    let mut digits = [0; ochre_base::num::I64_TEXT_MAX];
-    // SAFETY: the integer's text has at most 20 bytes, and Luau's buffer has 30.
-    unsafe { put(to, ochre_base::num::format_i64(number, &mut digits)) }
-}
-
-/// Prevents the linker from discarding the replacement functions.
-#[used]
-static NUM2STR: unsafe extern "C" fn(*mut c_char, f64) -> *mut c_char = num2str;
-#[used]
-static INT2STR: unsafe extern "C" fn(*mut c_char, i64) -> *mut c_char = int2str;
+pub(crate) use self::stack::{Args, Frame, Stack, Table, Value};
 
 /// Steps between checks of the clock. Few, because a single step may be a native function that
 /// takes a second.
 pub(crate) const WINDOW: u32 = 32;
 
-type Interrupt = unsafe extern "C-unwind" fn(*mut lua_State, c_int);
+/// The alignment that C's `malloc` gives, and that Luau expects.
+const ALIGN: usize = 16;
 
 thread_local! {
     /// Steps since the last check. A thread runs one script at a time.
     static STEPS: Cell<u32> = const { Cell::new(0) };
-    /// The interrupt callback that `mlua` has installed.
-    static LOOK: Cell<Option<Interrupt>> = const { Cell::new(None) };
 }
 
 /// Charges execution steps for a native function or command. Enough steps make the next safe point
@@ -102,14 +48,191 @@ pub(crate) fn take_steps() -> u32 {
     STEPS.replace(0)
 }
 
-/// Wraps the interrupt callback of `lua` in the step-counting callback.
-pub(crate) fn count_steps(lua: &Lua) {
-    // SAFETY: the interpreter is alive, and `lua_callbacks` returns a pointer into it.
-    unsafe {
-        let callbacks = lua_callbacks(lua.state());
-        LOOK.set((*callbacks).interrupt);
-        (*callbacks).interrupt = Some(interrupt);
+/// An interpreter's memory, in bytes.
+#[derive(Debug)]
+pub(crate) struct Heap {
+    pub(crate) used: Cell<usize>,
+    pub(crate) limit: Cell<usize>,
+}
+
+/// Returns an error message if the running code must stop.
+type Watch = dyn Fn(&Stack<'_>) -> Option<&'static str>;
+
+/// The data that Luau's callbacks find through a pointer.
+struct Context {
+    heap: Heap,
+    watch: Box<Watch>,
+}
+
+/// A Luau state with the libraries of Lua 5.1.
+pub(crate) struct Interpreter {
+    state: *mut lua_State,
+    /// It is dropped after the state is closed.
+    context: Rc<Context>,
+    is_entered: Cell<bool>,
+}
+
+/// The place of the function [`enter`] on the main stack, where it stays.
+const ENTER_AT: c_int = 1;
+
+impl Interpreter {
+    /// Creates an interpreter without a memory limit; `None` if the system has no memory.
+    pub(crate) fn new(
+        watch: impl Fn(&Stack<'_>) -> Option<&'static str> + 'static,
+    ) -> Option<Rc<Self>> {
+        let heap = Heap { used: Cell::new(0), limit: Cell::new(usize::MAX) };
+        let context = Rc::new(Context { heap, watch: Box::new(watch) });
+        // SAFETY: `allocate` expects this pointer, and the context outlives the state.
+        let state = unsafe { ffi::lua_newstate(allocate, Rc::as_ptr(&context).cast_mut().cast()) };
+        if state.is_null() {
+            return None;
+        }
+        let interpreter = Self { state, context, is_entered: Cell::new(false) };
+        let mut entrance: c_int = 0;
+        // SAFETY: the state is alive, and `open` expects this pointer. A new stack has room for the
+        // one push, which so cannot throw.
+        unsafe {
+            if ffi::lua_cpcall(state, open, (&raw mut entrance).cast()) != ffi::LUA_OK {
+                return None;
+            }
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, entrance);
+            (*ffi::lua_callbacks(state)).interrupt = Some(interrupt);
+        }
+        Some(Rc::new(interpreter))
     }
+
+    pub(crate) fn heap(&self) -> &Heap {
+        &self.context.heap
+    }
+
+    /// Runs `work` on an empty stack. Returns the message if Luau raises an error in it.
+    pub(crate) fn protect<R>(&self, work: impl FnOnce(&mut Stack<'_>) -> R) -> Result<R, Vec<u8>> {
+        assert!(!self.is_entered.replace(true), "the interpreter runs already");
+        let mut work = Some(work);
+        let mut result = None;
+        let mut run = |stack: &mut Stack<'_>| result = work.take().map(|work| work(stack));
+        let mut run: &mut dyn FnMut(&mut Stack<'_>) = &mut run;
+        let mut message = Vec::new();
+        // SAFETY: no code runs, so the main stack holds only `enter` and has room for two pushes.
+        // `enter` expects this pointer. The message is copied before it leaves the stack.
+        unsafe {
+            ffi::lua_pushvalue(self.state, ENTER_AT);
+            ffi::lua_pushlightuserdata(self.state, (&raw mut run).cast());
+            if ffi::lua_pcall(self.state, 1, 0, 0) != ffi::LUA_OK {
+                message.extend(Value::at(self.state, -1).as_string().unwrap_or(b"unknown error"));
+                ffi::lua_settop(self.state, ENTER_AT);
+            }
+        }
+        self.is_entered.set(false);
+        result.ok_or(message)
+    }
+}
+
+impl Drop for Interpreter {
+    fn drop(&mut self) {
+        // SAFETY: the state is alive. Each stack borrows the interpreter, and each handle owns it.
+        unsafe { ffi::lua_close(self.state) }
+    }
+}
+
+/// Keeps a Lua value alive between protected calls. A native function must own none, because the
+/// interpreter would then own itself.
+pub(crate) struct Handle {
+    interpreter: Rc<Interpreter>,
+    /// The value's index in the registry.
+    id: c_int,
+}
+
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Handle").field(&self.id).finish()
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        // SAFETY: this interpreter has made the ID. The call uses no stack, and cannot throw.
+        unsafe { ffi::lua_unref(self.interpreter.state, self.id) };
+    }
+}
+
+/// Opens the libraries, and puts [`enter`] into the registry.
+///
+/// # Safety
+///
+/// The argument points to a `c_int`, which gets the index in the registry.
+unsafe extern "C-unwind" fn open(state: *mut lua_State) -> c_int {
+    let libraries = [
+        ffi::luaopen_base,
+        ffi::luaopen_table,
+        ffi::luaopen_string,
+        ffi::luaopen_math,
+        ffi::luaopen_coroutine,
+    ];
+    // SAFETY: Luau calls this with a live state, under protection. The caller vouches for the pointer.
+    unsafe {
+        for library in libraries {
+            ffi::lua_pushcfunction(state, library);
+            ffi::lua_call(state, 0, 0);
+        }
+        // Only the prelude sees these globals, and it changes none.
+        ffi::lua_setsafeenv(state, ffi::LUA_GLOBALSINDEX, 1);
+        ffi::lua_pushcfunction(state, enter);
+        *ffi::lua_tolightuserdata(state, 1).cast() = ffi::lua_ref(state, -1);
+    }
+    0
+}
+
+/// Runs the work of [`Interpreter::protect`].
+///
+/// # Safety
+///
+/// The argument points to a `&mut dyn FnMut(&mut Stack)`. No script can reach this function.
+unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
+    // SAFETY: Luau calls this with a live state, under protection. The caller vouches for the pointer.
+    unsafe {
+        let run: *mut &mut dyn FnMut(&mut Stack<'_>) = ffi::lua_tolightuserdata(state, 1).cast();
+        (*run)(&mut Stack::of_call(state));
+    }
+    0
+}
+
+/// Luau's allocator, with the meaning of C's `realloc`.
+///
+/// # Safety
+///
+/// `context` points to a [`Context`]. `block` is null, or has come from here with `old_size` bytes.
+unsafe extern "C" fn allocate(
+    context: *mut c_void,
+    block: *mut c_void,
+    old_size: usize,
+    size: usize,
+) -> *mut c_void {
+    // SAFETY: the caller vouches for the pointer.
+    let heap = unsafe { &(*context.cast::<Context>()).heap };
+    let old_size = if block.is_null() { 0 } else { old_size };
+    let used = (heap.used.get() - old_size).saturating_add(size);
+    if size > old_size && used > heap.limit.get() {
+        return ptr::null_mut();
+    }
+    let Ok(layout) = Layout::from_size_align(size, ALIGN) else { return ptr::null_mut() };
+    // SAFETY: a block was allocated with the old layout. No allocation has the size 0.
+    let new = unsafe {
+        let old_layout = Layout::from_size_align_unchecked(old_size, ALIGN);
+        match (old_size, size) {
+            (0, 0) => ptr::null_mut(),
+            (0, _) => alloc::alloc(layout),
+            (_, 0) => {
+                alloc::dealloc(block.cast(), old_layout);
+                ptr::null_mut()
+            }
+            _ => alloc::realloc(block.cast(), old_layout, size),
+        }
+    };
+    if size == 0 || !new.is_null() {
+        heap.used.set(used);
+    }
+    new.cast()
 }
 
 /// Counts a safe point. `collecting` is not negative when the garbage collector calls: then memory was allocated,
@@ -117,47 +240,17 @@ pub(crate) fn count_steps(lua: &Lua) {
 ///
 /// # Safety
 ///
-/// `state` must be a live Lua state, which Luau guarantees.
+/// `state` must be a running Lua state, which Luau guarantees.
 unsafe extern "C-unwind" fn interrupt(state: *mut lua_State, collecting: c_int) {
     let steps = STEPS.get().saturating_add(if collecting < 0 { 1 } else { WINDOW / 4 });
     STEPS.set(steps);
-    if steps >= WINDOW
-        && collecting < 0
-        && let Some(look) = LOOK.get()
-    {
-        // SAFETY: `look` is an interrupt callback and receives Luau's arguments unchanged. It may
-        // raise an error that unwinds through this frame, which has nothing to drop.
-        unsafe { look(state, collecting) }
+    if steps < WINDOW || collecting >= 0 {
+        return;
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_are_written_as_lua_51_writes_them() {
-        let lua = Lua::new();
-        for (code, text) in [
-            ("1/3", "0.33333333333333"),
-            ("1e15", "1e+15"),
-            ("1e14", "1e+14"),
-            ("99999999999999", "99999999999999"),
-            ("-0.0", "-0"),
-            ("0", "0"),
-            ("3", "3"),
-            ("-17", "-17"),
-            ("2^53", "9.007199254741e+15"),
-            ("1e300", "1e+300"),
-            ("1/0", "inf"),
-            ("-1/0", "-inf"),
-            ("0.1", "0.1"),
-            ("123456.789", "123456.789"),
-        ] {
-            for text_of in ["tostring({})", "({} .. '')", "('%s'):format({})"] {
-                let code = format!("return {}", text_of.replace("{}", &format!("({code})")));
-                assert_eq!(lua.load(&code).eval::<String>().unwrap(), text, "{code}");
-            }
-        }
+    // SAFETY: outside the collector, an interrupt may push values and raise an error.
+    let mut stack = unsafe { Stack::of_call(state) };
+    if let Some(text) = stack.must_stop() {
+        stack.push_string(text);
+        stack.raise();
     }
 }

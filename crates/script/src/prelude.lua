@@ -4,16 +4,16 @@
 -- function tries. So a script leaves nothing for the next but the settings of cjson and the state of math.random, as
 -- with the peers.
 --
--- Native functions raise objects: what catches errors translates them to the strings and tables that
--- scripts expect.
+-- Whatever catches an error rewords it as Lua 5.1 would have raised it.
 
 local native = ...
+
+assert(1 / 3 .. '' == '0.33333333333333', "Luau's texts of numbers are not those of Lua 5.1")
 
 local error, type, tostring, tonumber, select = error, type, tostring, tonumber, select
 local pairs, next, rawset = pairs, next, rawset
 local getmetatable, setmetatable = getmetatable, setmetatable
 local pcall, xpcall, resume = pcall, xpcall, coroutine.resume
-local collectgarbage = collectgarbage
 local concat, freeze, isfrozen = table.concat, table.freeze, table.isfrozen
 local find, gsub, floor, max = string.find, string.gsub, math.floor, math.max
 local match, gmatch, sort = string.match, string.gmatch, table.sort
@@ -89,19 +89,7 @@ function base.xpcall(f, on_error)
   end)
 end
 
-function base.collectgarbage(what, arg)
-  -- Stopping the collector, or tuning it, would outlive the script.
-  if what == 'count' then
-    return (collectgarbage('count'))
-  end
-  if what == 'step' then
-    return collectgarbage('step', arg)
-  end
-  if what == nil or what == 'collect' then
-    return collectgarbage('collect')
-  end
-  return 0
-end
+base.collectgarbage = native.collectgarbage
 
 function base.loadstring(text, name)
   if type(text) == 'number' then
@@ -431,7 +419,6 @@ freeze(setmetatable(load_api, names_missing))
 
 return {
   handler = handler,
-  xpcall = xpcall,
   eval_globals = eval_globals,
   function_globals = function_globals,
   function_own = function_own,

@@ -6,31 +6,25 @@
 
 use std::borrow::Cow;
 
-use mlua::Lua;
-use mlua::chunk::ChunkMode;
 use ochre_base::token;
 
 use crate::lua::NO_MEMORY;
+use crate::luau::Stack;
 use crate::shape;
 use crate::tokens::{long_bracket, long_end};
 
 /// The most memory that the compiler needs for one token of the source, in bytes.
 const TOKEN_BYTES: usize = 256;
 
-/// Compiles code against the interpreter's current globals. On failure, returns the error message.
-pub(crate) fn compile(lua: &Lua, code: &[u8], name: &str) -> Result<mlua::Function, Vec<u8>> {
+/// Compiles code against the interpreter's current globals, and pushes the function. On failure,
+/// returns the error message.
+pub(crate) fn compile(stack: &mut Stack<'_>, code: &[u8], name: &[u8]) -> Result<(), Vec<u8>> {
     let code = adapted(code).ok_or("the script has a zero byte outside of quotes")?;
     crate::luau::add_steps(code.len() / 16);
     let size = shape::measure(&code)?;
     // The compiler's memory comes from the system's allocator, which has no limit.
     token::reserve(size.saturating_mul(TOKEN_BYTES) + 4 * code.len()).map_err(|_| NO_MEMORY)?;
-    // A name with a zero byte would be refused.
-    let name = name.split('\0').next().unwrap_or_default();
-    let chunk = lua.load(code.as_ref()).set_name(name).set_mode(ChunkMode::Text);
-    chunk.into_function().map_err(|error| match error {
-        mlua::Error::SyntaxError { message, .. } => message.into_bytes(),
-        other => crate::lua::translate(&other).to_string().into_bytes(),
-    })
+    stack.push_chunk(&code, name)
 }
 
 /// Rewrites Lua 5.1 source for Luau; `None` if it cannot be represented.

@@ -18,17 +18,15 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use mlua::chunk::Compiler;
-use mlua::{Either, IntoLua, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use ochre_base::compat::Compat;
 use ochre_resp::{Protocol, Reply};
 
 use crate::api::{self, Constants};
-use crate::convert::{self, Names};
-use crate::lua::{Look, LookFn};
+use crate::lua::{COUNTED, Fault, NO_MEMORY, Native};
+use crate::luau::{self, Handle, Interpreter, Stack, Table, Value};
 use crate::random::Random;
-use crate::shebang::{self, Flags};
-use crate::{luau, source, wording};
+use crate::shebang::Flags;
+use crate::{convert, source, wording};
 
 /// Number of instructions charged per safe point.
 const STEP_INSTRUCTIONS: u64 = 10;
@@ -85,8 +83,6 @@ pub trait Host: 'static {
 pub(crate) struct Shared<H> {
     /// The running script's host.
     pub(crate) host: Option<H>,
-    /// The current command's arguments, concatenated.
-    pub(crate) args: Vec<u8>,
     /// The current command's reply.
     pub(crate) out: Vec<u8>,
     /// The RESP version of command replies, as set by `redis.setresp`.
@@ -123,7 +119,7 @@ pub struct Callee<'a> {
 
 /// A compiled script, or a library's function.
 #[derive(Debug, Clone)]
-pub struct Function(mlua::Function);
+pub struct Function(Rc<Handle>);
 
 /// The calling convention of a script or function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,64 +160,91 @@ pub enum Done {
 /// The values exported by the prelude.
 #[derive(Debug)]
 struct Prelude {
-    /// Luau's `xpcall`, through which all user code runs.
-    xpcall: mlua::Function,
     /// The error handler that converts an uncaught error to a table.
-    handler: mlua::Function,
+    handler: Handle,
     /// The globals of scripts.
-    eval_globals: Table,
+    eval_globals: Handle,
     /// The globals of libraries: `load_own` while one is loaded, `function_own` at other times.
-    function_globals: Table,
-    function_own: Table,
-    load_own: Table,
+    function_globals: Handle,
+    function_own: Handle,
+    load_own: Handle,
     /// A table whose `functions` field collects the registrations of the library being loaded.
-    loading: Table,
+    loading: Handle,
 }
 
 impl Prelude {
-    fn new(lua: &Lua, natives: Table) -> mlua::Result<Self> {
-        let prelude = lua.load(include_str!("prelude.lua")).set_name(api::PRELUDE);
-        let given: Table = prelude.call(natives)?;
-        let made = Self {
-            xpcall: given.raw_get("xpcall")?,
-            handler: given.raw_get("handler")?,
-            eval_globals: given.raw_get("eval_globals")?,
-            function_globals: given.raw_get("function_globals")?,
-            function_own: given.raw_get("function_own")?,
-            load_own: given.raw_get("load_own")?,
-            loading: given.raw_get("loading")?,
+    /// Runs the prelude with the table of native functions.
+    fn new(
+        lua: &Rc<Interpreter>,
+        stack: &mut Stack<'_>,
+        natives: Value<'_>,
+    ) -> Result<Self, Vec<u8>> {
+        stack.push_chunk(include_bytes!("prelude.lua"), api::PRELUDE.as_bytes())?;
+        stack.push(natives);
+        stack.call(1, None);
+        let given = match stack.pin() {
+            Value::Table(given) => given,
+            error => return Err(error.as_string().unwrap_or_default().to_vec()),
         };
-        made.eval_globals.set_readonly(true);
-        // Luau may look globals up when it compiles: they do not change, except for KEYS and ARGV.
-        made.eval_globals.set_safeenv(true);
-        made.fill(&made.function_own, true)?;
+        let mut keep = |name| {
+            let value = stack.field(given, name);
+            stack.keep(lua, value)
+        };
+        let made = Self {
+            handler: keep(c"handler"),
+            eval_globals: keep(c"eval_globals"),
+            function_globals: keep(c"function_globals"),
+            function_own: keep(c"function_own"),
+            load_own: keep(c"load_own"),
+            loading: keep(c"loading"),
+        };
+        // These are not marked as lasting: Luau would bind KEYS and ARGV when it loads a script.
+        stack.push_kept(&made.eval_globals);
+        stack.set_frozen(true);
+        made.fill(stack, &made.function_own, true).map_err(Fault::into_text)?;
         Ok(made)
     }
 
     /// Fills the libraries' globals with `contents`. With `lasting`, newly compiled code may assume
     /// that they do not change.
-    fn fill(&self, contents: &Table, lasting: bool) -> mlua::Result<()> {
-        let globals = &self.function_globals;
-        globals.set_readonly(false);
-        let filled = globals.clear().and_then(|()| {
-            contents.for_each(|name: Value, value: Value| globals.raw_set(name, value))
+    fn fill(&self, stack: &mut Stack<'_>, contents: &Handle, lasting: bool) -> Native<()> {
+        stack.push_kept(contents);
+        let contents = stack.pin().as_table().ok_or("the prelude has made no globals")?;
+        stack.push_kept(&self.function_globals);
+        stack.set_frozen(false);
+        stack.clear_table();
+        let globals = stack.pin();
+        stack.each_pair(contents, |stack, name, value| {
+            stack.push(globals);
+            stack.push(name);
+            stack.push(value);
+            stack.set_pair();
+            Ok(())
+        })?;
+        stack.set_frozen(true);
+        stack.set_lasting(lasting);
+        Ok(())
+    }
+
+    /// Activates the globals for scripts or for libraries. Code binds to the active globals when it
+    /// is compiled.
+    fn use_globals(&self, stack: &mut Stack<'_>, entry: Entry) {
+        stack.push_kept(match entry {
+            Entry::Script => &self.eval_globals,
+            Entry::Function => &self.function_globals,
         });
-        globals.set_readonly(true);
-        globals.set_safeenv(lasting);
-        filled
+        stack.set_globals();
     }
 }
 
 /// A sandboxed Luau interpreter, used by one thread.
 pub struct Vm<H: Host> {
-    lua: Lua,
+    lua: Rc<Interpreter>,
     shared: Rc<RefCell<Shared<H>>>,
-    names: Rc<Names>,
+    compat: Compat,
     prelude: Prelude,
-    /// The active globals: those of scripts or of functions.
-    globals: Cell<Option<Entry>>,
     limits: Limits,
-    /// The memory limit that is in force, in bytes; 0 for none.
+    /// The memory limit that is in force, in bytes.
     ceiling: usize,
     /// Memory after the last full collection, in bytes.
     settled: Cell<usize>,
@@ -236,21 +259,8 @@ impl<H: Host> std::fmt::Debug for Vm<H> {
 impl<H: Host> Vm<H> {
     /// Creates an interpreter and loads its built-in libraries.
     pub fn new(constants: &Constants) -> Result<Self, String> {
-        Self::make(constants).map_err(|error| error.to_string())
-    }
-
-    fn make(constants: &Constants) -> mlua::Result<Self> {
-        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::COROUTINE;
-        let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(true))?;
-        lua.set_compiler(compiler());
-        let third: String = lua.load("return 1/3 .. ''").eval()?;
-        if third != "0.33333333333333" {
-            let text = format!("Luau's texts of numbers are not those of Lua 5.1: 1/3 is {third}");
-            return Err(mlua::Error::runtime(text));
-        }
         let shared = Rc::new(RefCell::new(Shared {
             host: None,
-            args: Vec::new(),
             out: Vec::new(),
             protocol: Protocol::Resp2,
             compat: constants.compat,
@@ -260,19 +270,23 @@ impl<H: Host> Vm<H> {
             ended: None,
             exhausted: "",
         }));
-        let names = Rc::new(Names::new(&lua, constants.compat)?);
-        let natives = api::natives(&lua, &shared, &names, constants)?;
-        let prelude = Prelude::new(&lua, natives)?;
-        watch(&lua, &shared);
-        stop_collector_in_simulation(&lua);
+        let watched = Rc::clone(&shared);
+        let lua = Interpreter::new(move |stack| watched.try_borrow_mut().ok()?.watch(stack));
+        let lua = lua.ok_or(NO_MEMORY)?;
+        let prelude = lua.protect(|stack| {
+            stop_collector_in_simulation(stack);
+            api::push_natives(stack, &shared, constants);
+            let natives = stack.pin();
+            Prelude::new(&lua, stack, natives)
+        });
+        let prelude = prelude.flatten().map_err(|text| lossy(&text))?;
         Ok(Self {
             lua,
             shared,
-            names,
+            compat: constants.compat,
             prelude,
-            globals: Cell::new(None),
             limits: Limits::default(),
-            ceiling: 0,
+            ceiling: usize::MAX,
             settled: Cell::new(0),
         })
     }
@@ -286,110 +300,134 @@ impl<H: Host> Vm<H> {
     /// Lets the interpreter grow by at most `bytes` from now on, within its memory limit.
     pub fn limit_growth(&mut self, bytes: usize) {
         let limit = if self.limits.memory == 0 { usize::MAX } else { self.limits.memory };
-        self.ceiling = limit.min(self.lua.used_memory().saturating_add(bytes));
+        self.ceiling = limit.min(self.used_memory().saturating_add(bytes));
         self.limit_memory(self.ceiling);
     }
 
     fn limit_memory(&self, bytes: usize) {
-        // Setting the limit fails only for an interpreter with an external allocator.
-        let _ = self.lua.set_memory_limit(bytes);
+        self.lua.heap().limit.set(bytes);
     }
 
     /// Bytes that the interpreter uses.
     pub fn used_memory(&self) -> usize {
-        self.lua.used_memory()
+        self.lua.heap().used.get()
     }
 
     /// Whether the interpreter's memory is so close to the limit that the interpreter must be
     /// replaced. First collects the garbage, if a script has left much.
     pub fn is_exhausted(&self) -> bool {
         let limit = self.limits.memory;
-        let used = self.lua.used_memory();
+        let used = self.used_memory();
         let settled = self.settled.get();
         let has_grown = used > 3 * settled + GARBAGE_MAX;
         let is_near_limit = limit > 0 && used >= limit / 2 && used >= settled + limit / 8;
         if !has_grown && !is_near_limit {
             return false;
         }
-        // The first call may end a cycle that has marked garbage as alive.
-        let collected = self.lua.gc_collect().and_then(|()| self.lua.gc_collect());
-        stop_collector_in_simulation(&self.lua);
-        self.settled.set(self.lua.used_memory());
+        let collected = self.lua.protect(|stack| {
+            // The first call may end a cycle that has marked garbage as alive.
+            stack.collect();
+            stack.collect();
+            stop_collector_in_simulation(stack);
+        });
+        self.settled.set(self.used_memory());
         collected.is_err() || limit > 0 && self.settled.get() > limit / 4 * 3
     }
 
     /// Compiles a script whose shebang has been removed. On failure, returns the error reply.
     pub fn compile(&self, code: &[u8]) -> Result<Function, Vec<u8>> {
-        self.chunk(code, "@user_script", Entry::Script).map(Function).map_err(|text| {
-            [b"ERR Error compiling script (new function): ", text.as_slice()].concat()
-        })
-    }
-
-    fn chunk(&self, code: &[u8], name: &str, entry: Entry) -> Result<mlua::Function, Vec<u8>> {
-        self.use_globals(entry).map_err(|error| text_of(&error))?;
-        source::compile(&self.lua, code, name)
-    }
-
-    /// Activates the globals for scripts or for libraries. Code binds to the active globals when it
-    /// is compiled.
-    fn use_globals(&self, entry: Entry) -> mlua::Result<()> {
-        if self.globals.get() != Some(entry) {
-            self.lua.set_globals(match entry {
-                Entry::Script => self.prelude.eval_globals.clone(),
-                Entry::Function => self.prelude.function_globals.clone(),
-            })?;
-            self.globals.set(Some(entry));
+        match self.chunk(code, b"@user_script", Entry::Script) {
+            Ok(chunk) => Ok(Function(Rc::new(chunk))),
+            Err(text) => Err([b"ERR Error compiling script (new function): ", &*text].concat()),
         }
-        Ok(())
+    }
+
+    fn chunk(&self, code: &[u8], name: &[u8], entry: Entry) -> Result<Handle, Vec<u8>> {
+        self.lua.protect(|stack| {
+            self.prelude.use_globals(stack, entry);
+            source::compile(stack, code, name)?;
+            let function = stack.pin();
+            Ok(stack.keep(&self.lua, function))
+        })?
+    }
+
+    /// Runs `work` in one protected call. It may lift the memory limit until its end.
+    fn protect<R>(&self, work: impl FnOnce(&mut Stack<'_>) -> Native<R>) -> Result<R, Vec<u8>> {
+        let result = self.lua.protect(work);
+        self.limit_memory(self.ceiling);
+        result?.map_err(Fault::into_text)
     }
 
     /// Runs a library's code and returns the functions it registers. On failure, returns the error
     /// reply.
     pub fn load_library(&self, code: &[u8]) -> Result<Vec<Registered>, Vec<u8>> {
         let chunk = self
-            .chunk(code, "@user_function", Entry::Function)
+            .chunk(code, b"@user_function", Entry::Function)
             .map_err(|text| [b"ERR Error compiling function: ", text.as_slice()].concat())?;
         self.begin(None, Some(LOAD_INSTRUCTIONS), "ERR FUNCTION LOAD timeout");
-        let result = self.register(&chunk);
+        let result = self.protect(|stack| self.register(stack, &chunk));
         let (_, ended) = self.end();
-        let failed = |text: &[u8]| Err(wording::reword_registration_error(self.names.compat, text));
+        let failed = |text: &[u8]| Err(wording::reword_registration_error(self.compat, text));
         if let Some(Interruption { text, .. }) = ended {
             return failed(text.as_bytes());
         }
         match result {
-            Ok(Ok(functions)) if functions.is_empty() => {
-                Err(b"ERR No functions registered".to_vec())
-            }
-            Ok(Ok(functions)) => Ok(functions),
-            Ok(Err(Value::Table(error))) => match error.raw_get(&self.names.err) {
-                Ok(Value::String(text)) => failed(&text.as_bytes()),
-                _ => failed(b"ERR unknown error"),
-            },
-            Ok(Err(Value::String(text))) => failed(&text.as_bytes()),
-            Ok(Err(_)) => failed(b"ERR unknown error"),
-            Err(error) => failed(&text_of(&error)),
+            Ok(functions) if functions.is_empty() => Err(b"ERR No functions registered".to_vec()),
+            Ok(functions) => Ok(functions),
+            Err(text) => failed(&text),
         }
     }
 
     /// Runs a library's code with the load-time globals, then restores the normal globals even on
     /// failure.
-    fn register(&self, chunk: &mlua::Function) -> mlua::Result<Result<Vec<Registered>, Value>> {
-        let Prelude { loading, load_own, function_own, .. } = &self.prelude;
-        let functions = self.lua.create_table()?;
+    fn register(&self, stack: &mut Stack<'_>, chunk: &Handle) -> Native<Vec<Registered>> {
+        let Prelude { handler, loading, load_own, function_own, .. } = &self.prelude;
         // The memory limit applies to the library's code, not to this setup.
-        self.limit_memory(0);
-        let prepared = loading
-            .raw_set("functions", &functions)
-            .and_then(|()| self.prelude.fill(load_own, false));
+        self.limit_memory(usize::MAX);
+        stack.push_table(0, 0);
+        let functions = stack.pin();
+        stack.push_kept(loading);
+        stack.add_field(c"functions", functions);
+        self.prelude.fill(stack, load_own, false)?;
+        stack.push_kept(handler);
+        let handler = stack.pin();
+        stack.push_kept(chunk);
+
         self.limit_memory(self.ceiling);
-        let result = prepared.and_then(|()| self.protect((chunk, &self.prelude.handler)));
-        self.limit_memory(0);
-        let restored = self.prelude.fill(function_own, true);
-        let restored = restored.and_then(|()| loading.raw_set("functions", Value::Nil));
-        self.limit_memory(self.ceiling);
-        let (ok, value) = result?;
-        restored?;
-        if ok { registered(&functions).map(Ok) } else { Ok(Err(value)) }
+        let has_succeeded = stack.call(0, Some(handler));
+        let result = stack.pin();
+        self.limit_memory(usize::MAX);
+
+        self.prelude.fill(stack, function_own, true)?;
+        stack.push_kept(loading);
+        stack.add_field(c"functions", Value::Nil);
+        let Some(functions) = functions.as_table().filter(|_| has_succeeded) else {
+            let error = result.as_table().map_or(result, |table| stack.field(table, c"err"));
+            return Err(Fault::Text(error.as_string().unwrap_or(b"ERR unknown error").to_vec()));
+        };
+        let indices = 1..=stack.len_of(functions);
+        let all =
+            indices.map(|index| stack.scope(|stack| self.registered(stack, functions, index)));
+        // The library may have changed a list of flags after its registration.
+        all.collect::<Option<_>>().ok_or_else(|| "ERR unknown flag given".into())
+    }
+
+    /// Reads one entry of the prelude's list of registrations.
+    fn registered(
+        &self,
+        stack: &mut Stack<'_>,
+        list: Table<'_>,
+        index: usize,
+    ) -> Option<Registered> {
+        let entry = stack.item(list, index).as_table()?;
+        let flags = stack.field(entry, c"flags");
+        let callback = stack.field(entry, c"callback");
+        Some(Registered {
+            name: lossy(stack.field(entry, c"name").as_string()?),
+            description: stack.field(entry, c"description").as_string().map(lossy),
+            flags: api::flags(stack, flags)?,
+            callback: Function(Rc::new(stack.keep(&self.lua, callback))),
+        })
     }
 
     /// Runs a script or function and writes its reply on success. Returns the host.
@@ -407,14 +445,16 @@ impl<H: Host> Vm<H> {
         let over = "ERR Script used more than script-instruction-limit instructions";
         self.begin(Some(host), instructions, over);
         let start = reply.len();
-        let result = self.enter(function, entry, keys, args);
-        let result = result.and_then(|(ok, value)| {
-            if ok && !matches!(value, Value::Table(_)) {
-                let booleans = self.shared.borrow().protocol == Protocol::Resp3;
-                convert::write(&self.lua, &self.names, &value, reply, booleans)?;
-                return Ok(Done::Replied);
+        let result = self.protect(|stack| {
+            let has_succeeded = self.enter(stack, function, entry, keys, args);
+            // The script has had its effects. Reading its result needs a little stack.
+            self.limit_memory(usize::MAX);
+            let value = stack.pin();
+            if has_succeeded {
+                self.answer(stack, value, reply)
+            } else {
+                Ok(self.failure(stack, value, name))
             }
-            self.finish(ok, &value, name, reply)
         });
         let (host, ended) = self.end();
         let done = match (ended, result) {
@@ -424,7 +464,7 @@ impl<H: Host> Vm<H> {
             },
             (None, Ok(done)) => done,
             (None, Err(error)) => {
-                let text = [b"ERR ", text_of(&error).as_slice()].concat();
+                let text = [b"ERR ", error.as_slice()].concat();
                 Done::Failed { text, counted: false }
             }
         };
@@ -434,87 +474,70 @@ impl<H: Host> Vm<H> {
         (host, done)
     }
 
-    /// Runs a function. Returns whether it succeeded, and its result or error.
+    /// Runs a function, and pushes its result or error. Returns whether it succeeded.
     fn enter(
         &self,
+        stack: &mut Stack<'_>,
         Function(code): &Function,
         entry: Entry,
         keys: &[&[u8]],
         args: &[&[u8]],
-    ) -> mlua::Result<(bool, Value)> {
-        let list =
-            |items: &[&[u8]]| self.lua.create_sequence_from(items.iter().map(|item| text(item)));
-        let keys = list(keys)?;
-        let args = list(args)?;
-        self.use_globals(entry)?;
-        match entry {
-            Entry::Script => {
-                let globals = &self.prelude.eval_globals;
-                globals.set_readonly(false);
-                let set = globals.raw_set(&self.names.keys, keys);
-                let set = set.and_then(|()| globals.raw_set(&self.names.argv, args));
-                globals.set_readonly(true);
-                set?;
-                self.protect((code, &self.prelude.handler))
-            }
-            Entry::Function => self.protect((code, &self.prelude.handler, keys, args)),
+    ) -> bool {
+        self.prelude.use_globals(stack, entry);
+        stack.push_kept(&self.prelude.handler);
+        let handler = Some(stack.pin());
+        stack.push_kept(code);
+        if entry == Entry::Function {
+            push_list(stack, keys);
+            push_list(stack, args);
+            return stack.call(2, handler);
         }
+        // If this runs out of memory, the next script freezes the globals again.
+        stack.push_kept(&self.prelude.eval_globals);
+        stack.set_frozen(false);
+        push_list(stack, keys);
+        stack.set_field(c"KEYS");
+        push_list(stack, args);
+        stack.set_field(c"ARGV");
+        stack.set_frozen(true);
+        stack.pop();
+        stack.call(0, handler)
     }
 
-    /// Calls `xpcall`. `call` holds the function, the error handler and the arguments.
-    fn protect(&self, call: impl mlua::IntoLuaMulti) -> mlua::Result<(bool, Value)> {
-        let result = self.prelude.xpcall.call(call);
-        if !matches!(result, Ok((true, _))) {
-            // The handler has lifted the limit.
-            self.limit_memory(self.ceiling);
-        }
-        result
-    }
-
-    /// Converts a table that the script returned, or its error, to the outcome of the run.
-    fn finish(
+    /// Writes the value that a script has returned, unless that is an error reply.
+    fn answer(
         &self,
-        ok: bool,
-        value: &Value,
-        name: &[u8],
+        stack: &mut Stack<'_>,
+        value: Value<'_>,
         reply: &mut Reply<'_>,
-    ) -> mlua::Result<Done> {
-        let table = match value {
-            Value::Table(table) => table,
-            other => {
-                // Out of memory: the handler could not even allocate an error table.
-                let text = match other {
-                    Value::String(text) => text.as_bytes().to_vec(),
-                    _ => b"unknown error".to_vec(),
-                };
-                let text = [b"ERR ", text.as_slice()].concat();
-                return Ok(Done::Failed { text, counted: false });
-            }
-        };
-        let err: Value = table.raw_get(&self.names.err)?;
-        let counted = matches!(table.raw_get(&self.names.ignore)?, Value::Boolean(true));
-        let text = match &err {
-            Value::String(text) => Some(convert::trim(&text.as_bytes()).to_vec()),
-            _ => None,
-        };
-        if ok {
-            if let Some(text) = text {
-                return Ok(Done::Failed { text, counted });
-            }
-            let booleans = self.shared.borrow().protocol == Protocol::Resp3;
-            convert::write(&self.lua, &self.names, value, reply, booleans)?;
-            return Ok(Done::Replied);
+    ) -> Native<Done> {
+        if let Value::Table(table) = value
+            && let Value::String(text) = stack.field(table, c"err")
+        {
+            let text = convert::trim(text).to_vec();
+            return Ok(Done::Failed { text, counted: is_counted(stack, table) });
         }
-        let text = text.unwrap_or_else(|| b"ERR unknown error".to_vec());
-        let source: Option<LuaString> = table.raw_get(&self.names.source)?;
-        let line: Option<i64> = table.raw_get(&self.names.line)?;
-        let text = match (source, line) {
-            (Some(source), Some(line)) => {
-                self.located(&text, name, &source.to_string_lossy(), line)
-            }
-            _ => text,
+        let booleans = self.shared.borrow().protocol == Protocol::Resp3;
+        convert::write(stack, value, reply, booleans)?;
+        Ok(Done::Replied)
+    }
+
+    /// Describes the error that has ended a script.
+    fn failure(&self, stack: &mut Stack<'_>, error: Value<'_>, name: &[u8]) -> Done {
+        let Value::Table(table) = error else {
+            // Out of memory: the handler could not even allocate an error table.
+            let text = [b"ERR ", error.as_string().unwrap_or(b"unknown error")].concat();
+            return Done::Failed { text, counted: false };
         };
-        Ok(Done::Failed { text, counted })
+        let text = stack.field(table, c"err").as_string().unwrap_or(b"ERR unknown error");
+        let text = convert::trim(text);
+        let text = match (stack.field(table, c"source"), stack.field(table, c"line")) {
+            (Value::String(source), Value::Number(line)) => {
+                self.located(text, name, &lossy(source), line as i64)
+            }
+            _ => text.to_vec(),
+        };
+        Done::Failed { text, counted: is_counted(stack, table) }
     }
 
     /// Appends the script name and source position to an error message. Valkey mode omits the name.
@@ -524,7 +547,7 @@ impl<H: Host> Vm<H> {
             return text.to_vec();
         }
         let place = format!("on {source}:{line}.");
-        match self.names.compat {
+        match self.compat {
             Compat::Valkey9 => [text, b" script: ", place.as_bytes()].concat(),
             _ => [text, b" script: ", name, b", ", place.as_bytes()].concat(),
         }
@@ -535,87 +558,58 @@ impl<H: Host> Vm<H> {
         shared.host = host;
         shared.protocol = Protocol::Resp2;
         shared.left = left;
-        shared.used = self.lua.used_memory();
+        shared.used = self.used_memory();
         shared.exhausted = exhausted;
         luau::take_steps();
     }
 
     fn end(&self) -> (Option<H>, Option<Interruption>) {
         let mut shared = self.shared.borrow_mut();
-        // A call with a bad argument has left the earlier ones here.
-        shared.args.clear();
-        shared.args.shrink_to(api::KEEP);
+        shared.left = None;
+        // A reply that did not fit into the interpreter is still here.
+        shared.out.clear();
+        shared.out.shrink_to(api::KEEP);
         (shared.host.take(), shared.ended.take())
     }
 }
 
 /// Stops automatic garbage collection in a simulation, which collects only between scripts. The
 /// collector's steps depend on memory addresses, so they would differ between two runs of a seed.
-fn stop_collector_in_simulation(lua: &Lua) {
+fn stop_collector_in_simulation(stack: &Stack<'_>) {
     if ochre_os::simulation::is_on() {
-        lua.gc_stop();
+        stack.stop_collector();
     }
 }
 
-/// Prepares bytes for conversion to a Lua string. Valid UTF-8 takes a faster path.
-fn text(item: &[u8]) -> Either<&str, impl IntoLua + '_> {
-    match std::str::from_utf8(item) {
-        Ok(text) => Either::Left(text),
-        Err(_) => Either::Right(LuaString::wrap(item)),
+fn push_list(stack: &mut Stack<'_>, items: &[&[u8]]) {
+    stack.push_table(items.len(), 0);
+    for (index, item) in (1..).zip(items) {
+        stack.push_string(item);
+        stack.set_item(index);
     }
 }
 
-fn compiler() -> Compiler {
-    // A builtin is looked up after its arguments, which would change which undefined name an error
-    // reports.
-    Compiler::new().set_mutable_globals(["KEYS", "ARGV"]).set_disabled_builtins(["getmetatable"])
+fn is_counted(stack: &mut Stack<'_>, error: Table<'_>) -> bool {
+    matches!(stack.field(error, COUNTED), Value::Boolean(true))
 }
 
-/// Extracts the message from an interpreter error.
-fn text_of(error: &mlua::Error) -> Vec<u8> {
-    crate::lua::translate(error).to_string().into_bytes()
-}
-
-fn registered(functions: &Table) -> mlua::Result<Vec<Registered>> {
-    let mut all = Vec::new();
-    for entry in functions.sequence_values::<Table>() {
-        let entry = entry?;
-        let mut flags = Flags::default();
-        let names: Option<Table> = entry.raw_get("flags")?;
-        for name in names.iter().flat_map(Table::sequence_values::<LuaString>) {
-            flags.0 |= shebang::flag(&name?.as_bytes()).unwrap_or_default().0;
-        }
-        let description: Option<LuaString> = entry.raw_get("description")?;
-        all.push(Registered {
-            name: entry.raw_get::<LuaString>("name")?.to_string_lossy(),
-            description: description.map(|text| text.to_string_lossy()),
-            flags,
-            callback: Function(entry.raw_get("callback")?),
-        });
-    }
-    Ok(all)
-}
-
-/// Installs the interrupt function.
-fn watch<H: Host>(lua: &Lua, shared: &Rc<RefCell<Shared<H>>>) {
-    let state = Rc::clone(shared);
-    let look: Rc<LookFn> = Rc::new(move |lua| {
-        let Ok(mut shared) = state.try_borrow_mut() else { return Ok(()) };
-        if shared.ended.is_none() {
-            let Some(text) = shared.stop(lua.used_memory()) else { return Ok(()) };
-            let (source, line) = api::interrupted(lua);
-            shared.ended = Some(Interruption { text, source, line });
-        }
-        // Raise the error at every later safe point, so that `pcall` cannot suppress it.
-        luau::add_steps(luau::WINDOW as usize);
-        Err(mlua::Error::runtime(shared.ended.as_ref().map_or("", |ended| ended.text)))
-    });
-    lua.set_app_data(Look(Rc::clone(&look)));
-    lua.set_interrupt(move |lua| look(lua).map(|()| VmState::Continue));
-    luau::count_steps(lua);
+fn lossy(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).into_owned()
 }
 
 impl<H: Host> Shared<H> {
+    /// Answers the interpreter at a safe point, with an error message if the script must stop.
+    fn watch(&mut self, stack: &Stack<'_>) -> Option<&'static str> {
+        if self.ended.is_none() {
+            let text = self.stop(stack.heap().used.get())?;
+            let (source, line) = api::interrupted(stack);
+            self.ended = Some(Interruption { text, source, line });
+        }
+        // Raise the error at every later safe point, so that `pcall` cannot suppress it.
+        luau::add_steps(luau::WINDOW as usize);
+        self.ended.as_ref().map(|ended| ended.text)
+    }
+
     /// Returns an error message if the script must stop. `used` is the interpreter's memory in
     /// bytes.
     fn stop(&mut self, used: usize) -> Option<&'static str> {

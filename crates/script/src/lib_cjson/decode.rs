@@ -4,30 +4,31 @@
 //!
 //! Source: RFC 8259; texts and edges of redis-server 7.0.15.
 
-use mlua::{Lua, MultiValue, Table, Value};
-
 use super::{DEPTH_MAX, Settings, Shared};
-use crate::lua::{Fault, Native, Work, bad_argument, broken, results, string};
+use crate::lua::{Fault, Native, Work, bad_argument, string};
+use crate::luau::{Args, Stack, Value};
 
 /// Implements `cjson.decode`.
-pub(super) fn decode(lua: &Lua, shared: &Shared, args: &MultiValue) -> Native<MultiValue> {
+pub(super) fn decode(stack: &mut Stack<'_>, shared: &Shared, args: Args<'_>) -> Native<()> {
     if args.len() != 1 {
         return Err(bad_argument(1, "decode", "expected 1 argument"));
     }
     let text = string(args, 1, "decode")?;
+    // A string is unescaped into a buffer of its own.
+    crate::lua::reserve(text.len())?;
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
     let settings = shared.borrow();
     let mut decoder =
-        Decoder { lua, settings: &settings, text: &text, at: 0, work: Work::new(lua) };
+        Decoder { stack, settings: &settings, text: &text, at: 0, work: Work::default() };
     let (token, start) = decoder.token()?;
-    let value = decoder.value(token, start, 0)?;
+    decoder.value(token, start, 0)?;
     let (token, start) = decoder.token()?;
     if !matches!(token, Token::End) {
         return Err(expected("the end", token.name(), start));
     }
-    Ok(results([value]))
+    Ok(())
 }
 
 #[derive(Debug)]
@@ -70,33 +71,35 @@ fn expected(what: &str, found: &str, at: usize) -> Fault {
     format!("Expected {what} but found {found} at character {}", at + 1).into()
 }
 
-struct Decoder<'a> {
-    lua: &'a Lua,
+/// Pushes each value that it decodes.
+struct Decoder<'a, 'f> {
+    stack: &'a mut Stack<'f>,
     settings: &'a Settings,
     text: &'a [u8],
     at: usize,
-    work: Work<'a>,
+    work: Work,
 }
 
-impl Decoder<'_> {
+impl Decoder<'_, '_> {
     fn peek(&self, ahead: usize) -> u8 {
         self.text.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    fn value(&mut self, token: Token, start: usize, depth: i32) -> Native<Value> {
-        self.work.step()?;
+    fn value(&mut self, token: Token, start: usize, depth: i32) -> Native<()> {
+        self.work.step(self.stack)?;
         match token {
-            Token::Text(text) => Ok(Value::String(self.lua.create_string(text).map_err(broken)?)),
-            Token::Number(n) => Ok(Value::Number(n)),
-            Token::Boolean(value) => Ok(Value::Boolean(value)),
-            Token::Null => Ok(Value::NULL),
-            Token::ArrayBegin => self.array(depth + 1),
-            Token::ObjectBegin => self.object(depth + 1),
-            other => Err(expected("value", other.name(), start)),
+            Token::Text(text) => self.stack.push_string(text),
+            Token::Number(n) => self.stack.push_number(n),
+            Token::Boolean(value) => self.stack.push(Value::Boolean(value)),
+            Token::Null => self.stack.push(Value::Null),
+            Token::ArrayBegin => self.array(depth + 1)?,
+            Token::ObjectBegin => self.object(depth + 1)?,
+            other => return Err(expected("value", other.name(), start)),
         }
+        Ok(())
     }
 
-    fn descend(&self, depth: i32) -> Native<Table> {
+    fn descend(&mut self, depth: i32) -> Native<()> {
         if depth > self.settings.decode_depth.min(DEPTH_MAX) {
             let at = self.at;
             return Err(format!(
@@ -104,24 +107,26 @@ impl Decoder<'_> {
             )
             .into());
         }
-        self.lua.create_table().map_err(broken)
+        self.stack.push_table(0, 0);
+        Ok(())
     }
 
-    fn array(&mut self, depth: i32) -> Native<Value> {
-        let table = self.descend(depth)?;
+    fn array(&mut self, depth: i32) -> Native<()> {
+        self.descend(depth)?;
         if self.settings.marks_arrays {
-            let meta = self.lua.create_table_from([(super::ARRAY_MARK, true)]).map_err(broken)?;
-            meta.set_readonly(true);
-            table.set_metatable(Some(meta)).map_err(broken)?;
+            self.stack.push_table(0, 1);
+            self.stack.add_field(super::ARRAY_MARK, Value::Boolean(true));
+            self.stack.set_frozen(true);
+            self.stack.set_metatable();
         }
         let mut token = self.token()?;
         if matches!(token.0, Token::ArrayEnd) {
-            return Ok(Value::Table(table));
+            return Ok(());
         }
         for index in 1.. {
             let (first, start) = token;
-            let value = self.value(first, start, depth)?;
-            table.raw_set(index, value).map_err(broken)?;
+            self.value(first, start, depth)?;
+            self.stack.set_item(index);
             let (next, start) = self.token()?;
             match next {
                 Token::ArrayEnd => break,
@@ -129,30 +134,30 @@ impl Decoder<'_> {
                 other => return Err(expected("comma or array end", other.name(), start)),
             }
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn object(&mut self, depth: i32) -> Native<Value> {
-        let table = self.descend(depth)?;
+    fn object(&mut self, depth: i32) -> Native<()> {
+        self.descend(depth)?;
         let mut token = self.token()?;
         if matches!(token.0, Token::ObjectEnd) {
-            return Ok(Value::Table(table));
+            return Ok(());
         }
         loop {
-            let key = match token {
-                (Token::Text(key), _) => self.lua.create_string(key).map_err(broken)?,
+            match token {
+                (Token::Text(key), _) => self.stack.push_string(key),
                 (other, start) => return Err(expected("object key string", other.name(), start)),
-            };
+            }
             let (colon, start) = self.token()?;
             if !matches!(colon, Token::Colon) {
                 return Err(expected("colon", colon.name(), start));
             }
             let (first, start) = self.token()?;
-            let value = self.value(first, start, depth)?;
-            table.raw_set(key, value).map_err(broken)?;
+            self.value(first, start, depth)?;
+            self.stack.set_pair();
             let (next, start) = self.token()?;
             match next {
-                Token::ObjectEnd => return Ok(Value::Table(table)),
+                Token::ObjectEnd => return Ok(()),
                 Token::Comma => token = self.token()?,
                 other => return Err(expected("comma or object end", other.name(), start)),
             }
@@ -232,9 +237,11 @@ impl Decoder<'_> {
                         return (Token::Error(error), self.at);
                     }
                 }
-                byte => {
-                    text.push(byte);
-                    self.at += 1;
+                _ => {
+                    let rest = &self.text[self.at..];
+                    let len = memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len());
+                    text.extend_from_slice(&rest[..len]);
+                    self.at += len;
                 }
             }
         }

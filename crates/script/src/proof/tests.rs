@@ -45,8 +45,9 @@ fn proven(code: &str) -> bool {
 
 /// Asserts that a text compiles, so that a typing error cannot be the reason for a refusal.
 fn assert_compiles(code: &str) {
-    let compiled = crate::source::compile(&mlua::Lua::new(), code.as_bytes(), "test");
-    assert!(compiled.is_ok(), "{code}");
+    let lua = crate::luau::Interpreter::new(|_| None).unwrap();
+    let compiled = lua.protect(|stack| crate::source::compile(stack, code.as_bytes(), b"test"));
+    assert_eq!(compiled, Ok(Ok(())), "{code}");
 }
 
 /// Replaces `GET(x)` with a command whose key is `x`.

@@ -91,7 +91,7 @@ fn invalid_libraries_are_refused() {
             "redis.register_function(1,2,3)",
             registering("wrong number of arguments to redis.register_function"),
         ),
-        ("redis.register_function('a b',function() end)", registering(shebang::BAD_NAME)),
+        ("redis.register_function('a b',function() end)", registering(crate::shebang::BAD_NAME)),
         (
             "redis.register_function('f',function() end) redis.register_function('f',function() end)",
             registering("Function already exists in the library"),
