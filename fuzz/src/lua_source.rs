@@ -6,7 +6,7 @@ use crate::host;
 pub fn check(data: &[u8]) {
     let mut vm = host::vm();
     drop(host::run(&mut vm, data, &[b"1", b"two"]));
-    ochre_script::proof::is_confined(data, &|_, _| None);
+    ochre_script::proof::of_script(data, &|_, _| None);
     if vm.is_exhausted() {
         // The server would replace the interpreter in this case.
         return;

@@ -58,6 +58,9 @@ pub struct Worker {
     pub bin: LazyFree,
     /// Calls that are not yet in the shared statistics: command index and nanoseconds.
     pub calls: Vec<(RowId, u64)>,
+    /// Runs of scripts and functions that are not yet in the shared statistics.
+    pub(crate) parallel_scripts: u64,
+    pub(crate) exclusive_scripts: u64,
     /// Number of `calls` already added to their clients' statistics.
     pub calls_attributed: usize,
     /// Error replies that are not yet in the shared statistics.
@@ -192,6 +195,8 @@ impl Worker {
             field_round: FieldRound::default(),
             bin,
             calls: Vec::new(),
+            parallel_scripts: 0,
+            exclusive_scripts: 0,
             calls_attributed: 0,
             errors: Vec::new(),
             follows: false,
@@ -342,6 +347,8 @@ impl Worker {
         stats.expired_keys += counts.expired;
         stats.expired_fields += counts.expired_fields;
         stats.dirty += counts.dirty;
+        stats.parallel_scripts += std::mem::take(&mut self.parallel_scripts);
+        stats.exclusive_scripts += std::mem::take(&mut self.exclusive_scripts);
     }
 
     /// Counts the final `reply` of a blocking command in the error statistics if it is an error.

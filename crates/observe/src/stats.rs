@@ -87,6 +87,10 @@ pub struct LoopStats {
     pub reads: u64,
     /// Number of socket writes.
     pub writes: u64,
+    /// Number of parallel runs of scripts and functions.
+    pub parallel_scripts: u64,
+    /// Number of exclusive runs of scripts and functions.
+    pub exclusive_scripts: u64,
     /// Number of commands that waited for a lock or key held by a slow command.
     pub held_up_commands: u64,
     /// Total wait of held-up commands, in microseconds.
@@ -229,6 +233,8 @@ impl LoopStats {
             (&mut self.net_out, other.net_out),
             (&mut self.reads, other.reads),
             (&mut self.writes, other.writes),
+            (&mut self.parallel_scripts, other.parallel_scripts),
+            (&mut self.exclusive_scripts, other.exclusive_scripts),
             (&mut self.held_up_commands, other.held_up_commands),
             (&mut self.held_up_us, other.held_up_us),
             (&mut self.keyspace_hits, other.keyspace_hits),

@@ -3,9 +3,12 @@
 //!
 //! The analysis is conservative: any unrecognized construct fails the proof. `parser` collects the
 //! commands in the text and the uses of each variable. This module then checks that every argument
-//! in a key position is an element of the key list, or a local that is bound to one and never
-//! assigned. The key list is KEYS in a script and the callback's first parameter in a library. It
-//! must not be written to or passed on.
+//! in a key position is an element of the key list, or a local that only ever holds one. The key
+//! list is KEYS in a script and the callback's first parameter in a library. It must not be written
+//! to or passed on.
+//!
+//! A command may take its name from a fixed place in the list of arguments. The proof then has a
+//! [`Condition`], which is checked before each run.
 //!
 //! A script keeps nothing between runs, so its closures may use its keys. A library keeps its
 //! locals, so a closure or coroutine may outlive the call whose keys it captured. In a library, a
@@ -19,7 +22,9 @@
 mod expression;
 mod parser;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
 
 use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
 
@@ -29,53 +34,202 @@ use crate::vm::Entry;
 /// Finds the spec of a command by its name and its first argument.
 pub type Lookup<'l, 's> = &'l dyn Fn(&[u8], Option<&[u8]>) -> Option<&'s CommandSpec>;
 
-/// Whether a script's code stays within KEYS. `lookup` finds the spec of a command, given its name
-/// and first argument when that is a literal.
-pub fn is_confined(code: &[u8], lookup: Lookup<'_, '_>) -> bool {
-    let Some(facts) = parser::parse(code, Entry::Script) else { return false };
-    let is_list = |list| facts.unshared(list) == Some(Value::Keys);
-    !has_unknown_companions(&facts, lookup)
-        && facts.commands.iter().all(|command| stays_within(&facts, command, lookup, &is_list))
+/// The reason why code must run in exclusive mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Doubt {
+    /// The line of the source, from 1.
+    line: usize,
+    reason: &'static str,
 }
 
-/// The names of a library's functions that stay within the keys declared by FCALL. `code` is the
-/// text after the shebang. Names are spelled as registered.
-pub fn confined_functions(code: &[u8], lookup: Lookup<'_, '_>) -> BTreeSet<String> {
-    let facts = parser::parse(code, Entry::Function);
-    let Some(facts) = facts.filter(|facts| !has_unknown_companions(facts, lookup)) else {
-        return BTreeSet::new();
-    };
-    let callbacks: BTreeSet<_> =
-        facts.registered.iter().filter_map(|&(_, callback)| private(&facts, callback)).collect();
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}: {}", self.line, self.reason)
+    }
+}
 
-    let mut unconfined = BTreeSet::new();
-    for command in &facts.commands {
-        let is_private = callbacks.contains(&command.function);
-        let own_list = Some(Value::FirstParameter(command.function));
-        let is_list = |list| is_private && facts.unshared(list) == own_list;
-        if !stays_within(&facts, command, lookup, &is_list) {
-            if !is_private {
-                // Any function of the library may reach this command.
-                return BTreeSet::new();
+/// The highest line that a reason can name. It bounds the memory of the analysis.
+const LINES_MAX: usize = 1 << 20;
+
+const UNREADABLE: &str = "the analysis cannot follow this code";
+const UNKNOWN_NAME: &str = "the name of the command is not known";
+const LOOSE: &str = "the command may use keys that it does not name in fixed places";
+const UNDECLARED: &str = "a key of the command is not known to be a declared key";
+
+/// The analysis' result for a script or function.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proof(Result<Vec<Condition>, Doubt>);
+
+/// A command whose name is an argument of the run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Condition {
+    line: usize,
+    /// The index of that argument, from 0.
+    name_at: usize,
+    shape: Shape,
+}
+
+/// What is known about the words of a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Shape {
+    /// Whether each word is a declared key.
+    is_key: Vec<bool>,
+    /// The last expression may yield any number of words that are not declared keys.
+    has_unknown_rest: bool,
+}
+
+impl Proof {
+    /// The result for code that was not analyzed.
+    pub const NONE: Self = Self(Err(Doubt { line: 1, reason: UNREADABLE }));
+
+    /// Checks that a run with these arguments stays within its declared keys.
+    pub fn check(&self, args: &[&[u8]], lookup: Lookup<'_, '_>) -> Result<(), Doubt> {
+        for condition in self.0.as_ref().map_err(|doubt| *doubt)? {
+            let Some(name) = args.get(condition.name_at) else { continue };
+            let doubt = |reason| Doubt { line: condition.line, reason };
+            let spec = lookup(name, None).ok_or(doubt(UNKNOWN_NAME))?;
+            if spec.flags.intersects(Flags::UNKNOWN_COMPANIONS) {
+                return Err(doubt(LOOSE));
             }
-            unconfined.insert(command.function);
+            condition.shape.check(spec).map_err(doubt)?;
         }
+        Ok(())
     }
 
-    // Conditional code may register one name in several places, and FCALL ignores case.
-    let refused: BTreeSet<_> = facts
-        .registered
-        .iter()
-        .filter(|(_, callback)| {
-            private(&facts, *callback).is_some_and(|function| unconfined.contains(&function))
-        })
-        .map(|(name, _)| name.to_ascii_lowercase())
-        .collect();
-    let names = facts.registered.iter().map(|(name, _)| name);
-    names
-        .filter(|name| !refused.contains(&name.to_ascii_lowercase()))
-        .map(|name| String::from_utf8_lossy(name).into_owned())
-        .collect()
+    /// Adds the verdict on one more command.
+    fn add(&mut self, verdict: Result<Option<Condition>, Doubt>) {
+        match (&mut self.0, verdict) {
+            (Ok(conditions), Ok(condition)) => conditions.extend(condition),
+            (Ok(_), Err(doubt)) => self.0 = Err(doubt),
+            (Err(_), _) => {}
+        }
+    }
+}
+
+/// Analyzes a script. `lookup` finds the spec of a command, given its name and first argument when
+/// that is a literal.
+pub fn of_script(code: &[u8], lookup: Lookup<'_, '_>) -> Proof {
+    let conditions = Analysis::new(code, Entry::Script, lookup).and_then(|analysis| {
+        let commands = analysis.facts.commands.iter();
+        commands.filter_map(|command| analysis.judge(command, Some(0)).transpose()).collect()
+    });
+    Proof(conditions)
+}
+
+/// The analysis' results for the functions of a library.
+#[derive(Debug)]
+pub struct LibraryProof(Result<BTreeMap<Vec<u8>, Arc<Proof>>, Doubt>);
+
+impl LibraryProof {
+    /// The result for one function.
+    pub fn of(&self, name: &str) -> Arc<Proof> {
+        match &self.0 {
+            Ok(proofs) => {
+                let proof = proofs.get(&name.as_bytes().to_ascii_lowercase());
+                proof.cloned().unwrap_or_else(|| Arc::new(Proof::NONE))
+            }
+            Err(doubt) => Arc::new(Proof(Err(*doubt))),
+        }
+    }
+}
+
+/// Analyzes a library. `code` is the text after the shebang.
+pub fn of_library(code: &[u8], lookup: Lookup<'_, '_>) -> LibraryProof {
+    LibraryProof(Analysis::new(code, Entry::Function, lookup).and_then(|it| it.judge_functions()))
+}
+
+/// A parsed text.
+struct Analysis<'t, 'l, 's> {
+    facts: Facts<'t>,
+    lines: Lines,
+    lookup: Lookup<'l, 's>,
+}
+
+/// The addresses of the line breaks in a text.
+struct Lines(Vec<usize>);
+
+impl Lines {
+    /// The line on which a part of the text begins.
+    fn of(&self, part: &[u8]) -> usize {
+        1 + self.0.partition_point(|end| *end < part.as_ptr().addr())
+    }
+}
+
+impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
+    fn new(code: &'t [u8], entry: Entry, lookup: Lookup<'l, 's>) -> Result<Self, Doubt> {
+        let breaks = memchr::memchr_iter(b'\n', code).take(LINES_MAX);
+        let lines = Lines(breaks.map(|at| code.as_ptr().addr() + at).collect());
+        let unreadable = |part| Doubt { line: lines.of(part), reason: UNREADABLE };
+        let facts = parser::parse(code, entry).map_err(unreadable)?;
+        let mut flags = Flags::empty();
+        for command in &facts.commands {
+            flags |= spec_of(command, lookup).map_or(Flags::empty(), |spec| spec.flags);
+            if flags.contains(Flags::UNKNOWN_COMPANIONS) {
+                return Err(Doubt { line: lines.of(command.place), reason: LOOSE });
+            }
+        }
+        Ok(Self { facts, lines, lookup })
+    }
+
+    /// The result for each registered name, in lower case.
+    fn judge_functions(&self) -> Result<BTreeMap<Vec<u8>, Arc<Proof>>, Doubt> {
+        let facts = &self.facts;
+        let unconditional = Arc::new(Proof(Ok(Vec::new())));
+        let callbacks = facts.registered.iter().filter_map(|(_, it)| private(facts, *it));
+        let mut proofs = BTreeMap::from_iter(callbacks.map(|it| (it, Arc::clone(&unconditional))));
+        for command in &facts.commands {
+            match proofs.get_mut(&command.function) {
+                Some(proof) => {
+                    Arc::make_mut(proof).add(self.judge(command, Some(command.function)))
+                }
+                // Any function of the library may reach this command.
+                None => drop(self.judge(command, None)?),
+            }
+        }
+        let mut by_name = BTreeMap::new();
+        for (name, callback) in &facts.registered {
+            let proof = private(facts, *callback).map_or(&unconditional, |it| &proofs[&it]);
+            // Conditional code may register one name in several places, and FCALL ignores case.
+            let known = by_name.entry(name.to_ascii_lowercase()).or_insert(Arc::clone(proof));
+            if known != proof {
+                *known = Arc::new(Proof::NONE);
+            }
+        }
+        Ok(by_name)
+    }
+
+    /// Judges one command. `entry` is the function whose parameters are the lists of keys and
+    /// arguments, if the command may rely on them.
+    fn judge(
+        &self,
+        command: &Command<'_>,
+        entry: Option<FunctionId>,
+    ) -> Result<Option<Condition>, Doubt> {
+        let line = self.lines.of(command.place);
+        let is_parameter = |list: VariableId, index| {
+            entry.is_some_and(|it| self.facts.unshared(list) == Some(Value::Parameter(it, index)))
+        };
+        let is_key = |argument: &Value<'_>| match self.facts.resolved(*argument) {
+            Value::Element(list, _) | Value::Elements(list) => is_parameter(list, 0),
+            _ => false,
+        };
+        let shape = Shape {
+            is_key: command.arguments.iter().map(is_key).collect(),
+            has_unknown_rest: command
+                .arguments
+                .last()
+                .is_some_and(|it| it.may_expand() && !is_key(it)),
+        };
+        let name = command.arguments.first().map(|name| self.facts.resolved(*name));
+        if let Some(Value::Element(list, Some(index @ 1..))) = name
+            && is_parameter(list, 1)
+        {
+            return Ok(Some(Condition { line, name_at: index - 1, shape }));
+        }
+        let spec = spec_of(command, self.lookup).ok_or(Doubt { line, reason: UNKNOWN_NAME })?;
+        shape.check(spec).map_err(|reason| Doubt { line, reason })?;
+        Ok(None)
+    }
 }
 
 /// The function behind a registered callback; `None` if the library could also call it in another
@@ -100,54 +254,33 @@ fn spec_of<'s>(command: &Command<'_>, lookup: Lookup<'_, 's>) -> Option<&'s Comm
     lookup(literal(0)?, literal(1))
 }
 
-fn has_unknown_companions(facts: &Facts<'_>, lookup: Lookup<'_, '_>) -> bool {
-    let specs = facts.commands.iter().filter_map(|command| spec_of(command, lookup));
-    Flags::from_iter(specs.map(|spec| spec.flags)).contains(Flags::UNKNOWN_COMPANIONS)
-}
-
-/// Whether all keys of a command come from a variable that `is_list` accepts.
-fn stays_within(
-    facts: &Facts<'_>,
-    command: &Command<'_>,
-    lookup: Lookup<'_, '_>,
-    is_list: &dyn Fn(VariableId) -> bool,
-) -> bool {
-    let Some(spec) = spec_of(command, lookup) else { return false };
-    let loose = Flags::BEYOND_KEYS.union(Flags::MOVABLEKEYS);
-    if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
-        return false;
-    }
-    let is_key = |argument: &Value<'_>| match *argument {
-        Value::Element(list) | Value::Elements(list) => is_list(list),
-        Value::Variable(alias) => {
-            matches!(facts.variables[alias].value, Value::Element(list) if is_list(list))
+impl Shape {
+    /// Checks that all keys of a command with this shape are declared. The error is the reason.
+    fn check(&self, spec: &CommandSpec) -> Result<(), &'static str> {
+        let loose = Flags::BEYOND_KEYS.union(Flags::MOVABLEKEYS);
+        if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
+            return Err(LOOSE);
         }
-        _ => false,
-    };
-    spec.keys.iter().all(|keys| keys_are_declared(keys, &command.arguments, &is_key))
-}
+        if spec.keys.iter().all(|keys| self.declares(keys)) { Ok(()) } else { Err(UNDECLARED) }
+    }
 
-/// Whether `is_key` accepts every argument that a key spec may select. Positions are exact, because
-/// only the last argument can expand to several values.
-fn keys_are_declared(
-    keys: &KeySpec,
-    arguments: &[Value<'_>],
-    is_key: &dyn Fn(&Value<'_>) -> bool,
-) -> bool {
-    let Begin::Index(first) = keys.begin else { return false };
-    let Find::Range { last, step, limit } = keys.find else { return false };
-    let Ok(first) = usize::try_from(first) else { return false };
-    let Ok(step) = usize::try_from(step) else { return false };
-    if keys.flags.intersects(KeyFlags::INCOMPLETE) || limit > 1 || step == 0 || last < -1 {
-        return false;
+    /// Whether each word that a key spec may select is a declared key. Positions are exact, because
+    /// only the last expression can yield several words.
+    fn declares(&self, keys: &KeySpec) -> bool {
+        let Begin::Index(first) = keys.begin else { return false };
+        let Find::Range { last, step, limit } = keys.find else { return false };
+        let Ok(first) = usize::try_from(first) else { return false };
+        let Ok(step) = usize::try_from(step) else { return false };
+        if keys.flags.intersects(KeyFlags::INCOMPLETE) || limit > 1 || step == 0 || last < -1 {
+            return false;
+        }
+        // A `last` of -1 means that keys extend to the end.
+        let end = usize::try_from(last).map_or(usize::MAX, |last| first + last + 1);
+        if end > self.is_key.len() && self.has_unknown_rest {
+            return false;
+        }
+        self.is_key.iter().take(end).skip(first).step_by(step).all(|is_key| *is_key)
     }
-    // A `last` of -1 means that keys extend to the end.
-    let end = usize::try_from(last).map_or(usize::MAX, |last| first + last + 1);
-    let expanding = arguments.last().filter(|argument| argument.may_expand());
-    if end > arguments.len() && expanding.is_some_and(|argument| !is_key(argument)) {
-        return false;
-    }
-    arguments.iter().take(end).skip(first).step_by(step).all(is_key)
 }
 
 #[cfg(test)]

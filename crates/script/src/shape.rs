@@ -113,7 +113,7 @@ fn walk(code: &mut &[u8]) -> Result<usize, &'static str> {
                     | b"in"
             ),
             Token::Sign(sign) => !follows_value && sign != b";",
-            Token::Text(_) | Token::Number => false,
+            Token::Text(_) | Token::Number(_) => false,
         };
     }
     while !outer.is_empty() {
@@ -168,7 +168,7 @@ impl Class {
                 b"local" | b"return" | b"then" | b"else" | b"elseif" | b"while" | b"for" | b"in"
                 | b"break",
             ) => Self::Separates,
-            Token::Sign(b"...") | Token::Text(_) | Token::Number => Self::Literal,
+            Token::Sign(b"...") | Token::Text(_) | Token::Number(_) => Self::Literal,
             Token::Sign(_) | Token::Name(b"and" | b"or" | b"not") => Self::Operator,
             Token::Name(_) => Self::Name,
         }

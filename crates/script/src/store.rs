@@ -2,17 +2,18 @@
 //! compiled code.
 //!
 //! Scripts cached by EVAL (not SCRIPT LOAD) are evicted in LRU order beyond [`EVAL_MAX`]. Threads
-//! with a compiled copy detect eviction through [`Script::dropped`]. A thread reloads the libraries
-//! when their epoch changes.
+//! with a compiled copy detect eviction through [`Script::dropped`]. A thread loads the changed
+//! libraries when their epoch changes.
 //!
 //! Cost: lookups are O(1); eviction scans all cached scripts.
 
 use ochre_base::memory::Uncounted;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use crate::proof::{Doubt, Proof};
 use crate::shebang::Flags;
 
 /// Maximum scripts cached by EVAL, as in Redis 7.4 and Valkey.
@@ -25,6 +26,35 @@ const EVAL_BYTES_MAX: usize = 64 << 20;
 /// A script's SHA1, as 40 hexadecimal digits.
 pub type Sha = [u8; 40];
 
+/// Decides between parallel and exclusive runs of a script or function, and records the latter.
+#[derive(Debug)]
+pub struct Mode {
+    /// The analysis of the code.
+    pub proof: Arc<Proof>,
+    exclusive_runs: AtomicU64,
+    first_doubt: OnceLock<Doubt>,
+}
+
+impl Mode {
+    /// The mode of code that has not run yet.
+    pub fn new(proof: Arc<Proof>) -> Self {
+        Self { proof, exclusive_runs: AtomicU64::new(0), first_doubt: OnceLock::new() }
+    }
+
+    /// Counts a run that the proof did not cover.
+    pub fn note_exclusive(&self, doubt: Doubt) {
+        self.exclusive_runs.fetch_add(1, Ordering::Relaxed);
+        self.first_doubt.get_or_init(|| doubt);
+    }
+
+    /// The number of exclusive runs, and their reason; `None` if no reason is known.
+    pub fn explain(&self) -> Option<(u64, Doubt)> {
+        let for_all_runs = self.proof.check(&[], &|_, _| None).err();
+        let doubt = for_all_runs.or(self.first_doubt.get().copied())?;
+        Some((self.exclusive_runs.load(Ordering::Relaxed), doubt))
+    }
+}
+
 /// A cached script's source and metadata.
 #[derive(Debug)]
 pub struct Script {
@@ -36,8 +66,8 @@ pub struct Script {
     pub size: Uncounted,
     /// The shebang flags; `None` without a shebang.
     pub flags: Option<Flags>,
-    /// The script is proven to touch only its declared keys.
-    pub proven: bool,
+    /// Whether the script runs beside other commands.
+    pub mode: Mode,
     /// Added by SCRIPT LOAD, and so never evicted.
     pub loaded: AtomicBool,
     /// The script was removed from the store.
@@ -74,7 +104,9 @@ impl Scripts {
         }
         let script = Arc::new(script);
         self.by_sha.insert(script.sha, Arc::clone(&script));
-        self.make_room(&script.sha);
+        if !script.loaded.load(Ordering::Relaxed) {
+            self.make_room(&script.sha);
+        }
         script
     }
 
@@ -93,6 +125,11 @@ impl Scripts {
             script.dropped.store(true, Ordering::Release);
             self.evicted += 1;
         }
+    }
+
+    /// All cached scripts, in any order.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Script>> {
+        self.by_sha.values()
     }
 
     /// Removes all cached scripts.
@@ -127,8 +164,8 @@ pub struct FunctionFacts {
     pub description: Option<String>,
     /// The function's flags.
     pub flags: Flags,
-    /// The function is proven to touch only its declared keys.
-    pub proven: bool,
+    /// Whether the function runs beside other commands.
+    pub mode: Mode,
 }
 
 /// A function library's source and metadata.
@@ -177,12 +214,23 @@ impl Libraries {
 
     /// Removes a library. Returns false if it does not exist.
     pub fn remove(&mut self, name: &str) -> bool {
-        let removed = self.by_name.remove(name).is_some();
-        if removed {
-            self.by_function.retain(|_, (owner, _)| owner != name);
-            self.epoch += 1;
+        let Some(library) = self.by_name.remove(name) else { return false };
+        for function in &library.functions {
+            self.by_function.remove(&function.name.to_ascii_lowercase());
         }
-        removed
+        self.epoch += 1;
+        true
+    }
+
+    /// Whether a library has this name.
+    pub fn contains(&self, name: &str) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// Looks up a function, ignoring case.
+    pub fn function(&self, name: &[u8]) -> Option<&FunctionFacts> {
+        let name = std::str::from_utf8(name).ok()?.to_ascii_lowercase();
+        self.by_function.get(&name).map(|(_, facts)| &**facts)
     }
 
     /// Removes all libraries.
@@ -226,7 +274,7 @@ mod tests {
             size: Uncounted::default(),
             source,
             flags: None,
-            proven: false,
+            mode: Mode::new(Proof::NONE.into()),
             loaded: AtomicBool::new(loaded),
             dropped: AtomicBool::new(false),
             used: AtomicU64::new(n as u64),
@@ -254,7 +302,7 @@ mod tests {
                 name: (*name).to_owned(),
                 description: None,
                 flags: Flags::default(),
-                proven: false,
+                mode: Mode::new(Proof::NONE.into()),
             })
         };
         Library {

@@ -7,18 +7,18 @@ pub(crate) enum Token<'a> {
     Name(&'a [u8]),
     /// A string literal's content; `None` if it would need decoding.
     Text(Option<&'a [u8]>),
-    Number,
+    Number(&'a [u8]),
     /// An operator or bracket.
     Sign(&'a [u8]),
 }
 
-/// Splits a script into tokens; `None` if the text is not lexically valid Lua 5.1.
-pub(crate) fn tokens(mut code: &[u8]) -> Option<Vec<Token<'_>>> {
+/// Splits a script into tokens. Fails with the rest of the text where it is not valid Lua 5.1.
+pub(crate) fn tokens(mut code: &[u8]) -> Result<Vec<Token<'_>>, &[u8]> {
     let mut all = Vec::new();
-    while let Some(token) = next(&mut code)? {
+    while let Some(token) = next(&mut code).ok_or(code)? {
         all.push(token);
     }
-    Some(all)
+    Ok(all)
 }
 
 /// Takes the next token from `code`. The inner `None` is the end. The outer `None` means that `code`
@@ -41,7 +41,8 @@ pub(crate) fn next<'a>(code: &mut &'a [u8]) -> Option<Option<Token<'a>>> {
         } else if byte.is_ascii_digit()
             || (byte == b'.' && rest.get(1).is_some_and(u8::is_ascii_digit))
         {
-            (Some(Token::Number), number_len(rest))
+            let len = number_len(rest);
+            (Some(Token::Number(&rest[..len])), len)
         } else if byte == b'"' || byte == b'\'' {
             let (text, len) = short_string(rest)?;
             (Some(Token::Text(text)), len)

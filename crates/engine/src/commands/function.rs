@@ -12,7 +12,7 @@ use ochre_command::args::is;
 use ochre_command::spec::{Categories, Flags, Group, ScriptArgument};
 use ochre_command::{ReplyError, Result};
 use ochre_script::proof;
-use ochre_script::store::{FunctionFacts, Libraries, Library};
+use ochre_script::store::{FunctionFacts, Libraries, Library, Mode};
 use ochre_script::{dump, shebang};
 
 use crate::commands::help;
@@ -167,7 +167,7 @@ fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
             name: facts.name.as_bytes(),
             function: &callable.function,
             script: running::admit(cx, row, args, Some(facts.flags))?,
-            confined: facts.proven,
+            mode: &facts.mode,
             keys,
             args: rest,
             command: args,
@@ -178,15 +178,15 @@ fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
 }
 
 /// Builds a library from its source, loading it once to find its functions.
-fn build(local: &Local, source: &[u8]) -> Result<Library> {
+fn build(cx: &Context<'_>, local: &Local, source: &[u8]) -> Result<Library> {
     let (name, code) = shebang::library(source).map_err(ReplyError::new)?;
-    let confined = local.with_lookup(|lookup| proof::confined_functions(code, lookup));
-    let functions = local
-        .load(source)?
+    let registered = local.load(source)?;
+    let proof = proof::of_library(code, &local::lookup(cx.engine));
+    let functions = registered
         .into_iter()
         .map(|function| {
             Arc::new(FunctionFacts {
-                proven: confined.contains(&function.name),
+                mode: Mode::new(proof.of(&function.name)),
                 name: function.name,
                 description: function.description,
                 flags: function.flags,
@@ -223,11 +223,11 @@ fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         replace = true;
     }
     let (name, _) = shebang::library(source).map_err(ReplyError::new)?;
-    let exists = cx.engine.scripts.libraries().iter().any(|library| library.name == name);
+    let exists = cx.engine.scripts.libraries().contains(&name);
     if exists && !replace {
         return Err(ReplyError::new(format!("ERR Library '{name}' already exists")));
     }
-    let library = local::with(cx, |local, _| build(local, source))?;
+    let library = local::with(cx, |local, cx| build(cx, local, source))?;
     commit(cx, args, |libraries| libraries.add(library, replace).map_err(ReplyError::new))?;
     cx.reply().bulk(name);
     Ok(())
@@ -413,8 +413,8 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         dump::Error::Content => ReplyError::fixed("ERR failed loading functions payload"),
     })?;
-    let new: Vec<Library> = local::with(cx, |local, _| {
-        codes.iter().map(|code| build(local, code)).collect::<Result<_>>()
+    let new: Vec<Library> = local::with(cx, |local, cx| {
+        codes.iter().map(|code| build(cx, local, code)).collect::<Result<_>>()
     })?;
     // For atomicity, conflicts are first checked on a copy of the names.
     let change = |libraries: &mut Libraries| {

@@ -5,6 +5,7 @@
 //!
 //! Source: "Scripting with Lua" of the Redis documentation; redis-server 7.0.15.
 
+use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
 use ochre_base::num::parse_i64;
@@ -137,6 +138,14 @@ const SCRIPT: &[SessionRow] = &[
             "sha1 [sha1 ...]",
         )
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
+    sub("explain", 2, ASK.union(Flags::STALE), explain)
+        .docs(
+            "8.0.0",
+            "Lists the scripts and functions that run exclusively, with the reason.",
+            "O(N log N) with N being the number of scripts and functions",
+            "",
+        )
+        .tips(&["nondeterministic_output"]),
     sub("flush", -2, ASK.union(Flags::RECORDED), flush)
         .docs(
             "2.6.0",
@@ -236,7 +245,7 @@ fn run(
         name: &script.sha,
         function: &chunk.function,
         script: running::admit(cx, row, command, script.flags)?,
-        confined: script.proven,
+        mode: &script.mode,
         keys,
         args,
         command,
@@ -261,6 +270,30 @@ fn exists(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     reply.array(known.len());
     for known in known {
         reply.integer(i64::from(known));
+    }
+    Ok(())
+}
+
+fn explain(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let mut found = Vec::new();
+    for script in cx.engine.scripts.scripts().iter() {
+        found.extend(script.mode.explain().map(|why| ("script", script.sha.to_vec(), why)));
+    }
+    for function in cx.engine.scripts.libraries().iter().flat_map(|library| &library.functions) {
+        let name = function.name.as_bytes();
+        found.extend(function.mode.explain().map(|why| ("function", name.to_vec(), why)));
+    }
+    found.sort_by_cached_key(|(_, name, (runs, _))| (Reverse(*runs), name.clone()));
+    let mut reply = cx.reply();
+    reply.array(found.len());
+    for (kind, name, (runs, doubt)) in found {
+        reply.map(3);
+        reply.bulk(kind);
+        reply.bulk(name);
+        reply.bulk("exclusive_runs");
+        reply.integer(runs as i64);
+        reply.bulk("reason");
+        reply.bulk(doubt.to_string());
     }
     Ok(())
 }

@@ -122,6 +122,8 @@ pub(super) fn stats(server: &Observed, out: &mut Report) {
         SHARD_LOCK_WAITS_USEC: lock_waits::FOR_OTHERS.text(),
         SNAPSHOT_LOCK_WAITS_USEC: lock_waits::FOR_WALKER.text(),
         SLOW_COMMAND_HANDOVERS: engine.handovers.load(Ordering::Relaxed),
+        PARALLEL_SCRIPT_RUNS: stats.parallel_scripts,
+        EXCLUSIVE_SCRIPT_RUNS: stats.exclusive_scripts,
         HELD_UP_COMMANDS: stats.held_up_commands,
         HELD_UP_USEC_SUM: stats.held_up_us,
         HELD_UP_USEC_MAX: stats.held_up_us_max,

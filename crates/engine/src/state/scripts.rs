@@ -252,12 +252,7 @@ impl ScriptEngine {
                 sha.make_ascii_lowercase();
                 self.scripts().find(&sha)?.flags
             }
-            ScriptArgument::Function => {
-                let libraries = self.libraries();
-                let mut functions = libraries.iter().flat_map(|library| &library.functions);
-                let named = |name: &str| name.as_bytes().eq_ignore_ascii_case(script);
-                functions.find(|function| named(&function.name)).map(|function| function.flags)
-            }
+            ScriptArgument::Function => self.libraries().function(script).map(|it| it.flags),
         }
     }
 

@@ -158,6 +158,8 @@ pub(super) const PLAIN: &[Metric<Field>] = &[
     metric(Field::ACL_ACCESS_DENIED_KEY, "redis_acl_access_denied_key_total"),
     metric(Field::ACL_ACCESS_DENIED_CHANNEL, "redis_acl_access_denied_channel_total"),
     metric(Field::START_TIME, "redis_start_time_seconds"),
+    metric(Field::PARALLEL_SCRIPT_RUNS, "ochre_parallel_script_runs_total"),
+    metric(Field::EXCLUSIVE_SCRIPT_RUNS, "ochre_exclusive_script_runs_total"),
     metric(Field::HELD_UP_COMMANDS, "ochre_held_up_commands_total"),
     metric(Field::HELD_UP_USEC_SUM, "ochre_held_up_seconds_total").times(1e-6),
     metric(Field::SLOW_COMMAND_HANDOVERS, "ochre_handovers_total"),

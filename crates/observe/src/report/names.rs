@@ -190,6 +190,8 @@ names! {
         FULLEST_OUTPUT_BYTES = "fullest_output_bytes",
         FULLEST_OUTPUT_LIMIT = "fullest_output_limit",
         GCC_VERSION = "gcc_version",
+        PARALLEL_SCRIPT_RUNS = "parallel_script_runs",
+        EXCLUSIVE_SCRIPT_RUNS = "exclusive_script_runs",
         HELD_UP_COMMANDS = "held_up_commands",
         HELD_UP_USEC_MAX = "held_up_usec_max",
         HELD_UP_USEC_SUM = "held_up_usec_sum",

@@ -73,7 +73,7 @@ impl<'t> Parser<'t> {
     fn simple(&mut self) -> Option<Value<'t>> {
         let value = match self.peek(0)? {
             Token::Text(Some(text)) => Value::Text(text),
-            Token::Text(None) | Token::Number | Token::Name(b"nil" | b"true" | b"false") => {
+            Token::Text(None) | Token::Number(_) | Token::Name(b"nil" | b"true" | b"false") => {
                 Value::Unknown
             }
             Token::Sign(b"...") => Value::Many,
@@ -114,6 +114,12 @@ impl<'t> Parser<'t> {
         self.expect("}")
     }
 
+    /// The whole number in the brackets that come next, if they hold nothing else.
+    fn literal_index(&self) -> Option<usize> {
+        let Token::Number(digits) = self.peek(1)? else { return None };
+        std::str::from_utf8(digits).ok()?.parse().ok().filter(|_| self.sees(2, &["]"]))
+    }
+
     fn index(&mut self) -> Option<()> {
         self.expect("[")?;
         self.expression()?;
@@ -152,8 +158,9 @@ impl<'t> Parser<'t> {
         if let Some(variable) = self.variable(0) {
             self.at += 1;
             if self.sees(0, &["["]) {
+                let index = self.literal_index();
                 self.index()?;
-                return Some(Value::Element(variable));
+                return Some(Value::Element(variable, index));
             }
             self.facts.variables[variable].shared = true;
             return Some(Value::Variable(variable));
@@ -201,9 +208,9 @@ impl<'t> Parser<'t> {
     fn api(&mut self) -> Option<Value<'t>> {
         self.expect(".")?;
         match self.name()? {
-            b"call" | b"pcall" => {
+            place @ (b"call" | b"pcall") => {
                 let arguments = self.arguments()?;
-                self.facts.commands.push(Command { function: self.function, arguments });
+                self.facts.commands.push(Command { place, function: self.function, arguments });
                 Some(Value::Many)
             }
             b"register_function" => self.registration().map(|()| Value::Many),

@@ -27,20 +27,21 @@ pub(super) type FunctionId = usize;
 /// The known origin of an expression's value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Value<'t> {
-    /// The table KEYS of a script.
-    Keys,
-    /// The first argument passed to a function.
-    FirstParameter(FunctionId),
+    /// The argument at this index, from 0, that is passed to a function. KEYS and ARGV count as the
+    /// arguments of a script's top level.
+    Parameter(FunctionId, usize),
+    /// The nil of a local that is declared without a value.
+    Unset,
     /// A function literal.
     Function(FunctionId),
     /// A string literal without escapes.
     Text(&'t [u8]),
-    /// A local variable, or KEYS.
+    /// A local variable, KEYS or ARGV.
     Variable(VariableId),
     /// Any other global variable.
     Global,
-    /// `list[index]`.
-    Element(VariableId),
+    /// `list[index]`, with the index if it is known. In a variable it may also be nil.
+    Element(VariableId, Option<usize>),
     /// `unpack(list)`.
     Elements(VariableId),
     /// Any number of unknown values: a call or `...`.
@@ -59,7 +60,7 @@ impl Value<'_> {
 /// One declaration of a variable.
 #[derive(Debug)]
 pub(super) struct Variable<'t> {
-    /// The initial value; `Unknown` if the text assigns to the variable anywhere.
+    /// What the initial value and all assigned ones have in common.
     pub(super) value: Value<'t>,
     /// Other code may obtain the variable's value, or the script writes to one of its elements.
     pub(super) shared: bool,
@@ -68,6 +69,8 @@ pub(super) struct Variable<'t> {
 /// One `redis.call` or `redis.pcall` in the text.
 #[derive(Debug)]
 pub(super) struct Command<'t> {
+    /// The word `call` or `pcall` in the text.
+    pub(super) place: &'t [u8],
     /// The innermost function around the call.
     pub(super) function: FunctionId,
     pub(super) arguments: Vec<Value<'t>>,
@@ -83,6 +86,14 @@ pub(super) struct Facts<'t> {
 }
 
 impl<'t> Facts<'t> {
+    /// What a variable holds, or any other value itself.
+    pub(super) fn resolved<'v>(&self, value: Value<'v>) -> Value<'v>
+    where
+        't: 'v,
+    {
+        if let Value::Variable(variable) = value { self.variables[variable].value } else { value }
+    }
+
     /// The value of a variable; `None` if it is shared.
     pub(super) fn unshared(&self, variable: VariableId) -> Option<Value<'t>> {
         let variable = &self.variables[variable];
@@ -90,15 +101,22 @@ impl<'t> Facts<'t> {
     }
 }
 
-/// Collects the variables, commands and registrations of a script or library; `None` if the
-/// analysis might miss a command.
-pub(super) fn parse(code: &[u8], entry: Entry) -> Option<Facts<'_>> {
+/// Collects the variables, commands and registrations of a script or library. Fails if the analysis
+/// might miss a command, with the part of the text at which it gave up.
+pub(super) fn parse(code: &[u8], entry: Entry) -> Result<Facts<'_>, &[u8]> {
     let mut parser = Parser { tokens: tokens(code)?, ..Parser::default() };
     if entry == Entry::Script {
-        parser.declare(b"KEYS", Value::Keys)?;
+        parser.declare(b"KEYS", Value::Parameter(0, 0)).ok_or(code)?;
+        parser.declare(b"ARGV", Value::Parameter(0, 1)).ok_or(code)?;
     }
-    parser.statements()?;
-    parser.peek(0).is_none().then_some(parser.facts)
+    if parser.statements().is_some() && parser.peek(0).is_none() {
+        return Ok(parser.facts);
+    }
+    let last_word = parser.tokens.iter().take(parser.at + 1).rev().find_map(|token| match token {
+        Token::Name(word) => Some(*word),
+        _ => None,
+    });
+    Err(last_word.unwrap_or(code))
 }
 
 #[derive(Debug, Default)]
@@ -248,9 +266,10 @@ impl<'t> Parser<'t> {
         for (index, name) in names.into_iter().enumerate() {
             let value = match (values.get(index), values.last()) {
                 (Some(&Value::Elements(list)), _) | (None, Some(&Value::Elements(list))) => {
-                    Value::Element(list)
+                    Value::Element(list, None)
                 }
                 (Some(&value), _) => value,
+                (None, None) => Value::Unset,
                 (None, _) => Value::Unknown,
             };
             self.declare(name, value)?;
@@ -277,7 +296,7 @@ impl<'t> Parser<'t> {
             && self.sees(4, &["do"])
             && let Some(list) = self.builtin_on_list(&["ipairs", "pairs"])
         {
-            element = Value::Element(list);
+            element = Value::Element(list, None);
         } else {
             self.eat("=");
             self.list(Self::expression)?;
@@ -292,7 +311,7 @@ impl<'t> Parser<'t> {
 
     /// Parses `function a.b:c() ... end` after its first word. Its name must begin with a local.
     fn function_statement(&mut self) -> Option<()> {
-        self.assign(Value::Variable(self.variable(0)?))?;
+        self.assign(Value::Variable(self.variable(0)?), Value::Unknown)?;
         self.name()?;
         while self.eat(".") {
             self.name()?;
@@ -309,14 +328,14 @@ impl<'t> Parser<'t> {
         let function = self.at;
         let outer = std::mem::replace(&mut self.function, function);
         self.nested(|parser| {
-            let mut value = Value::FirstParameter(function);
+            let mut parameters = (0..).map(|index| Value::Parameter(function, index));
             if is_method {
-                parser.declare(b"self", std::mem::replace(&mut value, Value::Unknown))?;
+                parser.declare(b"self", parameters.next()?)?;
             }
             parser.expect("(")?;
             while !parser.sees(0, &[")"]) && !parser.eat("...") {
                 let name = parser.name()?;
-                parser.declare(name, std::mem::replace(&mut value, Value::Unknown))?;
+                parser.declare(name, parameters.next()?)?;
                 if !parser.eat(",") {
                     break;
                 }
@@ -335,16 +354,27 @@ impl<'t> Parser<'t> {
             let is_call = matches!(targets[..], [call] if call.may_expand());
             return if is_call { Some(()) } else { None };
         }
+        let mut values = self.list(Self::expression)?.into_iter();
         for target in targets {
-            self.assign(target)?;
+            self.assign(target, values.next().unwrap_or(Value::Unknown))?;
         }
-        self.list(Self::expression).map(drop)
+        Some(())
     }
 
-    fn assign(&mut self, target: Value<'t>) -> Option<()> {
+    fn assign(&mut self, target: Value<'t>, value: Value<'t>) -> Option<()> {
         match target {
-            Value::Variable(variable) => self.facts.variables[variable].value = Value::Unknown,
-            Value::Element(list) => self.facts.variables[list].shared = true,
+            Value::Variable(variable) => {
+                let known = &mut self.facts.variables[variable].value;
+                *known = match (*known, value) {
+                    // A variable that is older than the list could keep a key for a later call.
+                    (Value::Unset, Value::Element(list, _)) if list < variable => value,
+                    (Value::Element(old, _), Value::Element(list, _)) if old == list => {
+                        Value::Element(list, None)
+                    }
+                    _ => Value::Unknown,
+                };
+            }
+            Value::Element(list, _) => self.facts.variables[list].shared = true,
             Value::Unknown => {}
             _ => return None,
         }

@@ -40,7 +40,7 @@ fn lookup(name: &[u8], first: Option<&[u8]>) -> Option<&'static CommandSpec> {
 }
 
 fn proven(code: &str) -> bool {
-    is_confined(code.as_bytes(), &lookup)
+    of_script(code.as_bytes(), &lookup) == Proof(Ok(Vec::new()))
 }
 
 /// Asserts that a text compiles, so that a typing error cannot be the reason for a refusal.
@@ -144,6 +144,8 @@ fn scripts_with_aliases_are_proven_to_use_only_declared_keys() {
         "local server, next = ARGV[1], 1 return GET(KEYS[next])",
         "redis.call('rename', unpack(KEYS)) redis.call('mset', unpack(KEYS))",
         "return {KEYS, ARGV}",
+        "local key = KEYS[2] if ARGV[1] then key = KEYS[3] end GET(key)",
+        "local a, b if ARGV[1] then a, b = KEYS[1], KEYS[2] end redis.call('rename', a, b)",
     ] {
         assert!(proven(&expanded(code)), "{code}");
     }
@@ -183,6 +185,12 @@ fn lock_and_limiter_scripts_are_proven_to_use_only_declared_keys() {
 fn false_aliases_are_not_proven() {
     for code in [
         "GET(key)",
+        "local key = KEYS[1] key = ARGV[1] GET(key)",
+        "local key = ARGV[1] GET(key) key = KEYS[1]",
+        "local key key = 'x' GET(key) key = KEYS[1]",
+        "local key, n = KEYS[1] n, key = f() GET(key)",
+        "local n, key = f() GET(key) key = KEYS[1]",
+        "local function f(key) GET(key) key = KEYS[1] end",
         "GET(_VERSION) local _VERSION = KEYS[1]",
         "do local _VERSION = KEYS[1] end GET(_VERSION)",
         "local key = KEYS[1] .. 'x' GET(key)",
@@ -264,6 +272,39 @@ fn a_script_that_changes_or_shares_its_key_list_is_not_proven() {
     }
 }
 
+fn verdict(code: &str, name: &str) -> Result<(), Doubt> {
+    of_script(expanded(code).as_bytes(), &lookup).check(&[b"time", name.as_bytes()], &lookup)
+}
+
+#[test]
+fn a_name_from_the_arguments_is_checked_at_each_run() {
+    for code in
+        ["\nredis.call(ARGV[2], KEYS[1], 1)", "local n = ARGV[2]\nredis.call(n, KEYS[1], 1)"]
+    {
+        assert_eq!(verdict(code, "SET"), Ok(()));
+        for (name, reason) in [("rename", UNDECLARED), ("keys", LOOSE), ("object", UNKNOWN_NAME)] {
+            assert_eq!(verdict(code, name), Err(Doubt { line: 2, reason }));
+        }
+    }
+}
+
+#[test]
+fn a_name_that_may_differ_from_its_argument_is_not_proven() {
+    for code in [
+        "ARGV[2] = 'keys' redis.call(ARGV[2])",
+        "table.remove(ARGV, 1) redis.call(ARGV[1])",
+        "local ARGV = {'keys'} redis.call(ARGV[1])",
+        "local name = ARGV[1] name = ARGV[2] redis.call(name)",
+        "redis.call(ARGV[1 + 1])",
+        "redis.call(ARGV[1e1])",
+        "redis.call(ARGV[1] .. 'x')",
+        "redis.call(KEYS[1])",
+        "redis.call(unpack(ARGV))",
+    ] {
+        assert_eq!(verdict(code, "time"), Err(Doubt { line: 1, reason: UNKNOWN_NAME }), "{code}");
+    }
+}
+
 #[test]
 fn deep_nesting_is_refused_without_overflowing_the_stack() {
     for open in ["(", "{", "f{", "f(", "KEYS[", "function() return ", "redis.register_function{a="]
@@ -279,7 +320,7 @@ proptest::proptest! {
     #[test]
     fn random_input_never_panics(code in "[a-zKEYS\\[\\]()=,.'\"{} \\n-]{0,80}") {
         let _ = proven(&code);
-        let _ = confined_functions(format!("redis.register_function{code}").as_bytes(), &lookup);
+        let _ = of_library(format!("redis.register_function{code}").as_bytes(), &lookup);
         let _ = proven(&format!("redis.call('get', {code}"));
         let _ = proven(&format!("redis.call({code}) KEYS[{code}]"));
     }

@@ -2,7 +2,7 @@
 //!
 //! The interpreter belongs to the thread (an interpreter cannot move between threads, a loop's
 //! state can), and is made when the first script arrives. Compiled scripts are kept by their SHA1
-//! and checked against the shared store by one flag; libraries are reloaded when their epoch has
+//! and checked against the shared store by one flag; new libraries are loaded when their epoch has
 //! changed. A running script takes ownership of the interpreter, which prevents reentry.
 //!
 //! An interpreter's memory does not count towards `maxmemory`.
@@ -19,7 +19,7 @@ use ochre_base::token::{self, Budget};
 use ochre_command::spec::CommandSpec;
 use ochre_command::{ReplyError, Result};
 use ochre_script::api::Constants;
-use ochre_script::store::{EVAL_MAX, FunctionFacts, Library, Script, Sha};
+use ochre_script::store::{EVAL_MAX, FunctionFacts, Library, Mode, Script, Sha};
 use ochre_script::vm::Registered;
 use ochre_script::{Function, Limits, Vm, proof, shebang};
 
@@ -114,6 +114,19 @@ pub(crate) fn with<R>(
     result
 }
 
+/// The command table, as scripts see it.
+pub(crate) fn lookup(
+    engine: &'static Engine,
+) -> impl Fn(&[u8], Option<&[u8]>) -> Option<&'static CommandSpec> {
+    |name, first| {
+        let row = match first {
+            Some(first) => engine.registry.resolve_called(&[name, first]),
+            None => engine.registry.find_called(name),
+        };
+        row.map(|row| &row.spec)
+    }
+}
+
 impl Local {
     fn new(cx: &Context<'_>) -> Result<Self> {
         // The server's identity as scripts see it.
@@ -198,25 +211,13 @@ impl Local {
             source: source.to_vec(),
             size: Uncounted::new(source.len()),
             flags,
-            proven: self.with_lookup(|lookup| proof::is_confined(code, lookup)),
+            mode: Mode::new(proof::of_script(code, &lookup(self.engine)).into()),
             loaded: AtomicBool::new(loaded),
             dropped: AtomicBool::new(false),
             used: AtomicU64::new(u64::MAX),
         };
         let script = self.engine.scripts.scripts().add(script);
         Ok(self.keep(Chunk { script, function }))
-    }
-
-    /// Calls `prove` with the command table, as scripts see it.
-    pub(crate) fn with_lookup<R>(&self, prove: impl FnOnce(proof::Lookup<'_, 'static>) -> R) -> R {
-        let registry = self.engine.registry;
-        prove(&|name: &[u8], first: Option<&[u8]>| -> Option<&CommandSpec> {
-            let row = match first {
-                Some(first) => registry.resolve_called(&[name, first]),
-                None => registry.find_called(name),
-            };
-            row.map(|row| &row.spec)
-        })
     }
 
     /// Looks up a function by name, ignoring case.
@@ -236,9 +237,19 @@ impl Local {
             let libraries = self.engine.scripts.libraries();
             (libraries.epoch, libraries.iter().cloned().collect())
         };
-        self.functions.clear();
+        let old = std::mem::take(&mut self.functions);
         self.library_epoch = Some(epoch);
         for library in all {
+            let unchanged = |facts: &Arc<FunctionFacts>| {
+                let name = facts.name.to_ascii_lowercase();
+                let callable = old.get(&name).filter(|it| Arc::ptr_eq(&it.facts, facts))?;
+                Some((name, Rc::clone(callable)))
+            };
+            if let Some(kept) = library.functions.iter().map(unchanged).collect::<Option<Vec<_>>>()
+            {
+                self.functions.extend(kept);
+                continue;
+            }
             // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
             let _unlimited = Budget::begin(usize::MAX);
             let registered = match self.load(&library.code) {

@@ -31,6 +31,7 @@ use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_resp::{Output, Protocol, Reply};
+use ochre_script::store::Mode;
 use ochre_script::vm::{Callee, Done, Entry};
 use ochre_script::{Function, shebang};
 use smallvec::SmallVec;
@@ -44,7 +45,7 @@ use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
-use crate::request::script::local::Local;
+use crate::request::script::local::{Local, lookup};
 use crate::request::{self, detach, obey, run};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
@@ -81,8 +82,7 @@ pub(crate) struct Call<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) function: &'a Function,
     pub(crate) script: ScriptState,
-    /// The script is proven to stay within its declared keys.
-    pub(crate) confined: bool,
+    pub(crate) mode: &'a Mode,
     pub(crate) keys: &'a [&'a [u8]],
     pub(crate) args: &'a [&'a [u8]],
     /// All arguments of the invoking command, including its name.
@@ -105,13 +105,13 @@ pub(crate) struct Running {
     /// The script has read a key for a tracking client.
     read: bool,
     name: Vec<u8>,
-    command: Vec<Vec<u8>>,
+    command: Words,
     /// Time of the first command or interrupt. Setting it lazily saves a clock read.
     started_ns: Option<u64>,
     /// Monitors the script's run time. Created once the script is slow, or calls a command that may
     /// be slow.
     watch: Option<Arc<ScriptWatch>>,
-    declared: DeclaredKeys,
+    declared: Words,
     /// The script has run for long enough to count as a slow command.
     is_long: bool,
     /// Number of times that the script has called TIME.
@@ -137,7 +137,7 @@ impl Running {
             logged: true,
             read: false,
             name: Vec::new(),
-            command: Vec::new(),
+            command: Words::default(),
             started_ns: None,
             watch: None,
             declared: Default::default(),
@@ -160,20 +160,18 @@ impl Running {
         if cx.engine.cluster.is_on() {
             self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
         }
-        self.declared.replace(call.keys);
+        self.declared.replace(call.keys.iter().copied());
         self.name.clear();
         self.name.extend_from_slice(call.name);
-        self.command.clear();
-        if call.kind == Kind::Function {
-            let words = call.command.iter().take(SHOWN_WORDS);
-            self.command.extend(words.map(|w| w[..w.len().min(SHOWN_BYTES)].to_vec()));
-        }
+        let shown = if call.kind == Kind::Function { SHOWN_WORDS } else { 0 };
+        let words = call.command.iter().take(shown);
+        self.command.replace(words.map(|word| &word[..word.len().min(SHOWN_BYTES)]));
     }
 
     /// Whether this state is small enough to keep for the next script. Kept buffers count towards
     /// `maxmemory`.
     fn is_small(&self) -> bool {
-        let DeclaredKeys { names, ends } = &self.declared;
+        let Words { names, ends } = &self.declared;
         let largest = self.scratch.capacity().max(names.len()).max(self.name.len());
         largest <= KEPT_BYTES && ends.len() <= KEPT_KEYS
     }
@@ -189,13 +187,22 @@ impl Running {
 pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Call<'_>) {
     let engine = cx.engine;
     let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
-    let scope = if call.confined {
+    let doubt = call.mode.proof.check(call.args, &lookup(engine)).err();
+    let scope = if doubt.is_none() {
         Scope::of(&keys, !call.script.is_read_only())
     } else {
         Scope::Exclusive
     };
     let in_transaction = cx.held.is_some();
     let Some(locked) = cx.held.take().or_else(|| admit::sequence(cx, scope)) else { return };
+    if let Some(doubt) = doubt {
+        call.mode.note_exclusive(doubt);
+    }
+    if locked.is_exclusive() {
+        cx.worker.exclusive_scripts += 1;
+    } else {
+        cx.worker.parallel_scripts += 1;
+    }
     let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(cx)));
     state.begin(cx, call);
     state.locked = locked;
@@ -480,7 +487,7 @@ impl Running {
             let slow = Slow {
                 kind: self.kind,
                 name: self.name.clone(),
-                command: self.command.clone(),
+                command: self.command.iter().map(<[u8]>::to_vec).collect(),
                 since_ns: self.started_ns.unwrap_or_else(|| self.engine.host.ticks_ns()),
                 obstacle: self.worker.runner.obstacle(),
                 is_listed: AtomicBool::new(false),
@@ -510,20 +517,20 @@ fn with_blobs(reply: &[u8], blobs: &[(usize, Arc<Vec<u8>>)]) -> Vec<u8> {
     whole
 }
 
-/// Copies of a script's declared keys, in buffers that the next script reuses.
+/// Copies of a script's keys or arguments, in buffers that the next script reuses.
 #[derive(Debug, Default)]
-struct DeclaredKeys {
+struct Words {
     /// The names, concatenated.
     names: Vec<u8>,
     /// The end of each name in `names`.
     ends: Vec<usize>,
 }
 
-impl DeclaredKeys {
-    fn replace(&mut self, keys: &[&[u8]]) {
+impl Words {
+    fn replace<'a>(&mut self, words: impl Iterator<Item = &'a [u8]>) {
         self.names.clear();
         self.ends.clear();
-        for name in keys {
+        for name in words {
             self.names.extend_from_slice(name);
             self.ends.push(self.names.len());
         }

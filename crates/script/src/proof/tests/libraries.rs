@@ -5,7 +5,9 @@ use super::*;
 /// The confined functions of a library, separated by spaces. `REG` abbreviates the registration.
 fn confined(code: &str) -> String {
     let code = expanded(&code.replace("REG", "redis.register_function"));
-    Vec::from_iter(confined_functions(code.as_bytes(), &lookup)).join(" ")
+    let proofs = of_library(code.as_bytes(), &lookup).0.unwrap_or_default();
+    let proven = proofs.iter().filter(|(_, proof)| proof.0 == Ok(Vec::new()));
+    Vec::from_iter(proven.map(|(name, _)| String::from_utf8_lossy(name))).join(" ")
 }
 
 #[test]
@@ -38,6 +40,7 @@ fn typical_functions_are_proven_to_use_only_declared_keys() {
 fn a_function_that_may_use_undeclared_keys_is_not_proven() {
     for code in [
         "REG('f', function(keys, args) GET(args[1]) end)",
+        "local key REG('f', function(keys) GET(key) key = keys[1] end)",
         "REG('f', function(args, keys) GET(keys[1]) end)",
         "REG('f', function(keys, keys) GET(keys[1]) end)",
         "REG('f', function(keys) GET(keys) end)",
