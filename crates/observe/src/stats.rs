@@ -223,7 +223,7 @@ impl LoopStats {
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
-        let pairs: [(&mut u64, u64); 26] = [
+        let pairs = [
             (&mut self.error_replies, other.error_replies),
             (&mut self.total_commands, other.total_commands),
             (&mut self.connections, other.connections),

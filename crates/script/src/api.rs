@@ -369,9 +369,11 @@ fn collect_garbage(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
         Some(Value::String(b"count")) => Value::Number(stack.value_kilobytes()),
         Some(Value::String(b"step")) => {
             let kilobytes = args.get(1).and_then(to_number).unwrap_or(0.0);
+            luau::add_steps(luau::WINDOW as usize);
             Value::Boolean(stack.collect_some(kilobytes as i32))
         }
         None | Some(Value::Nil | Value::String(b"collect")) => {
+            luau::add_steps(stack.heap().used.get() / STEP_BYTES);
             stack.collect();
             Value::Number(0.0)
         }

@@ -10,7 +10,7 @@
 //! **Safe points.** Luau calls an interrupt function at every loop pass, call and step of a pattern.
 //! The one here counts, and asks the interpreter's watch only after [`WINDOW`] steps.
 //!
-//! Miri cannot run C++. `cargo xtask fuzz` runs this code under the address sanitizer instead.
+//! Miri cannot run C++. `cargo xtask ci sanitizer` runs this code under the address sanitizer instead.
 
 mod numbers;
 mod stack;

@@ -180,7 +180,7 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
         for command in &facts.commands {
             match proofs.get_mut(&command.function) {
                 Some(proof) => {
-                    Arc::make_mut(proof).add(self.judge(command, Some(command.function)))
+                    Arc::make_mut(proof).add(self.judge(command, Some(command.function)));
                 }
                 // Any function of the library may reach this command.
                 None => drop(self.judge(command, None)?),
@@ -191,7 +191,8 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
             let proof = private(facts, *callback).map_or(&unconditional, |it| &proofs[&it]);
             // Conditional code may register one name in several places, and FCALL ignores case.
             let known = by_name.entry(name.to_ascii_lowercase()).or_insert(Arc::clone(proof));
-            if known != proof {
+            let are_unconditional = *known == unconditional && *proof == unconditional;
+            if !Arc::ptr_eq(known, proof) && !are_unconditional {
                 *known = Arc::new(Proof::NONE);
             }
         }

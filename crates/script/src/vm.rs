@@ -324,6 +324,11 @@ impl<H: Host> Vm<H> {
         if !has_grown && !is_near_limit {
             return false;
         }
+        !self.collect_garbage() || limit > 0 && self.settled.get() > limit / 4 * 3
+    }
+
+    /// Frees all garbage. Returns false if the collector itself has run out of memory.
+    pub fn collect_garbage(&self) -> bool {
         let collected = self.lua.protect(|stack| {
             // The first call may end a cycle that has marked garbage as alive.
             stack.collect();
@@ -331,7 +336,7 @@ impl<H: Host> Vm<H> {
             stop_collector_in_simulation(stack);
         });
         self.settled.set(self.used_memory());
-        collected.is_err() || limit > 0 && self.settled.get() > limit / 4 * 3
+        collected.is_ok()
     }
 
     /// Compiles a script whose shebang has been removed. On failure, returns the error reply.
@@ -405,11 +410,15 @@ impl<H: Host> Vm<H> {
             let error = result.as_table().map_or(result, |table| stack.field(table, c"err"));
             return Err(Fault::Text(error.as_string().unwrap_or(b"ERR unknown error").to_vec()));
         };
-        let indices = 1..=stack.len_of(functions);
-        let all =
-            indices.map(|index| stack.scope(|stack| self.registered(stack, functions, index)));
-        // The library may have changed a list of flags after its registration.
-        all.collect::<Option<_>>().ok_or_else(|| "ERR unknown flag given".into())
+        let mut all = Vec::new();
+        for index in 1..=stack.len_of(functions) {
+            let function = stack.scope(|stack| self.registered(stack, functions, index));
+            // The library may have changed a list of flags after its registration.
+            all.push(function.ok_or("ERR unknown flag given")?);
+            // Many functions may share one long description, and each gets a copy.
+            crate::lua::reserve(0)?;
+        }
+        Ok(all)
     }
 
     /// Reads one entry of the prelude's list of registrations.

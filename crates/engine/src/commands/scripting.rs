@@ -140,7 +140,7 @@ const SCRIPT: &[SessionRow] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
     sub("explain", 2, ASK.union(Flags::STALE), explain)
         .docs(
-            "8.0.0",
+            "",
             "Lists the scripts and functions that run exclusively, with the reason.",
             "O(N log N) with N being the number of scripts and functions",
             "",

@@ -215,6 +215,7 @@ impl<'f> Stack<'f> {
     ) -> Native<()> {
         let mut cursor = 0;
         while cursor >= 0 {
+            super::add_steps(1);
             self.scope(|stack| {
                 // SAFETY: the slot holds a table. The call pushes two values unless it returns -1.
                 cursor = unsafe { ffi::lua_rawiter(stack.state, stack.index(table.0), cursor) };
@@ -510,6 +511,9 @@ unsafe extern "C-unwind" fn call_native<F>(state: *mut lua_State) -> c_int
 where
     F: Fn(&mut Stack<'_>, Args<'_>) -> Native<()>,
 {
+    // A call from C, such as that of `table.sort`, has passed no safe point.
+    // SAFETY: the state runs.
+    unsafe { super::interrupt(state, -1) };
     // SAFETY: the caller vouches for the upvalue, which the running closure keeps alive.
     let function = unsafe { &*ffi::lua_touserdata(state, ffi::lua_upvalueindex(1)).cast::<F>() };
     // SAFETY: Luau has called this function.

@@ -611,3 +611,11 @@ fn scripts_can_log_and_read_the_constants() {
         ("return redis.sha1hex()", "!ERR wrong number of arguments @1"),
     ]);
 }
+
+#[test]
+fn a_native_function_that_sort_calls_can_be_stopped() {
+    let code = "local t = {} for i = 1, 100 do t[i] = 'collect' end table.sort(t, collectgarbage)";
+    let host = Fake { stop_after: Some(100), ..Fake::default() };
+    let reply = eval_in(&mut vm(), host, code, &[], &[]);
+    assert!(reply.starts_with("!ERR stopped"), "{reply}");
+}

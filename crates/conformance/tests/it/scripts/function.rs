@@ -241,3 +241,38 @@ fn libraries_know_the_version_and_their_place() {
     assert!(refused.contains("Error trying to load the RDB"), "{refused}");
     assert_eq!(reply_text(&mut client, &["DEBUG", "RELOAD", "NOFLUSH", "MERGE"]), "OK");
 }
+
+#[test]
+fn loading_a_library_keeps_the_locals_of_the_others() {
+    simulate!();
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    let counter =
+        load("local n = 0 redis.register_function('next', function() n = n + 1 return n end)");
+    let other = "#!lua name=other\nredis.register_function('f', function() end)";
+    for (library, count) in [(&*counter, 1), (other, 2), (&*counter, 1)] {
+        assert_eq!(client.cmd(&["FUNCTION", "LOAD", "REPLACE", library]).error(), None);
+        assert_eq!(client.integer("FCALL next 0"), count);
+    }
+}
+
+#[test]
+fn an_operator_sees_which_runs_are_exclusive_and_why() {
+    simulate!();
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    let code =
+        "redis.register_function('f', function(k, a) return redis.call(a[1], k[1], 'b') end)";
+    client.cmd(&["FUNCTION", "LOAD", &load(code)]);
+    assert_eq!(client.shown("FCALL f 1 a SET"), "OK");
+    assert_eq!(client.integer("FCALL f 1 a PUBLISH"), 0);
+    assert_eq!(client.shown("SCRIPT EXPLAIN"), "[]");
+    assert_eq!(client.integer("FCALL f 1 a DEL"), 1);
+    assert_eq!(client.info("stats", "parallel_script_runs"), "2");
+    assert_eq!(client.info("stats", "exclusive_script_runs"), "1");
+    let reason = "line 2: a key of the command is not known to be a declared key";
+    assert_eq!(
+        client.shown("SCRIPT EXPLAIN"),
+        format!(r#"[["function", "f", "exclusive_runs", (int) 1, "reason", "{reason}"]]"#)
+    );
+}

@@ -239,20 +239,27 @@ impl Local {
         };
         let old = std::mem::take(&mut self.functions);
         self.library_epoch = Some(epoch);
+        let mut changed = Vec::new();
         for library in all {
             let unchanged = |facts: &Arc<FunctionFacts>| {
                 let name = facts.name.to_ascii_lowercase();
                 let callable = old.get(&name).filter(|it| Arc::ptr_eq(&it.facts, facts))?;
                 Some((name, Rc::clone(callable)))
             };
-            if let Some(kept) = library.functions.iter().map(unchanged).collect::<Option<Vec<_>>>()
-            {
-                self.functions.extend(kept);
-                continue;
+            match library.functions.iter().map(unchanged).collect::<Option<Vec<_>>>() {
+                Some(kept) => self.functions.extend(kept),
+                None => changed.push(library),
             }
+        }
+        drop(old);
+        for library in changed {
             // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
             let _unlimited = Budget::begin(usize::MAX);
-            let registered = match self.load(&library.code) {
+            let mut loaded = self.load(&library.code);
+            if loaded.is_err() && self.vm.collect_garbage() {
+                loaded = self.load(&library.code);
+            }
+            let registered = match loaded {
                 Ok(registered) => registered,
                 Err(error) => {
                     let name = &library.name;
