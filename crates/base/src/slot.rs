@@ -45,6 +45,16 @@ pub fn slot_of(key: &[u8]) -> u16 {
     CRC16.checksum(hashed_part(key)) & (SLOTS as u16 - 1)
 }
 
+/// The only slot that a pattern's keys can have; `None` if there are several.
+pub fn slot_of_pattern(pattern: &[u8]) -> Option<u16> {
+    let first = pattern.iter().position(|byte| b"*?[\\".contains(byte));
+    let fixed = &pattern[..first.unwrap_or(pattern.len())];
+    let open = fixed.iter().position(|byte| *byte == b'{');
+    let length = open.and_then(|open| fixed[open + 1..].iter().position(|byte| *byte == b'}'));
+    let closes = length.is_some_and(|length| length > 0);
+    (first.is_none() || closes).then(|| slot_of(fixed))
+}
+
 /// The part of a key that decides its slot.
 fn hashed_part(key: &[u8]) -> &[u8] {
     let tag = memchr::memchr(b'{', key).and_then(|open| {

@@ -6,7 +6,7 @@
 use ochre_base::clock::{Millis, has_expired};
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, is_match_all, matches};
-use ochre_base::slot::slot_of;
+use ochre_base::slot::{slot_of, slot_of_pattern, stretch};
 use ochre_base::slot_set::SlotSet;
 use ochre_base::token;
 use ochre_command::args::{Cursor, int, is};
@@ -16,6 +16,7 @@ use ochre_command::spec::{Categories, CommandSpec, Databases, Extent, Flags, Gro
 use ochre_command::{Ctx, ReplyError, Result};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_keyspace::view::Listed;
 use ochre_types::table::CURSOR_STEP;
 use ochre_types::value::Type;
 
@@ -138,7 +139,8 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Implements SCAN, which iterates over the shards in order.
+/// Implements SCAN, which iterates over the shards in order. In a cluster, a pattern that fixes the
+/// slot scans only that slot, and the cursor is a position in it.
 fn scan(ctx: &mut Ctx<'_>) -> Result {
     let cursor: u64 = ochre_base::num::parse_u64(ctx.args[1]).ok_or(BAD_CURSOR)?;
     let mut pattern = None;
@@ -166,11 +168,28 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     }
     let db = ctx.db();
     let shown = Visibility::new(ctx);
+    let is_wanted = |key: &Listed<'_>| {
+        pattern.is_none_or(|pattern| matches(pattern, key.name, Case::Sensitive))
+            && wanted.is_none_or(|kind| is(kind, key.kind().name()))
+            && shown.is_here(key.name)
+    };
+    let mut names: Vec<Vec<u8>> = Vec::new();
+    if let Some(slot) = pattern.and_then(slot_of_pattern)
+        && let Some(stretch) = stretch(slot)
+    {
+        let next = ctx.data.with_shard(ctx.data.env.shards.of(stretch.hash), |shard| {
+            shard.view(db).scan_slot(slot, cursor.try_into().ok()?, count as usize, |key| {
+                if token::goes_on(1) && shown.lives(key.expiry) && is_wanted(&key) {
+                    names.push(key.name.to_vec());
+                }
+            })
+        });
+        return answer_scan(ctx, next.unwrap_or(0).into(), &names);
+    }
     let mut expired: Vec<Vec<u8>> = Vec::new();
     let shards = ctx.data.env.shards.count() as u64;
     let mut shard = cursor % SHARD_SPAN;
     let mut inner = cursor / SHARD_SPAN * CURSOR_STEP;
-    let mut names: Vec<Vec<u8>> = Vec::new();
     let mut seen = 0;
     let mut steps = 0;
     let count = count as u64;
@@ -185,13 +204,10 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             }
             let next = view.scan(inner, |key| {
                 seen += 1;
-                let live = shown.lives(key.expiry);
-                let fits = pattern.is_none_or(|p| matches(p, key.name, Case::Sensitive));
-                let typed = wanted.is_none_or(|t| is(t, key.kind().name()));
-                if live && fits && typed && shown.is_here(key.name) {
-                    names.push(key.name.to_vec());
-                } else if !live {
+                if !shown.lives(key.expiry) {
                     expired.push(key.name.to_vec());
+                } else if is_wanted(&key) {
+                    names.push(key.name.to_vec());
                 }
             });
             (next, steps + 1)
@@ -208,11 +224,15 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     let next = if shard >= shards { 0 } else { inner / CURSOR_STEP * SHARD_SPAN + shard };
+    answer_scan(ctx, next, &names)
+}
+
+fn answer_scan(ctx: &mut Ctx<'_>, next: u64, names: &[Vec<u8>]) -> Result {
     ctx.reply.array(2);
     let mut text = [0; 20];
     ctx.reply.bulk(ochre_base::num::format_i64(next as i64, &mut text));
     ctx.reply.array(names.len());
-    for name in &names {
+    for name in names {
         ctx.reply.bulk(name);
     }
     Ok(())

@@ -5,7 +5,7 @@
 //! finds by its value is therefore never detached.
 
 use ochre_base::clock::Millis;
-use ochre_base::slot::slot_of;
+use ochre_base::slot::{slot_of, stretch};
 use ochre_base::slot_set::SlotSet;
 use ochre_types::value::Type;
 
@@ -132,15 +132,25 @@ impl<'s> View<'s> {
         db.slot_entries(slot).map(move |it| Listed::here(db, it)).chain(self.detached_in(slot))
     }
 
-    /// The keys of a cluster slot whose upper 32 hash bits are in a range, and all its detached keys.
-    pub fn slot_keys_between(
+    /// One step of a scan of a cluster slot: visits about `count` keys, and all detached ones. `from`
+    /// is 0, or the position that the last step has returned. Returns `None` at the end.
+    pub fn scan_slot(
         self,
         slot: u16,
-        prefixes: std::ops::RangeInclusive<u32>,
-    ) -> impl Iterator<Item = Listed<'s>> {
+        from: u32,
+        count: usize,
+        visit: impl FnMut(Listed<'s>),
+    ) -> Option<u32> {
+        let (start, end) = stretch(slot)?.prefixes.into_inner();
+        let first = start.checked_add(from).filter(|first| *first <= end)?;
+        let len = self.slot_len(slot) as u64;
+        // Hashes are spread evenly.
+        let width = ((u64::from(end - start) + 1) * len.min(count as u64)).checked_div(len)?;
+        let last = (u64::from(first) + width.max(1) - 1).min(end.into()) as u32;
         let db = self.db();
-        let here = db.slot_entries_between(slot, prefixes).map(move |it| Listed::here(db, it));
-        here.chain(self.detached_in(slot))
+        let here = db.slot_entries_between(slot, first..=last).map(|it| Listed::here(db, it));
+        here.chain(self.detached_in(slot)).for_each(visit);
+        (last < end).then(|| last - start + 1)
     }
 
     fn detached_in(self, slot: u16) -> impl Iterator<Item = Listed<'s>> {

@@ -66,3 +66,28 @@ fn a_scan_passes_from_a_replica_to_the_next_shard() {
     let scan = format!("CLUSTERSCAN 0-{{06S}}-0 MATCH {{06S}}* COUNT {}", i64::MAX);
     assert_eq!(cluster.0[0].client().shown(&scan), "[\"0\", [\"{06S}a\"]]");
 }
+
+#[test]
+fn scan_with_a_hash_tag_visits_only_its_slot() {
+    simulate!();
+    let cluster = Cluster::start(&[&Program::Ochre], 1);
+    cluster.0[0].ok("DEBUG POPULATE 20000");
+    let mut client = cluster.0[0].client();
+    for (tag, keys, calls_max) in [("none", 0, 1), ("few", 3, 1), ("many", 300, 40)] {
+        let names = BTreeSet::from_iter((0..keys).map(|n| format!("{{{tag}}}:{n}")));
+        for name in &names {
+            client.cmd(&["SET", name, "v"]);
+        }
+        let mut seen = BTreeSet::new();
+        let mut cursor = "0".to_owned();
+        let has_ended = (0..calls_max).any(|_| {
+            let reply = client.line(&format!("SCAN {cursor} MATCH {{{tag}}}:*"));
+            let [next, found] = reply.items().unwrap() else { panic!("{reply:?}") };
+            seen.extend(found.items().unwrap().iter().map(text));
+            cursor = text(next);
+            cursor == "0"
+        });
+        assert!(has_ended, "{tag}");
+        assert_eq!(seen, names);
+    }
+}

@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use ochre_base::clock::has_expired;
 use ochre_base::glob::{Case, matches};
 use ochre_base::hash::hash;
-use ochre_base::slot::{SLOTS, slot_of, stretch};
+use ochre_base::slot::{SLOTS, slot_of, slot_of_pattern};
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
@@ -79,16 +79,6 @@ impl<'a> Query<'a> {
 fn is_type(name: &[u8]) -> bool {
     use Type::{Hash, List, Set, Stream, String, Zset};
     [String, List, Set, Zset, Hash, Stream].iter().any(|kind| is(name, kind.name()))
-}
-
-/// The only slot that a pattern's keys can have; `None` if there are several.
-fn slot_of_pattern(pattern: &[u8]) -> Option<u16> {
-    let first = pattern.iter().position(|byte| b"*?[\\".contains(byte));
-    let fixed = &pattern[..first.unwrap_or(pattern.len())];
-    let open = fixed.iter().position(|byte| *byte == b'{');
-    let length = open.and_then(|open| fixed[open + 1..].iter().position(|byte| *byte == b'}'));
-    let closes = length.is_some_and(|length| length > 0);
-    (first.is_none() || closes).then(|| slot_of(fixed))
 }
 
 /// The shortest hash tag of a slot, as in Redis and Valkey. Digits sort first, then lower case,
@@ -189,28 +179,16 @@ fn step(
     names: &mut Vec<Vec<u8>>,
 ) -> Option<u32> {
     let now = cx.worker.now.unix_ms;
-    let stretch = stretch(slot)?;
-    let start = *stretch.prefixes.start();
-    let end = *stretch.prefixes.end();
     let mut after = None;
     visit_slot(cx, slot, |db| {
-        let len = db.slot_len(slot) as u64;
-        if len == 0 {
-            return;
-        }
-        // Hashes are spread evenly.
-        let width = (u64::from(end - start) + 1) * len.min((query.count - *seen) as u64) / len;
-        let last = u64::from(start) + u64::from(from) + width.max(1) - 1;
-        let last = u32::try_from(last).map_or(end, |last| last.min(end));
-        for key in db.slot_keys_between(slot, start.saturating_add(from)..=last) {
+        after = db.scan_slot(slot, from, query.count - *seen, |key| {
             *seen += 1;
             let is_live = !key.expiry.is_some_and(|at| has_expired(at, now));
             let fits = query.pattern.is_none_or(|p| matches(p, key.name, Case::Sensitive));
             if is_live && fits && query.kind.is_none_or(|wanted| is(wanted, key.kind().name())) {
                 names.push(key.name.to_vec());
             }
-        }
-        after = (last < end).then(|| last - start + 1);
+        });
     });
     after
 }
