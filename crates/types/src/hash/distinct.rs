@@ -37,20 +37,22 @@ pub(crate) fn select<T>(
 }
 
 /// Emits `n` distinct random items out of the `len` items of `all`. `draw` returns one random item.
+/// `len` may be too high, if `count` tells the exact number. That is called only before a full pass.
 pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
     n: usize,
     len: usize,
+    count: impl FnOnce() -> usize,
     all: impl Iterator<Item = T>,
     random: &mut R,
     draw: impl Fn(&mut R) -> Option<T>,
     mut emit: impl FnMut(T),
 ) {
     if n.saturating_mul(DRAW_UNTIL) >= len {
-        return select(n, len, all, random, emit);
+        return select(n, count(), all, random, emit);
     }
     let mut seen = HashSet::with_capacity(n);
     // At most a third of the items are selected, so at least two thirds of the draws are new. The
-    // bound only guards against a random source that repeats itself.
+    // bound guards against many expired items, and a random source that repeats itself.
     for _ in 0..n * 8 + 64 {
         if seen.len() == n {
             return;
@@ -62,6 +64,6 @@ pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
         }
     }
     let missing = n - seen.len();
-    let left = len - seen.len();
+    let left = count() - seen.len();
     select(missing, left, all.filter(|item| !seen.contains(item)), random, emit);
 }

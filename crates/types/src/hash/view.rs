@@ -202,14 +202,19 @@ impl<'a> HashRef<'a> {
         mut emit: impl FnMut(Field<'a>),
     ) {
         match self {
-            Self::Table(table) if table.expiring() == 0 => distinct(
-                n,
-                table.len(),
-                table.values(),
-                &mut random,
-                |random| table.sample(random),
-                |value| emit(table.field(value)),
-            ),
+            Self::Table(table) => {
+                let is_live =
+                    |value: &u32| table.expiring() == 0 || !table.field(*value).is_expired(now_ms);
+                distinct(
+                    n,
+                    table.len(),
+                    || self.live_len(now_ms),
+                    table.values().filter(is_live),
+                    &mut random,
+                    |random| table.sample(random).filter(is_live),
+                    |value| emit(table.field(value)),
+                );
+            }
             _ => select(n, self.live_len(now_ms), self.iter(now_ms), &mut random, emit),
         }
     }

@@ -131,6 +131,7 @@ impl<'a> SetRef<'a> {
             Self::Table(table) => distinct(
                 n,
                 table.len(),
+                || table.len(),
                 table.keys(),
                 &mut random,
                 |random| table.sample(random),
