@@ -5,11 +5,35 @@
 //! complexity is not O(1) or O(log N).
 
 use ochre_base::num::parse_i64;
+use ochre_keyspace::db::Stored;
+use ochre_types::limits::Limits;
 
 use crate::args::is;
 
 /// Largest number of elements that still counts as few.
-const FEW: u64 = 2000;
+pub const FEW: u64 = 2000;
+
+/// A call that is about to run, with the values of its keys.
+#[derive(Clone, Copy)]
+pub struct Preview<'a> {
+    /// The words of the call.
+    pub args: &'a [&'a [u8]],
+    /// The value of each key, in the order of the row's key specs. It may have expired.
+    pub values: &'a [Option<Stored<'a>>],
+    /// The limits of the encodings.
+    pub limits: &'a Limits,
+}
+
+impl<'a> Preview<'a> {
+    /// The value of the first key.
+    pub fn value(&self) -> Option<Stored<'a>> {
+        *self.values.first()?
+    }
+}
+
+/// Counts the elements that a call will visit, where its words alone do not tell. It may stop beyond
+/// [`FEW`], and returns `None` if it does not know. A wrong count costs only time.
+pub type Estimate = fn(&Preview<'_>) -> Option<usize>;
 
 /// The elements that a command visits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use std::ops::Range;
 use bitflags::bitflags;
 
 use crate::ctx::Ctx;
-pub use crate::extent::Extent;
+pub use crate::extent::{Estimate, Extent, FEW, Preview};
 pub use crate::facts::{Channels, Databases, ScriptArgument};
 use crate::outcome::Result;
 
@@ -432,6 +432,8 @@ pub struct CommandSpec {
     pub element: u8,
     /// The number of elements that the command visits.
     pub extent: Extent,
+    /// Refines the extent for a call on a large value.
+    pub estimate: Option<Estimate>,
     /// The handler. Session commands run in the engine instead.
     pub handler: Handler,
     /// The Redis or Valkey version that introduced the command.
@@ -480,6 +482,7 @@ impl CommandSpec {
             cluster_error: None,
             element: 0,
             extent: Extent::Few,
+            estimate: None,
             handler,
             since: "1.0.0",
             summary: "",
@@ -548,6 +551,13 @@ impl CommandSpec {
     /// Sets the number of elements that the command visits.
     pub const fn extent(mut self, extent: Extent) -> Self {
         self.extent = extent;
+        self
+    }
+
+    /// Says that the command may visit a whole value, and how to count the elements of one call.
+    pub const fn estimate(mut self, estimate: Estimate) -> Self {
+        self.extent = Extent::Whole;
+        self.estimate = Some(estimate);
         self
     }
 

@@ -242,6 +242,8 @@ pub struct Session {
     pub(crate) ticket: Option<Ticket>,
     /// The last command was slow, so the next one may be, too.
     pub(crate) was_slow: bool,
+    /// The last command that was expected to be slow has ended quickly.
+    pub(crate) was_overestimated: bool,
     /// Time at which the command joined the admission queue, in monotonic nanoseconds.
     pub(crate) waiting_since_ns: u64,
     /// Time that the current command has spent in the admission queue, in microseconds.
@@ -310,6 +312,7 @@ impl Session {
             open_call: None,
             ticket: None,
             was_slow: false,
+            was_overestimated: false,
             peer: None,
             watch: None,
             import: None,

@@ -11,6 +11,7 @@ use ochre_command::spec::CommandSpec;
 pub mod bitmap;
 mod collection;
 pub mod dump;
+mod estimate;
 pub mod expire;
 pub mod generic;
 pub mod geo;

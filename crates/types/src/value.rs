@@ -123,6 +123,20 @@ impl Value {
         }
     }
 
+    /// Whether the value holds more than `bytes`, if an element counts as 16 bytes at least. Unlike
+    /// [`Value::heap_bytes`], it does not walk the pages of a long collection.
+    pub fn is_larger_than(&self, bytes: usize) -> bool {
+        let elements = match self {
+            Self::List(list) => list.len(),
+            Self::Set(Set::Table(table)) => table.len(),
+            Self::Zset(Zset::Tree(tree)) => tree.len(),
+            Self::Hash(Hash::Table(table)) => table.len(),
+            Self::Stream(stream) => stream.len() as usize,
+            _ => 0,
+        };
+        elements > bytes / 16 || self.heap_bytes() > bytes
+    }
+
     /// Approximate number of allocations freed on drop: one per page for large forms.
     pub fn free_effort(&self) -> usize {
         match self {

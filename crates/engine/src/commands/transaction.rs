@@ -211,6 +211,7 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     if is_long && commands.iter().all(|command| matches!(command.row.run, Run::Data)) {
         keys.sort_unstable_by_key(|key| key.name);
         keys.dedup_by_key(|key| key.name);
+        detach::hurry(engine, cx.worker);
         detached = detach::begin(engine, cx.worker, &mut locked, &keys, writes, None);
     }
     let start = cx.out.buffer().len();

@@ -8,10 +8,11 @@
 //! key, so the command can serve all waiters when it commits.
 
 use ochre_command::Key;
-use ochre_command::spec::Extent;
+use ochre_command::spec::{Extent, FEW, Preview};
 use ochre_keyspace::db::Stored;
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::Locked;
+use smallvec::SmallVec;
 
 use crate::actions::survey;
 use crate::context::Context;
@@ -22,6 +23,8 @@ use crate::worker::{Caller, Worker};
 
 /// Run time from which a command counts as slow, in nanoseconds.
 pub(crate) const SLOW_NS: u64 = 1_000_000;
+/// Run time below which a hand-off of the event loop gains nothing, in nanoseconds.
+pub(crate) const QUICK_NS: u64 = 100_000;
 /// Value size in bytes from which a full traversal counts as slow.
 const LARGE: usize = 512 << 10;
 /// Argument count from which a command counts as slow.
@@ -49,15 +52,34 @@ fn has_much_to_do(
     args: &[&[u8]],
     keys: &[Key<'_>],
 ) -> bool {
-    let is_large = |key: &Key<'_>| {
-        let db = locked.db(cx.session.db, *key);
-        let Some(slot) = db.find(*key) else { return false };
-        matches!(db.stored(&db.entry(slot)), Stored::Object(value) if value.heap_bytes() > LARGE)
+    let has_large_part = || {
+        let value = |key: &Key<'_>| {
+            let db = locked.db(cx.session.db, *key);
+            Some(db.stored(&db.entry(db.find(*key)?)))
+        };
+        let values: SmallVec<[_; 4]> = keys.iter().map(value).collect();
+        visits_large_part(
+            row,
+            &Preview { args, values: &values, limits: &cx.worker.runtime.limits },
+        )
     };
     args.len() > ARGS
         || cx.worker.all_are_slow
         || args.iter().any(|arg| arg.len() > LARGE)
-        || row.spec.extent.may_be_many(args, || keys.is_empty() || keys.iter().any(is_large))
+        || row.spec.extent.may_be_many(args, || keys.is_empty() || has_large_part())
+}
+
+/// Whether a call visits many elements of a large value.
+fn visits_large_part(row: &Row, call: &Preview<'_>) -> bool {
+    let objects = call.values.iter().filter_map(|value| match value {
+        Some(Stored::Object(object)) => Some(object),
+        _ => None,
+    });
+    let mut objects = objects.peekable();
+    let count = || row.spec.estimate?(call);
+    objects.peek().is_some()
+        && count().is_none_or(|count| count as u64 > FEW)
+        && objects.any(|object| object.is_larger_than(LARGE))
 }
 
 /// Whether a slow command may start. It must be retried later if an older waiting command needs its
@@ -73,6 +95,14 @@ pub(crate) fn has_turn(cx: &mut Context<'_>, keys: &[Key<'_>], is_known: bool) -
     }
 }
 
+/// Asks for another thread to take over the event loop at once. Without that, the watchdog needs some
+/// milliseconds to notice a slow command. With it, a quick command pays about 10 microseconds.
+pub(crate) fn hurry(engine: &Engine, worker: &Worker) {
+    if worker.has_event_loop {
+        engine.host.takes_long(worker.index);
+    }
+}
+
 /// Announces a slow command, and detaches its keys if that is possible now. `locked` is then the
 /// private shard that holds them. `before` is given if the command has written already.
 #[cold]
@@ -84,9 +114,6 @@ pub(crate) fn begin(
     writes: bool,
     before: Option<&Before>,
 ) -> Option<DetachedKeys<'static>> {
-    if worker.has_event_loop {
-        engine.host.takes_long(worker.index);
-    }
     let held = std::mem::replace(locked, engine.shards.lock_none());
     let destinations = if writes { admit::destinations(&held, keys) } else { Vec::new() };
     match held.detach(&admit::with_names(keys, &destinations), &worker.runner, before) {

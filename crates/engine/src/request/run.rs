@@ -270,10 +270,15 @@ fn run_data<'a>(
         admit::command(cx, Scope::of(keys, writes))?
     };
     let mut detached = None;
+    let mut long_since_ns = None;
     if detach::is_long(cx, &locked, row, args, keys) {
         if !detach::has_turn(cx, keys, true) {
             return None;
         }
+        if !cx.session.was_overestimated || cx.worker.all_are_slow {
+            detach::hurry(engine, cx.worker);
+        }
+        long_since_ns = Some(engine.host.ticks_ns());
         detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
     } else if cx.session.was_slow {
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
@@ -283,6 +288,9 @@ fn run_data<'a>(
     }
     let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
     let block = run_for_client(cx, &mut locked, call);
+    if let Some(since_ns) = long_since_ns {
+        cx.session.was_overestimated = engine.host.ticks_ns() < since_ns + detach::QUICK_NS;
+    }
     if let Some(detached) = detached {
         detach::end(engine, cx.worker, &mut locked, detached);
     }

@@ -5,7 +5,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{self, Cursor};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec, Preview};
 use ochre_types::list::{End, Side};
 
 use super::{DELETES, GROW, INSERTS, READ_FAST, READS, UPDATES, list_mut, list_view};
@@ -72,7 +72,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("ltrim", 4, Flags::WRITE, Group::List, ltrim)
         .keys(&[KeySpec::one(1, DELETES)])
-        .extent(Extent::Whole)
+        .estimate(trimmed)
         .docs(
             "1.0.0",
             "Removes all elements of a list but some neighbouring ones.",
@@ -279,6 +279,13 @@ fn lrem(ctx: &mut Ctx<'_>) -> Result {
     };
     ctx.reply.integer(removed as i64);
     Ok(())
+}
+
+/// The number of elements that LTRIM will remove.
+fn trimmed(call: &Preview<'_>) -> Option<usize> {
+    let len = call.value()?.list()?.len();
+    let (_, kept) = span(args::int(call.args[2]).ok()?, args::int(call.args[3]).ok()?, len);
+    Some(len - kept)
 }
 
 fn ltrim(ctx: &mut Ctx<'_>) -> Result {

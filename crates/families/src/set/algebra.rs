@@ -31,6 +31,7 @@ use smallvec::SmallVec;
 
 use super::{READS, set_view};
 use crate::collection::{self, write_entry};
+use crate::estimate;
 
 const COUNTS: Flags = Flags::READONLY.union(Flags::MOVABLEKEYS);
 const STORES: Flags = Flags::WRITE.union(Flags::DENYOOM);
@@ -44,7 +45,7 @@ const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("sinter", -2, Flags::READONLY, Group::Set, sinter)
         .keys(READ_KEYS)
-        .extent(Extent::Whole)
+        .estimate(estimate::intersection)
         .docs(
             "1.0.0",
             "Returns the members that all of several sets have.",
@@ -64,7 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_ORDER),
     CommandSpec::new("sdiff", -2, Flags::READONLY, Group::Set, sdiff)
         .keys(READ_KEYS)
-        .extent(Extent::Whole)
+        .estimate(estimate::difference)
         .docs(
             "1.0.0",
             "Returns the members of the first set that no other set has.",
@@ -74,7 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_ORDER),
     CommandSpec::new("sinterstore", -3, STORES, Group::Set, sinterstore)
         .keys(STORE_KEYS)
-        .extent(Extent::Whole)
+        .estimate(estimate::stored_intersection)
         .docs(
             "1.0.0",
             "Stores the members that all of several sets have.",
@@ -92,7 +93,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("sdiffstore", -3, STORES, Group::Set, sdiffstore)
         .keys(STORE_KEYS)
-        .extent(Extent::Whole)
+        .estimate(estimate::stored_difference)
         .docs(
             "1.0.0",
             "Stores the members of the first set that no other set has.",
@@ -101,7 +102,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("sintercard", -3, COUNTS, Group::Set, sintercard)
         .keys(&[KeySpec::counted(1, READS)])
-        .extent(Extent::Whole)
+        .estimate(estimate::intersection)
         .docs(
             "7.0.0",
             "Counts the members that all of several sets have.",
@@ -119,7 +120,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("sdiffcard", -3, COUNTS, Group::Set, sdiffcard)
         .keys(&[KeySpec::counted(1, READS)])
-        .extent(Extent::Whole)
+        .estimate(estimate::difference)
         .docs(
             "8.10.0",
             "Counts the members of the first set that no other set has.",

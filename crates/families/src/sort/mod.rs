@@ -22,7 +22,7 @@ use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result, WRONG_TYPE};
 use ochre_command::spec::{
-    Begin, Categories, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec,
+    Begin, Categories, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec, Preview,
 };
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
@@ -71,7 +71,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[KeySpec::one(1, READS), BY, GET, STORE])
     .also(CATEGORIES)
-    .extent(Extent::Whole)
+    .estimate(visited)
     .docs(
         "1.0.0",
         "Sorts the elements of a list, a set or a sorted set, and answers or stores them.",
@@ -88,7 +88,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[KeySpec::one(1, READS), BY, GET])
     .also(CATEGORIES)
-    .extent(Extent::Whole)
+    .estimate(visited)
     .docs(
         "7.0.0",
         "Sorts the elements of a list, a set or a sorted set.",
@@ -160,6 +160,22 @@ impl<'a> Query<'a> {
         }
         Ok(query)
     }
+
+    /// The part of an ordered collection that must be loaded. Afterwards, LIMIT counts from its start.
+    fn take_part(&mut self, len: usize) -> std::ops::Range<usize> {
+        if self.keeps_order {
+            part(len, std::mem::take(&mut self.offset), self.count)
+        } else {
+            0..len
+        }
+    }
+}
+
+/// The number of elements that a call without sorting will visit.
+fn visited(call: &Preview<'_>) -> Option<usize> {
+    let query = Query::parse(call.args, false).ok()?;
+    let is_ordered = query.keeps_order && call.value()?.set().is_none();
+    usize::try_from(query.count).ok().filter(|_| is_ordered)
 }
 
 fn sort(ctx: &mut Ctx<'_>) -> Result {
@@ -178,7 +194,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_obeyed;
     let weight = |text: &[u8]| if is_strict { parse_f64(text) } else { order::weight(text) };
     let key = ctx.key(1);
-    let (elements, is_set) = load(ctx, key, query.keeps_order && query.descending)?;
+    let (elements, is_set) = load(ctx, key, &mut query)?;
     if is_set && query.keeps_order && (query.target.is_some() || !ctx.may_block) {
         query.by = None;
         query.alpha = true;
@@ -223,8 +239,9 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     }
 }
 
-/// Copies the collection's elements. Also returns whether the collection is a set.
-fn load(ctx: &mut Ctx<'_>, key: Key<'_>, backwards: bool) -> Result<(Elements, bool)> {
+/// Copies the elements that the query needs. Also returns whether the collection is a set.
+fn load(ctx: &mut Ctx<'_>, key: Key<'_>, query: &mut Query<'_>) -> Result<(Elements, bool)> {
+    let backwards = query.keeps_order && query.descending;
     let mut elements = Elements::default();
     let Some(stored) = ctx.data.stored(key) else {
         return Ok((elements, false));
@@ -232,10 +249,12 @@ fn load(ctx: &mut Ctx<'_>, key: Key<'_>, backwards: bool) -> Result<(Elements, b
     let mut room = [0; 20];
     let mut push = |entry: Entry<'_>| elements.push(entry.text(&mut room));
     if let Ok(list) = crate::list::list_view(stored) {
+        let part = query.take_part(list.len());
         if backwards {
-            list.range_rev(list.len().saturating_sub(1), list.len()).for_each(&mut push);
+            list.range_rev(list.len().saturating_sub(part.start + 1), part.len())
+                .for_each(&mut push);
         } else {
-            list.iter().for_each(&mut push);
+            list.range(part.start, part.len()).for_each(&mut push);
         }
         return Ok((elements, false));
     }
@@ -245,7 +264,9 @@ fn load(ctx: &mut Ctx<'_>, key: Key<'_>, backwards: bool) -> Result<(Elements, b
     }
     let zset = crate::geo::as_zset(stored).map_err(|_| WRONG_TYPE)?;
     let order = if backwards { Order::Descending } else { Order::Ascending };
-    for entry in zset.iter_span(0..zset.len(), order) {
+    let part = query.take_part(zset.len());
+    let ranks = if backwards { zset.len() - part.end..zset.len() - part.start } else { part };
+    for entry in zset.iter_span(ranks, order) {
         elements.push(entry.member);
     }
     Ok((elements, false))

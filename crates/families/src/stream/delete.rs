@@ -4,11 +4,11 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
 use ochre_command::outcome::{NO_SUCH_KEY, ReplyError, Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group};
-use ochre_types::stream::{Deleted, References, Released, StreamId};
+use ochre_command::spec::{CommandSpec, Extent, FEW, Flags, Group, Preview};
+use ochre_types::stream::{Bound, Deleted, References, Released, StreamId};
 
 use super::options::{self, Options};
-use super::{Absent, DELETE, UPDATE, counted_ids, edit, effects, id, ids, peek};
+use super::{Absent, DELETE, UPDATE, as_stream, counted_ids, edit, effects, id, ids, peek};
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
@@ -35,7 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xtrim", -4, Flags::WRITE, Group::Stream, xtrim)
         .keys(&[DELETE])
         .tips(&["nondeterministic_output"])
-        .extent(Extent::Whole)
+        .estimate(trimmed)
         .docs(
             "5.0.0",
             "Removes the oldest entries of a stream.",
@@ -126,6 +126,21 @@ pub(super) fn report_deletions(
     ctx.reply.array(codes.len());
     for deleted in codes {
         ctx.reply.integer(code(*deleted));
+    }
+}
+
+/// The number of entries that XTRIM will visit.
+fn trimmed(call: &Preview<'_>) -> Option<usize> {
+    let stream = as_stream(call.value()?).ok()?;
+    let trim = Options::parse(call.args, false, call.limits).ok()?.trim?;
+    match trim.bound {
+        // It may pass any number of entries that a group still needs.
+        Bound::Count(_) if trim.references == References::Respect => None,
+        Bound::Count(kept) => Some(stream.len().saturating_sub(kept) as usize),
+        Bound::From(first) => {
+            let older = stream.iter().take_while(|entry| entry.id < first);
+            Some(older.take(FEW as usize + 1).count())
+        }
     }
 }
 

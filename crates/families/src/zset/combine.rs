@@ -26,6 +26,7 @@ use smallvec::SmallVec;
 
 use super::store::{Logged, store};
 use super::{Scores, write_entries};
+use crate::estimate;
 
 /// Entries that a union collects before it first merges equal members.
 const UNMERGED_MAX: usize = 1 << 16;
@@ -51,14 +52,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] \
          [WITHSCORES]",
     ),
-    CommandSpec::new("zinter", -3, READ, Group::SortedSet, zinter).keys(INPUTS).extent(Extent::Whole).docs(
+    CommandSpec::new("zinter", -3, READ, Group::SortedSet, zinter).keys(INPUTS).estimate(estimate::intersection).docs(
         "6.2.0",
         "Gives the intersection of sorted sets.",
         INTER_COST,
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] \
          [WITHSCORES]",
     ),
-    CommandSpec::new("zdiff", -3, READ, Group::SortedSet, zdiff).keys(INPUTS).extent(Extent::Whole).docs(
+    CommandSpec::new("zdiff", -3, READ, Group::SortedSet, zdiff).keys(INPUTS).estimate(estimate::difference).docs(
         "6.2.0",
         "Gives the members of a sorted set that are in none of the others.",
         DIFF_COST,
@@ -71,20 +72,20 @@ pub const COMMANDS: &[CommandSpec] = &[
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
          [AGGREGATE <SUM | MIN | MAX | COUNT>]",
     ),
-    CommandSpec::new("zinterstore", -4, WRITE, Group::SortedSet, zinterstore).keys(STORES).extent(Extent::Whole).docs(
+    CommandSpec::new("zinterstore", -4, WRITE, Group::SortedSet, zinterstore).keys(STORES).estimate(estimate::stored_intersection).docs(
         "2.0.0",
         "Stores the intersection of sorted sets under a key.",
         INTER_COST,
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
          [AGGREGATE <SUM | MIN | MAX | COUNT>]",
     ),
-    CommandSpec::new("zdiffstore", -4, WRITE, Group::SortedSet, zdiffstore).keys(STORES).extent(Extent::Whole).docs(
+    CommandSpec::new("zdiffstore", -4, WRITE, Group::SortedSet, zdiffstore).keys(STORES).estimate(estimate::stored_difference).docs(
         "6.2.0",
         "Stores the members of a sorted set that are in none of the others under a key.",
         DIFF_COST,
         "destination numkeys key [key ...]",
     ),
-    CommandSpec::new("zintercard", -3, READ, Group::SortedSet, zintercard).keys(INPUTS).extent(Extent::Whole).docs(
+    CommandSpec::new("zintercard", -3, READ, Group::SortedSet, zintercard).keys(INPUTS).estimate(estimate::intersection).docs(
         "7.0.0",
         "Counts the members of the intersection of sorted sets.",
         "O(N*K) where N is the number of members of the smallest input and K the number of inputs.",

@@ -2,7 +2,7 @@
 
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec, Preview};
 use ochre_types::zset::Order;
 
 use super::bounds::{Bounds, Ranks, lex_range, score_range};
@@ -30,13 +30,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     CommandSpec::new("zremrangebyrank", 4, Flags::WRITE, Group::SortedSet, by_rank)
         .keys(&[REMOVES])
-        .extent(Extent::Whole).docs("2.0.0", "Removes the members in a range of ranks.", COST, "key start stop"),
+        .estimate(|call| count(call, ranks(call.args))).docs("2.0.0", "Removes the members in a range of ranks.", COST, "key start stop"),
     CommandSpec::new("zremrangebyscore", 4, Flags::WRITE, Group::SortedSet, by_score)
         .keys(&[REMOVES])
-        .extent(Extent::Whole).docs("1.2.0", "Removes the members in a range of scores.", COST, "key min max"),
+        .estimate(|call| count(call, scores(call.args))).docs("1.2.0", "Removes the members in a range of scores.", COST, "key min max"),
     CommandSpec::new("zremrangebylex", 4, Flags::WRITE, Group::SortedSet, by_lex)
         .keys(&[REMOVES])
-        .extent(Extent::Whole).docs(
+        .estimate(|call| count(call, members(call.args))).docs(
             "2.8.9",
             "Removes the members in a range of names, all scores being equal.",
             COST,
@@ -59,19 +59,33 @@ fn zrem(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
+fn ranks<'a>(args: &[&'a [u8]]) -> Result<Bounds<'a>> {
+    Ranks::parse(args[2], args[3]).map(Bounds::Ranks)
+}
+
+fn scores<'a>(args: &[&'a [u8]]) -> Result<Bounds<'a>> {
+    score_range(args[2], args[3]).map(Bounds::Scores)
+}
+
+fn members<'a>(args: &[&'a [u8]]) -> Result<Bounds<'a>> {
+    lex_range(args[2], args[3]).map(Bounds::Members)
+}
+
+/// The number of members that a call will remove.
+fn count(call: &Preview<'_>, bounds: Result<Bounds<'_>>) -> Option<usize> {
+    Some(bounds.ok()?.span(call.value()?.zset()?, Order::Ascending).len())
+}
+
 fn by_rank(ctx: &mut Ctx<'_>) -> Result {
-    let bounds = Bounds::Ranks(Ranks::parse(ctx.args[2], ctx.args[3])?);
-    remove_range(ctx, bounds, "zremrangebyrank")
+    remove_range(ctx, ranks(ctx.args)?, "zremrangebyrank")
 }
 
 fn by_score(ctx: &mut Ctx<'_>) -> Result {
-    let bounds = Bounds::Scores(score_range(ctx.args[2], ctx.args[3])?);
-    remove_range(ctx, bounds, "zremrangebyscore")
+    remove_range(ctx, scores(ctx.args)?, "zremrangebyscore")
 }
 
 fn by_lex(ctx: &mut Ctx<'_>) -> Result {
-    let bounds = Bounds::Members(lex_range(ctx.args[2], ctx.args[3])?);
-    remove_range(ctx, bounds, "zremrangebylex")
+    remove_range(ctx, members(ctx.args)?, "zremrangebylex")
 }
 
 fn remove_range(ctx: &mut Ctx<'_>, bounds: Bounds<'_>, event: &'static str) -> Result {

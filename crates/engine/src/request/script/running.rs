@@ -311,6 +311,7 @@ impl Running {
         let keys = admit::with_names(&[], &names);
         let writes = !self.script.is_read_only();
         let before = self.script.has_written.then_some(&self.before);
+        detach::hurry(self.engine, &self.worker);
         self.detached =
             detach::begin(self.engine, &self.worker, &mut self.locked, &keys, writes, before);
     }
