@@ -5,7 +5,7 @@
 mod names;
 
 use std::borrow::Cow;
-use std::fmt::{self, Display};
+use std::fmt::{self, Display, Write};
 
 pub use self::names::{Field, Part, Table};
 
@@ -177,9 +177,15 @@ impl Report {
             let end = self.sections.get(at + 1).map_or(self.fields.len(), |(_, next)| *next);
             out.extend([if at > 0 { "\r\n# " } else { "# " }, title, "\r\n"]);
             for (name, value) in &self.fields[*first..end] {
+                let start = out.len();
+                out.extend([name, ":"]);
+                // Writing to a string cannot fail.
+                let _ = write!(out, "{value}");
                 // Names and values may come from clients. None of them may begin a line of its own.
-                let line = format!("{name}:{value}");
-                out.extend(line.chars().map(|it| if it.is_control() { '_' } else { it }));
+                if !out.as_bytes()[start..].iter().all(|byte| (b' '..=b'~').contains(byte)) {
+                    let line = out.split_off(start);
+                    out.push_str(&line.replace(char::is_control, "_"));
+                }
                 out.push_str("\r\n");
             }
         }

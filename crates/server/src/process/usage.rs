@@ -2,6 +2,8 @@
 
 use std::sync::OnceLock;
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::{TimeVal, TimeValLike};
 use ochre_os::simulation;
 use rustix::process::{Resource, getrlimit};
 
@@ -59,16 +61,11 @@ pub(crate) fn resident_anonymous() -> usize {
     statm(&text, 1).saturating_sub(statm(&text, 2))
 }
 
-/// CPU time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
+/// CPU time in the kernel and in user mode, in seconds.
 pub(crate) fn processor_time() -> (f64, f64) {
-    let text = read_system_file("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may contain spaces; later fields do not.
-    let rest = text.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let field = |at: usize| {
-        rest.split(' ').nth(at).and_then(|word| word.parse::<f64>().ok()).unwrap_or(0.0)
-    };
-    let ticks = rustix::param::clock_ticks_per_second() as f64;
-    (field(13) / ticks, field(12) / ticks)
+    let usage = getrusage(UsageWho::RUSAGE_SELF).ok().filter(|_| !simulation::is_on());
+    let seconds = |time: TimeVal| time.num_microseconds() as f64 / 1e6;
+    usage.map_or((0.0, 0.0), |it| (seconds(it.system_time()), seconds(it.user_time())))
 }
 
 /// The most memory that this process can get, in bytes.
