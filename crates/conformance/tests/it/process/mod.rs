@@ -4,6 +4,7 @@
 mod addresses;
 mod config;
 mod container;
+mod growth;
 mod hotkeys;
 mod info;
 mod launch;
