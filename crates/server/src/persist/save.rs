@@ -608,7 +608,7 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
     save(engine, claim).is_ok() || engine.loading.is_incomplete()
 }
 
-/// Claims the save if a save point or a scheduled save is due. Called about once a
+/// Claims the save if a save point, a scheduled save or a retry is due. Called about once a
 /// second.
 pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
     /// Seconds after a failed save during which save points are ignored.
@@ -621,6 +621,12 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
     let points = &engine.runtime().0.settings.save_points;
     if points.is_empty() || (saves.has_failed() && now_s - state.tried_s < REST_S) {
         return None;
+    }
+    if saves.has_failed() {
+        // Writes may be refused until a save succeeds, so no save point might ever be reached.
+        let claim = saves.try_claim(Work::BackgroundSave, now_s)?;
+        log::notice("The last save has failed. Trying again...");
+        return Some(claim);
     }
     let dirty = i64::try_from(engine.unsaved_changes()).unwrap_or(i64::MAX);
     if dirty == 0 {

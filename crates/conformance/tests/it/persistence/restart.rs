@@ -318,7 +318,7 @@ fn a_single_file_aof_is_taken_over() {
     assert_eq!(server.client().cmd(&["MGET", "k", "l"]), Value::Array(both));
 }
 
-/// After a failed save, writes are refused until a save succeeds.
+/// After a failed save, writes are refused until a save succeeds. The server tries again by itself.
 #[test]
 fn writes_stop_while_snapshots_fail() {
     let folder = Folder::new("misconf");
@@ -332,7 +332,6 @@ fn writes_stop_while_snapshots_fail() {
     assert!(text.starts_with(b"MISCONF "), "{}", String::from_utf8_lossy(&text));
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     std::fs::remove_dir(folder.join("dump.rdb")).unwrap();
-    wait_until("the next save starts", || client.cmd(&["BGSAVE"]).error().is_none());
     wait_until("the status is ok", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert_eq!(client.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
