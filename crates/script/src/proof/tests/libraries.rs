@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// The confined functions of a library, separated by spaces. `REG` abbreviates the registration.
+/// The confined functions of a library, in lower case and separated by spaces.
+/// `REG` abbreviates the registration.
 fn confined(code: &str) -> String {
     let code = expanded(&code.replace("REG", "redis.register_function"));
     let proofs = of_library(code.as_bytes(), &lookup).0.unwrap_or_default();
@@ -91,5 +92,5 @@ fn functions_are_judged_separately() {
         REG('e', function(keys) keys[1] = 'x' GET(keys[1]) end)
         REG('f', function(keys) return keys end)
         REG('g', function() return redis.call('keys', '*') end)";
-    assert_eq!(confined(code), "A c f");
+    assert_eq!(confined(code), "a c f");
 }
