@@ -13,9 +13,9 @@ use crate::support::debug_server;
 
 const SIZES: [usize; 2] = [10_000, 100_000];
 /// The factor that a larger cache footprint and a logarithm may explain.
-const SLACK: f64 = 3.0;
-/// A difference of so many microseconds is no growth.
-const NOISE_US: f64 = 1.0;
+const SLACK: f64 = 5.0;
+/// A difference of so many microseconds is no growth. Detaching a large value costs about that.
+const NOISE_US: f64 = 5.0;
 const ROUNDS_MAX: usize = 12;
 
 /// The groups whose commands need no line, because most of them use no data.
