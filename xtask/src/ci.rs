@@ -59,6 +59,8 @@ const SECOND_TIER: &[Stage] = &[
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
+    stage("sanitizer", "the tests of scripts, with Luau, under the address sanitizer", sanitizer),
+    stage("instructions", "no workload has become 5 % dearer, by callgrind", instructions),
     stage("interleavings", "locks and queues under shuttle", interleavings),
     stage("packages", "the Debian package, image, compose files and chart; needs root", |_| {
         crate::dist::check()
@@ -233,6 +235,29 @@ fn partitions(_: &mut Tally) -> Result<()> {
     script.arg(root().join("crates/conformance/partitions/run.py"));
     succeed(script.arg(cargo::target_dir().join("debug/ochre-server")))?;
     succeed(script.arg(install::peers_bin()?.join("valkey-server")).arg("sentinel:1"))
+}
+
+fn instructions(_: &mut Tally) -> Result<()> {
+    cargo::run("build --release -p ochre-server --quiet")?;
+    let mut script = Command::new("python3");
+    script.arg(root().join("bench/instructions.py"));
+    succeed(script.arg(cargo::target_dir().join("release/ochre-server")))
+}
+
+/// Miri cannot run Luau, which is C++.
+fn sanitizer(tally: &mut Tally) -> Result<()> {
+    // Naming the target keeps the flags from applying to build scripts and macros.
+    let target = format!("--target={}-unknown-linux-gnu", std::env::consts::ARCH);
+    let mut tests = Command::new("cargo");
+    tests.args(["+nightly", "test", "-p", "ochre-script", "--lib", "--quiet", &target]);
+    tests.arg("--target-dir").arg(cargo::target_dir().join("sanitizer"));
+    tests.env("RUSTFLAGS", "-Zsanitizer=address");
+    // The macro makes Luau mark the free blocks inside its own pages.
+    tests.env("LUAU_CXXFLAGS", "-fsanitize=address -DLUAU_ENABLE_ASAN");
+    // Checked frames are several times as large.
+    tests.env("RUST_MIN_STACK", (64 << 20).to_string());
+    tests.env_remove("CARGO").env_remove("RUSTUP_TOOLCHAIN");
+    count_tests(tests.current_dir(root()), tally)
 }
 
 fn docs(tally: &mut Tally) -> Result<()> {

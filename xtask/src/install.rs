@@ -34,6 +34,7 @@ const SECOND_TIER: &[(&str, &str)] = &[
     ("tclsh", "tcl"),
     ("promtool", "prometheus"),
     ("spin", "spin"),
+    ("valgrind", "valgrind"),
     ("go", "golang-go"),
     ("ip", "iproute2"),
 ];

@@ -1,0 +1,154 @@
+#!/usr/bin/env python3
+"""Counts a server's instructions for each call of some workloads, with callgrind.
+
+Usage: instructions.py SERVER [--update]
+
+Fails if a count is 5 % above the one in instructions.txt. With --update, it writes that file instead.
+The counts are for a release build on x86-64, with two event loops and 16 calls in a pipeline. They
+include all threads, but not the kernel. SERVER may also be a peer, to compare the printed counts.
+"""
+
+import hashlib
+import random
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+RECORD = Path(__file__).with_suffix(".txt")
+TOLERANCE = 1.05
+PIPELINE = 16
+# Each workload runs for at least so many instructions, so that timers do not matter.
+WORK = 60_000_000
+
+FILL = """for n = 1, 50000 do
+  redis.call('SET', 'key:' .. n, n)
+  redis.call('RPUSH', 'list', 'element:' .. n)
+  redis.call('SADD', 'set', 'm' .. n)
+  redis.call('ZADD', 'zset', n, 'm' .. n)
+  redis.call('HSETEX', 'hash', 'EX', 90000, 'FIELDS', 1, 'm' .. n, n)
+  redis.call('XADD', 'stream', n, 'field', 'm' .. n)
+end
+redis.call('SADD', 'tiny', 'm1', 'm2', 'other')"""
+DECLARED = "redis.call('INCR', KEYS[1]) return redis.call('HSET', KEYS[2], 'field', ARGV[1])"
+UNDECLARED = DECLARED.replace("KEYS", "ARGV")
+STRUCT = "for n = 1, 10 do struct.unpack('dLc0', struct.pack('dLc0', n, #ARGV[1], ARGV[1])) end"
+CODECS = "return cjson.encode(cmsgpack.unpack(cmsgpack.pack(cjson.decode(ARGV[1]))))"
+LIBRARY = f"#!lua name=bench\nredis.register_function('two', function(KEYS, ARGV) {DECLARED} end)"
+
+
+def evalsha(script, rest):
+    return f"EVALSHA {hashlib.sha1(script.encode()).hexdigest()} {rest}"
+
+
+# A number takes the place of each @, because the cost of a single key depends on its hash.
+WORKLOADS = {
+    "GET": "GET key:@",
+    "SET": "SET key:@ value",
+    "SET-1KB": ["SET", "large", random.randbytes(512).hex()],
+    "SET-10KB": ["SET", "large", random.randbytes(5120).hex()],
+    "GET-10KB": "GET large",
+    "HGET": "HGET hash m@",
+    "ZADD": "ZADD zset INCR 1 m@",
+    "LRANGE-100": "LRANGE list 0 99",
+    "EVALSHA": evalsha(DECLARED, "2 counter record value"),
+    "EVALSHA-UNDECLARED": evalsha(UNDECLARED, "0 counter record"),
+    "EVALSHA-STRUCT": evalsha(STRUCT, "0 value"),
+    "EVALSHA-CODECS": evalsha(CODECS, '0 {"name":"job","tries":3,"tags":["a","b"]}'),
+    "FCALL": "FCALL two 2 counter record value",
+    "FUNCTION-LOAD": ["FUNCTION", "LOAD", "REPLACE", LIBRARY],
+    "HRANDFIELD-TTL": "HRANDFIELD hash 10",
+    "SORT-NOSORT": "SORT list BY nosort LIMIT 0 10",
+    "LTRIM": "LTRIM list 0 -1",
+    "XTRIM": "XTRIM stream MAXLEN 90000",
+    "ZREMRANGEBYSCORE": "ZREMRANGEBYSCORE zset -inf 0",
+    "ZRANGEBYSCORE": "ZRANGEBYSCORE zset @ @",
+    "SINTER": "SINTER set tiny",
+    "DBSIZE": "DBSIZE",
+    "INFO": "INFO",
+}
+
+
+class Server:
+    def __init__(self, program, directory):
+        self.directory = Path(directory)
+        words = ["valgrind", "-q", "--tool=callgrind", "--callgrind-out-file=counts", "--instr-atstart=no"]
+        # The server replaces its own process when it starts.
+        words += ["--trace-children=yes"]
+        words += [Path(program).absolute(), "--port", "0", "--unixsocket", "socket", "--save", "", "--hz", "1"]
+        words += ["--io-threads", "2"] if "ochre" in Path(program).name else []
+        self.process = subprocess.Popen(words, cwd=directory, stdout=subprocess.DEVNULL)
+        self.socket = socket.socket(socket.AF_UNIX)
+        self.file = self.socket.makefile("rb")
+
+    def connect(self):
+        while self.socket.connect_ex(f"{self.directory}/socket") != 0:
+            assert self.process.poll() is None, "the server has ended"
+            time.sleep(0.1)
+
+    def skip_reply(self):
+        line = self.file.readline()
+        assert line and line[:1] != b"-", line
+        if line[:1] == b"*":
+            for _ in range(int(line[1:])):
+                self.skip_reply()
+        elif line[:1] == b"$" and int(line[1:]) >= 0:
+            self.file.read(int(line[1:]) + 2)
+
+    def run(self, *calls):
+        texts = [f"*{len(call)}\r\n" + "".join(f"${len(it)}\r\n{it}\r\n" for it in call) for call in calls]
+        self.socket.sendall("".join(texts).encode())
+        for _ in calls:
+            self.skip_reply()
+
+    def control(self, *words):
+        subprocess.run(["vgdb", f"--pid={self.process.pid}", *words], check=True, capture_output=True)
+
+    def count(self, words, batches):
+        """The instructions for one call."""
+        self.control("zero")
+        for _ in range(batches):
+            numbers = [str(random.randint(1, 50000)) for _ in range(PIPELINE)]
+            self.run(*([word.replace("@", number) for word in words] for number in numbers))
+        self.control("dump")
+        [dump] = self.directory.glob("counts.*")
+        total = int(re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[1])
+        dump.unlink()
+        return total // (batches * PIPELINE)
+
+
+def measure(server):
+    server.connect()
+    server.run(["EVAL", FILL, "0"], ["FUNCTION", "LOAD", LIBRARY])
+    server.run(*(["SCRIPT", "LOAD", script] for script in (DECLARED, UNDECLARED, STRUCT, CODECS)))
+    server.control("instrumentation", "on")
+    for name, call in WORKLOADS.items():
+        words = call.split() if isinstance(call, str) else call
+        server.count(words, 5)
+        batches = 1 + WORK // (PIPELINE * server.count(words, 20))
+        # A busy machine can only add instructions: of timers, and of hand-offs between threads.
+        count = min(server.count(words, batches) for _ in range(2))
+        print(name, count, flush=True)
+        yield name, count
+
+
+def main(program, *options):
+    with tempfile.TemporaryDirectory() as directory:
+        server = Server(program, directory)
+        try:
+            counts = dict(measure(server))
+        finally:
+            server.process.kill()
+            server.process.wait()
+    if "--update" in options:
+        RECORD.write_text("".join(f"{name} {count}\n" for name, count in counts.items()))
+    recorded = dict(line.split() for line in RECORD.read_text().splitlines())
+    dearer = [name for name, count in counts.items() if count > TOLERANCE * int(recorded.get(name, 0))]
+    if dearer:
+        sys.exit(f"These have grown: {', '.join(dearer)}. If that is intended, run this with --update.")
+
+
+main(*sys.argv[1:])
