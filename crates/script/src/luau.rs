@@ -67,7 +67,7 @@ struct Context {
 /// A Luau state with the libraries of Lua 5.1.
 pub(crate) struct Interpreter {
     state: *mut lua_State,
-    /// It is dropped after the state is closed.
+    /// The context is dropped after the state is closed.
     context: Rc<Context>,
     is_entered: Cell<bool>,
 }

@@ -69,7 +69,7 @@ struct Condition {
     shape: Shape,
 }
 
-/// What is known about the words of a command.
+/// The places of declared keys among a command's words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Shape {
     /// Whether each word is a declared key.

@@ -134,7 +134,7 @@ fn trimmed(call: &Preview<'_>) -> Option<usize> {
     let stream = as_stream(call.value()?).ok()?;
     let trim = Options::parse(call.args, false, call.limits).ok()?.trim?;
     match trim.bound {
-        // It may pass any number of entries that a group still needs.
+        // The trim may pass any number of entries that a group still needs.
         Bound::Count(_) if trim.references == References::Respect => None,
         Bound::Count(kept) => Some(stream.len().saturating_sub(kept) as usize),
         Bound::From(first) => {

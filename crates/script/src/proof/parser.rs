@@ -60,7 +60,7 @@ impl Value<'_> {
 /// One declaration of a variable.
 #[derive(Debug)]
 pub(super) struct Variable<'t> {
-    /// What the initial value and all assigned ones have in common.
+    /// The common origin of the initial value and all assigned ones.
     pub(super) value: Value<'t>,
     /// Other code may obtain the variable's value, or the script writes to one of its elements.
     pub(super) shared: bool,
@@ -86,7 +86,7 @@ pub(super) struct Facts<'t> {
 }
 
 impl<'t> Facts<'t> {
-    /// What a variable holds, or any other value itself.
+    /// The value that a variable holds. Any other value is returned unchanged.
     pub(super) fn resolved<'v>(&self, value: Value<'v>) -> Value<'v>
     where
         't: 'v,
