@@ -26,6 +26,7 @@
 //! redis-server 7.0.15 and Valkey 9.1.
 
 mod block;
+mod blocks;
 mod capture;
 mod group;
 mod id;
@@ -41,6 +42,7 @@ use std::sync::Arc;
 use ochre_base::memory::class;
 
 pub use self::block::{Block, BlockLimit, Pairs, StreamEntry};
+use self::blocks::Blocks;
 use self::capture::ById;
 pub use self::group::{Consumer, ConsumerId, Group, Pending};
 pub use self::id::{IdText, StreamId};
@@ -53,7 +55,7 @@ use crate::defrag::{Cursor, Defrag, Progress};
 /// A stream: entries ordered by ID, and their consumer groups.
 #[derive(Debug, Clone, Default)]
 pub struct Stream {
-    blocks: BTreeMap<StreamId, Block>,
+    blocks: Blocks,
     groups: BTreeMap<Box<[u8]>, Group>,
     /// The producers' deduplication state, shared with a running capture (copy on write).
     idempotence: Option<Arc<Idempotence>>,
@@ -96,27 +98,24 @@ impl Stream {
         if id <= self.last_id {
             return false;
         }
-        let fits = match self.blocks.last_entry() {
-            Some(mut last) if last.get().has_room(limit, pairs) => {
-                if let Some(capture) = &mut self.capture.0 {
-                    capture.keep(last.get());
-                }
-                last.get_mut().push(id, pairs);
-                true
+        let has_pushed = self.blocks.edit_last(|last| {
+            if !last.has_room(limit, pairs) {
+                last.close();
+                return false;
             }
-            Some(mut last) => {
-                last.get_mut().close();
-                false
+            if let Some(capture) = &mut self.capture.0 {
+                capture.keep(last);
             }
-            None => false,
-        };
-        if !fits {
+            last.push(id, pairs);
+            true
+        });
+        if has_pushed != Some(true) {
             let mut block = Block::new(id, pairs);
             block.push(id, pairs);
             if let Some(capture) = &mut self.capture.0 {
                 capture.begins(id);
             }
-            self.blocks.insert(id, block);
+            self.blocks.add(block);
         }
         self.len += 1;
         debug_assert!(self.blocks.len() as u64 <= self.len, "a block has no live entry");
@@ -139,7 +138,7 @@ impl Stream {
         self.len += block.live() as u64;
         self.last_id = self.last_id.max(block.last_id());
         let is_first = self.blocks.is_empty();
-        self.blocks.insert(block.master(), block);
+        self.blocks.add(block);
         if is_first {
             self.first_id = self.first().map_or(StreamId::MIN, |entry| entry.id);
         }
@@ -151,9 +150,9 @@ impl Stream {
         self.blocks.values()
     }
 
-    /// The node count of Redis' equivalent radix tree, for XINFO. O(blocks).
+    /// The node count of Redis' equivalent radix tree, for XINFO.
     pub fn index_nodes(&self) -> u64 {
-        range::index_nodes(&self.blocks)
+        self.blocks.index_nodes()
     }
 
     /// Looks up an entry by ID.
@@ -171,6 +170,18 @@ impl Stream {
     /// Entries with ids from `start` to `end`, both included.
     pub fn range(&self, start: StreamId, end: StreamId, order: Order) -> Range<'_> {
         Range::new(&self.blocks, start, end, order)
+    }
+
+    /// An upper bound on the entries from `start` to `end`. It stops counting beyond `most`.
+    pub fn count_between(&self, start: StreamId, end: StreamId, most: usize) -> usize {
+        let mut count = 0;
+        for (master, block) in self.blocks.range(..=end).rev() {
+            count += block.live();
+            if *master <= start || count > most {
+                break;
+            }
+        }
+        count
     }
 
     /// Iterates over all entries in ID order.
@@ -297,8 +308,7 @@ impl Stream {
 
     /// Heap bytes held, this structure included.
     pub fn heap_bytes(&self) -> usize {
-        let blocks = map_bytes::<(StreamId, Block)>(self.blocks.len())
-            + self.blocks.values().map(Block::heap_bytes).sum::<usize>();
+        let blocks = map_bytes::<(StreamId, Block)>(self.blocks.len()) + self.blocks.bytes();
         let groups = map_bytes::<(Box<[u8]>, Group)>(self.groups.len())
             + self.groups.iter().map(|(name, g)| class(name.len()) + g.heap_bytes()).sum::<usize>();
         let seen =
@@ -308,13 +318,7 @@ impl Stream {
 
     /// See [`Value::defrag`](crate::value::Value::defrag).
     pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
-        for (id, block) in self.blocks.range_mut(cursor.block..) {
-            block.defrag(step);
-            let Some(next) = id.next() else { break };
-            cursor.block = next;
-            step.check_time()?;
-        }
-        Ok(())
+        self.blocks.defrag(&mut cursor.block, step)
     }
 
     /// Approximate number of allocations freed on drop.

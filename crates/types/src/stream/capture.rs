@@ -278,7 +278,7 @@ impl Stream {
     /// Removes a block, handing it to a running capture if needed.
     #[inline]
     pub(super) fn drop_block(&mut self, master: StreamId) {
-        if let Some(block) = self.blocks.remove(&master)
+        if let Some(block) = self.blocks.remove(master)
             && let Some(capture) = &mut self.capture.0
         {
             capture.take(block);

@@ -5,42 +5,6 @@ use std::collections::{BTreeMap, btree_map};
 use super::block::{Block, StreamEntry};
 use super::id::StreamId;
 
-/// Size of an ID as a radix tree key, in bytes.
-const KEY_BYTES: usize = 16;
-
-/// Counts the nodes of the radix tree that Redis and Valkey would build over the block IDs: one per
-/// key, branch and compressed path. O(blocks).
-pub(super) fn index_nodes(blocks: &BTreeMap<StreamId, Block>) -> u64 {
-    let bytes = |id: &StreamId| (u128::from(id.ms) << 64) | u128::from(id.seq);
-    let common =
-        |(a, b): (&StreamId, &StreamId)| ((bytes(a) ^ bytes(b)).leading_zeros() / 8) as usize;
-    // A node more than one byte below its parent needs an extra node for the compressed path.
-    let with_run = |depth: usize, parent: Option<usize>| {
-        1 + u64::from(depth > parent.map_or(0, |parent| parent + 1))
-    };
-    let mut shared = blocks.keys().zip(blocks.keys().skip(1)).map(common);
-    let mut nodes = 0;
-    let mut before = None;
-    let mut open = Vec::<usize>::new();
-    for _ in blocks {
-        let behind = shared.next();
-        nodes += with_run(KEY_BYTES, before.max(behind));
-        while let Some(&depth) = open.last()
-            && behind.is_none_or(|behind| depth > behind)
-        {
-            open.pop();
-            nodes += with_run(depth, open.last().copied().max(behind));
-        }
-        if let Some(depth) = behind
-            && open.last() != Some(&depth)
-        {
-            open.push(depth);
-        }
-        before = behind;
-    }
-    nodes.max(1)
-}
-
 /// The direction of iteration over a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {

@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
+use super::block::EntryHeader;
 use super::id::StreamId;
 use super::{Block, Stream};
 
@@ -71,21 +74,29 @@ pub enum Deleted {
 impl Stream {
     /// Deletes an entry. Groups keep their references. O(log n), and one block.
     pub fn delete(&mut self, id: StreamId) -> bool {
-        let Some((&master, block)) = self.blocks.range_mut(..=id).next_back() else { return false };
+        let Some((&master, block)) = self.blocks.range(..=id).next_back() else { return false };
         let Some(place) = block.find(id).filter(|place| !place.deleted) else { return false };
-        if let Some(capture) = &mut self.capture.0 {
-            capture.keep(block);
-        }
-        block.kill(&place);
-        if block.live() == 0 {
-            self.blocks.remove(&master);
-        }
-        self.len -= 1;
+        self.keep_block(master);
+        self.kill(master, &[place]);
         self.max_deleted_id = self.max_deleted_id.max(id);
         if id == self.first_id || self.len == 0 {
             self.find_first();
         }
         true
+    }
+
+    /// Marks live entries of one block as deleted. Removes the block if they were its last.
+    fn kill(&mut self, master: StreamId, places: &[EntryHeader]) {
+        let live = self.blocks.edit(master, |block| {
+            for place in places {
+                block.kill(place);
+            }
+            block.live()
+        });
+        if live == Some(0) {
+            self.blocks.remove(master);
+        }
+        self.len -= places.len() as u64;
     }
 
     /// Deletes an entry under a reference policy. Adds O(groups log n).
@@ -183,33 +194,33 @@ impl Stream {
     /// Removes a block's out-of-bounds entries under the reference policy. Returns whether it has met
     /// an entry within bounds.
     fn trim_block(&mut self, master: StreamId, trim: &Trim, trimmed: &mut Trimmed) -> bool {
-        self.keep_block(master);
-        let Some(mut block) = self.blocks.remove(&master) else { return false };
+        let Some(block) = self.blocks.get(&master) else { return false };
+        let mut doomed = SmallVec::<[EntryHeader; 4]>::new();
         let mut at = block.first_at();
         let mut has_stopped = false;
         while let Some(place) = block.place(at) {
-            let done = match trim.bound {
-                Bound::Count(max) => self.len <= max,
+            has_stopped = match trim.bound {
+                Bound::Count(max) => self.len - doomed.len() as u64 <= max,
                 Bound::From(id) => place.id >= id,
             };
-            if done {
-                has_stopped = true;
+            if has_stopped {
                 break;
             }
             at = place.next;
+            let is_needed = || trim.references == References::Respect && self.is_needed(place.id);
+            if !place.deleted && !is_needed() {
+                doomed.push(place);
+            }
+        }
+        self.keep_block(master);
+        self.kill(master, &doomed);
+        trimmed.count += doomed.len() as u64;
+        for place in &doomed {
             match trim.references {
-                _ if place.deleted => continue,
                 References::Keep => {}
                 References::Remove => self.forget(place.id, &mut trimmed.released),
-                References::Respect if self.is_needed(place.id) => continue,
                 References::Respect => trimmed.deleted.push(place.id),
             }
-            block.kill(&place);
-            self.len -= 1;
-            trimmed.count += 1;
-        }
-        if block.live() > 0 {
-            self.blocks.insert(master, block);
         }
         has_stopped
     }
