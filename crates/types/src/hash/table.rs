@@ -32,6 +32,8 @@ const EXPIRY_BYTES: usize = 6;
 pub struct HashTable {
     arena: Arena,
     table: Table,
+    /// A lower bound on the expiries of the fields, in Unix milliseconds, if any has one.
+    earliest_ms: u64,
     capture: Capture<ByHash>,
 }
 
@@ -200,9 +202,14 @@ impl HashTable {
         stage.note(&self.table, &self.arena, hash(name), lines);
     }
 
-    /// A lower bound on the earliest field expiry; `None` if no field has a TTL. O(segments).
+    /// A lower bound on the earliest field expiry; `None` if no field has a TTL.
     pub fn earliest_expiry(&self) -> Option<u64> {
-        self.table.earliest()
+        (self.expiring() > 0).then_some(self.earliest_ms)
+    }
+
+    /// Keeps the lower bound of the expiries right. Call it before a field gets this expiry.
+    fn lower_earliest(&mut self, expiry: u64) {
+        self.earliest_ms = self.earliest_expiry().map_or(expiry, |earliest| earliest.min(expiry));
     }
 
     #[inline]
@@ -276,6 +283,7 @@ impl HashTable {
         if expiry != 0
             && let Some(slot) = self.table.find(hash, |value| value == at.raw())
         {
+            self.lower_earliest(expiry);
             self.table.add_deadline(slot, expiry);
         }
     }
@@ -298,9 +306,15 @@ impl HashTable {
     fn note_expiry(&mut self, slot: EntryRef, old: u64, new: u64) {
         match (old, new) {
             (0, 0) => {}
-            (0, at) => self.table.add_deadline(slot, at),
+            (0, at) => {
+                self.lower_earliest(at);
+                self.table.add_deadline(slot, at);
+            }
             (_, 0) => self.table.drop_deadline(slot),
-            (_, at) => self.table.move_deadline(slot, at),
+            (_, at) => {
+                self.lower_earliest(at);
+                self.table.move_deadline(slot, at);
+            }
         }
     }
 
@@ -348,9 +362,10 @@ impl HashTable {
         most: usize,
         mut removed: impl FnMut(&[u8]),
     ) -> usize {
-        let Some(last_ms) = now_ms.checked_sub(1) else {
+        if self.earliest_expiry().is_none_or(|earliest| earliest >= now_ms) {
             return 0;
-        };
+        }
+        let last_ms = now_ms - 1;
         let mut n = 0;
         let mut from = 0;
         while n < most {
@@ -372,6 +387,7 @@ impl HashTable {
             // Restart if a removal merged segments, because that moves other fields.
             from = if self.table.segments() == segments { segment } else { 0 };
         }
+        self.earliest_ms = self.table.earliest().unwrap_or(0);
         n
     }
 
@@ -439,10 +455,7 @@ impl HashTable {
     /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         self.capture = Capture(Some(Box::default()));
-        Head::Hash {
-            len: self.len(),
-            earliest: self.earliest_expiry().filter(|_| self.expiring() > 0),
-        }
+        Head::Hash { len: self.len(), earliest: self.earliest_expiry() }
     }
 
     /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).

@@ -568,11 +568,14 @@ impl Table {
         }
     }
 
-    /// Heap bytes held.
+    /// Heap bytes held. O(1): it leaves out the rare spill lists of all but the first segment.
     pub fn heap_bytes(&self) -> usize {
+        // Only a segment with all its buckets is split.
+        let others = self.segments.len().saturating_sub(1) * BUCKETS * size_of::<bucket::Bucket>();
         self.directory.capacity() * 4
             + self.segments.capacity() * size_of::<Segment>()
-            + self.segments.iter().map(Segment::heap_bytes).sum::<usize>()
+            + self.segments.first().map_or(0, Segment::heap_bytes)
+            + others
     }
 
     /// Total value capacity of all segments, which DEBUG HTSTATS reports as the table size.
