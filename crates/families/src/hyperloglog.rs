@@ -263,8 +263,9 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
         to_dense(ctx, key, entry_ref, &bytes)?;
         let mut all = Registers::default();
         all.merge(&bytes).map_err(corrupt)?;
-        ctx.reply.array(all.values().len());
-        for value in all.values() {
+        let values = all.values();
+        ctx.reply.array(values.len());
+        for value in &values {
             ctx.reply.integer(i64::from(*value));
         }
     } else if is(word, "decode") {

@@ -149,13 +149,7 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupt> {
     made.extend_from_slice(bytes.get(..HEADER).ok_or(Corrupt)?);
     made[4] = 0;
     made.resize(DENSE_LEN, 0);
-    sparse::each_run(bytes, |range, value| {
-        if value > 0 {
-            for index in range {
-                dense::raise(&mut made[HEADER..], index, value);
-            }
-        }
-    })?;
+    raise_to_runs(&mut made[HEADER..], bytes)?;
     *bytes = made;
     Ok(())
 }
@@ -164,7 +158,7 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupt> {
 pub fn count(bytes: &[u8]) -> Result<u64, Corrupt> {
     let mut histogram = Histogram::default();
     match form(bytes) {
-        Some(Form::Dense) => dense::each_block(&bytes[HEADER..], |_, block| histogram.add(block)),
+        Some(Form::Dense) => dense::each_block(&bytes[HEADER..], |block| histogram.add(block)),
         _ => sparse::each_run(bytes, |range, value| histogram.add_run(value, range.len()))?,
     }
     Ok(histogram.estimate())
@@ -176,13 +170,13 @@ pub fn describe(bytes: &[u8]) -> Result<String, Corrupt> {
     sparse::describe(bytes)
 }
 
-/// Unpacked registers, one byte each, used to merge sketches.
+/// The registers of a union of sketches, in the dense form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Registers(Box<[u8; REGISTERS]>);
+pub struct Registers(Vec<u8>);
 
 impl Default for Registers {
     fn default() -> Self {
-        Self(Box::new([0; REGISTERS]))
+        Self(vec![0; DENSE_LEN - HEADER])
     }
 }
 
@@ -190,47 +184,48 @@ impl Registers {
     /// Merges a sketch by taking the maximum of each register. On an error some may have been
     /// raised.
     pub fn merge(&mut self, bytes: &[u8]) -> Result<(), Corrupt> {
-        let all = &mut self.0;
-        match form(bytes) {
-            Some(Form::Dense) => dense::each_block(&bytes[HEADER..], |start, block| {
-                for (register, value) in all[start..start + block.len()].iter_mut().zip(block) {
-                    *register = (*register).max(*value);
-                }
-            }),
-            _ => sparse::each_run(bytes, |range, value| {
-                for register in &mut all[range] {
-                    *register = (*register).max(value);
-                }
-            })?,
+        if form(bytes) == Some(Form::Dense) {
+            dense::raise_all(&mut self.0, &bytes[HEADER..]);
+            return Ok(());
         }
-        Ok(())
+        raise_to_runs(&mut self.0, bytes)
     }
 
-    /// The register values.
-    pub fn values(&self) -> &[u8; REGISTERS] {
-        &self.0
+    /// The register values, one byte each.
+    pub fn values(&self) -> Vec<u8> {
+        let mut values = Vec::with_capacity(REGISTERS);
+        dense::each_block(&self.0, |block| values.extend_from_slice(block));
+        values
     }
 
     /// Estimates the number of distinct elements.
     pub fn estimate(&self) -> u64 {
         let mut histogram = Histogram::default();
-        histogram.add(&self.0[..]);
+        dense::each_block(&self.0, |block| histogram.add(block));
         histogram.estimate()
     }
 
     /// Writes these registers to a sketch, which must already have been merged into them.
     pub fn store(&self, bytes: &mut Vec<u8>, sparse_max: usize) -> Result<(), Corrupt> {
-        let mut at = 0;
-        // Update a sparse sketch one register at a time, because any update may make it dense.
-        while form(bytes) == Some(Form::Sparse) {
-            let Some(next) = self.0[at..].iter().position(|value| *value > 0) else {
-                return Ok(());
-            };
-            at += next;
-            raise(bytes, at, self.0[at], sparse_max)?;
-            at += 1;
+        if form(bytes) == Some(Form::Sparse) {
+            // Update a sparse sketch one register at a time, because any update may make it dense.
+            for (at, value) in self.values().into_iter().enumerate().filter(|(_, it)| *it > 0) {
+                raise(bytes, at, value, sparse_max)?;
+            }
+            return Ok(());
         }
-        dense::write(&mut bytes[HEADER..], &self.0);
+        bytes[HEADER..].copy_from_slice(&self.0);
         Ok(())
     }
+}
+
+/// Raises dense registers to those of a sparse sketch.
+fn raise_to_runs(registers: &mut [u8], sparse: &[u8]) -> Result<(), Corrupt> {
+    sparse::each_run(sparse, |range, value| {
+        if value > 0 {
+            for index in range {
+                dense::raise(registers, index, value);
+            }
+        }
+    })
 }

@@ -10,9 +10,23 @@ fn model(elements: &[u32]) -> Registers {
     let mut all = Registers::default();
     for element in elements {
         let (index, value) = place(&element.to_le_bytes());
-        all.0[index] = all.0[index].max(value);
+        dense::raise(&mut all.0, index, value);
     }
     all
+}
+
+#[test]
+fn merging_dense_registers_takes_the_maximum_of_each() {
+    let mut rng = ochre_base::rng::Rng::new(1);
+    for _ in 0..20 {
+        let mut random = || Registers((HEADER..DENSE_LEN).map(|_| rng.next_u64() as u8).collect());
+        let mut target = random();
+        let source = random();
+        let pairs = target.values().into_iter().zip(source.values());
+        let wanted = Vec::from_iter(pairs.map(|(a, b)| a.max(b)));
+        dense::raise_all(&mut target.0, &source.0);
+        assert_eq!(target.values(), wanted);
+    }
 }
 
 fn registers(bytes: &[u8]) -> Registers {
