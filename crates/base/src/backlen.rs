@@ -50,6 +50,9 @@ impl Backlen {
     /// Appends the backlen for an element whose header and data have `size` bytes.
     #[inline]
     pub fn push(self, size: usize, out: &mut Vec<u8>) {
+        if size < 128 {
+            return out.push(size as u8);
+        }
         let width = self.width(size);
         for place in (0..width).rev() {
             let bits = (size >> (7 * place)) as u8 & 0x7F;

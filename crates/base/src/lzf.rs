@@ -43,6 +43,8 @@ pub fn compress(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     let fits = match input.len() {
         len if len <= SHORT_MAX => compress_short(input, out, limit),
         len if len <= 4096 => compress_with::<1024>(input, out, limit),
+        // A page of a list has about 8 KB.
+        len if len <= 16384 => compress_with::<4096>(input, out, limit),
         // Positions are kept in 32 bits.
         _ => u32::try_from(input.len()).is_ok() && compress_with::<16384>(input, out, limit),
     };
@@ -156,7 +158,7 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
         let most = COPY_MAX.min(input.len() - at);
         let old = &input[before..];
         let new = &input[at..at + most];
-        let len = new.iter().zip(old).take_while(|(a, b)| a == b).count();
+        let len = match_len(old, new);
         push_copy(at - before - 1, len, out);
         if out.len() > end {
             return false;
@@ -178,7 +180,27 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
     out.len() <= end
 }
 
+/// Length of the common prefix of `new` and `old`, which is at least as long.
+#[inline]
+fn match_len(old: &[u8], new: &[u8]) -> usize {
+    let (new_words, new_rest) = new.as_chunks::<8>();
+    let mut len = 0;
+    for (new, old) in new_words.iter().zip(old.as_chunks::<8>().0) {
+        let differ = u64::from_le_bytes(*new) ^ u64::from_le_bytes(*old);
+        if differ != 0 {
+            return len + differ.trailing_zeros() as usize / 8;
+        }
+        len += 8;
+    }
+    len + new_rest.iter().zip(&old[len..]).take_while(|(a, b)| a == b).count()
+}
+
+#[inline]
 fn push_literals(bytes: &[u8], out: &mut Vec<u8>) {
+    // Single bytes are frequent between matches, and a call of memcpy would cost more.
+    if let [byte] = *bytes {
+        return out.extend_from_slice(&[0, byte]);
+    }
     for run in bytes.chunks(LITERALS_MAX) {
         out.push(run.len() as u8 - 1);
         out.extend_from_slice(run);
@@ -187,6 +209,7 @@ fn push_literals(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Appends a back-reference. `offset` must be below [`DISTANCE_MAX`], and `len` from [`COPY_MIN`]
 /// to [`COPY_MAX`].
+#[inline]
 fn push_copy(offset: usize, len: usize, out: &mut Vec<u8>) {
     debug_assert!(offset < DISTANCE_MAX && (COPY_MIN..=COPY_MAX).contains(&len));
     let high = (offset >> 8) as u8;

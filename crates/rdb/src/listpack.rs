@@ -46,6 +46,7 @@ impl Writer {
     }
 
     /// Appends an element, which must be in canonical form.
+    #[inline]
     pub(crate) fn push(&mut self, entry: Entry<'_>) {
         match entry {
             Entry::Int(n) => self.push_int(n),
@@ -74,6 +75,7 @@ impl Writer {
         self.out.extend_from_slice(&n.to_le_bytes()[..bytes]);
     }
 
+    #[inline]
     fn push_str(&mut self, bytes: &[u8]) {
         let start = self.out.len();
         let len = bytes.len();
@@ -91,6 +93,7 @@ impl Writer {
     }
 
     /// Writes the backlen of the element that began at `start`.
+    #[inline]
     fn close(&mut self, start: usize) {
         self.backlen.push(self.out.len() - start, &mut self.out);
         self.count += 1;
