@@ -67,6 +67,10 @@ fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlag
     if start >= count {
         return false;
     }
+    // Without a star, no pattern names a key.
+    if keys.flags.contains(KeyFlags::PATTERN) && !args[2..].iter().any(|arg| arg.contains(&b'*')) {
+        return true;
+    }
     let (first, last, step) = match keys.find {
         Find::Range { last, step, limit } => {
             let last = i64::from(last);

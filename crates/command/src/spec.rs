@@ -129,6 +129,9 @@ bitflags! {
         /// A server or session command that changes no data and no setting of the server. The
         /// console runs it without "Allow changes".
         const INSPECTS = 1 << 48;
+        /// The command needs only the number of keys of all shards. Outside a transaction or script, it
+        /// gets that number instead of their locks.
+        const COUNTS_KEYS = 1 << 49 | Self::ALL_SHARDS.bits();
         /// `LOADS_VALUE` and `COMPANIONS` combined. A script or transaction whose commands together
         /// have both flags needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();
@@ -554,9 +557,12 @@ impl CommandSpec {
         self
     }
 
-    /// Says that the command may visit a whole value, and how to count the elements of one call.
+    /// Says how to count the elements of a call whose extent may be large. Unless the row has stated
+    /// an extent before, that is the whole value.
     pub const fn estimate(mut self, estimate: Estimate) -> Self {
-        self.extent = Extent::Whole;
+        if matches!(self.extent, Extent::Few) {
+            self.extent = Extent::Whole;
+        }
         self.estimate = Some(estimate);
         self
     }

@@ -4,7 +4,7 @@ use ochre_base::clock::Now;
 use ochre_command::ctx::Block;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
-use ochre_command::spec::CommandSpec;
+use ochre_command::spec::{CommandSpec, Preview};
 use ochre_command::{Ctx, Reply};
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -71,6 +71,20 @@ impl Bench {
             .map(|word| if word == "''" { &b""[..] } else { word.as_bytes() })
             .collect();
         self.run_args(&words)
+    }
+
+    /// The elements that a command line will visit, by the estimate of its row.
+    pub(crate) fn estimate(&self, line: &str) -> Option<usize> {
+        let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        let spec = find(&args);
+        let locked = self.shards.lock_all();
+        let mut values = Vec::new();
+        ochre_command::keys::each_key(spec, &args, |at, _| {
+            let key = ochre_command::Key::new(args[at]);
+            let db = locked.db(self.db, key);
+            values.push(db.find(key).map(|slot| db.stored(&db.entry(slot))));
+        });
+        spec.estimate?(&Preview { args: &args, values: &values, limits: &self.limits })
     }
 
     /// Runs a command given as separate arguments.

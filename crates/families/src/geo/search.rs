@@ -11,6 +11,8 @@
 //! Cost: O(N + log M) for N members in the cells and M in the set. The storing variants are logged
 //! verbatim; the others are read-only.
 
+use std::ops::Range;
+
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;
 use ochre_base::token;
@@ -18,7 +20,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{
-    Begin, CommandSpec, Extent, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec,
+    Begin, CommandSpec, FEW, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec, Preview,
 };
 use ochre_types::geohash::area::{Area, Shape};
 use ochre_types::geohash::{Position, bits_of, decode};
@@ -60,7 +62,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, READS), behind("STORE", 6), behind("STOREDIST", 6)])
         .find_keys(|args| source_and_destination(args, 6))
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
-        .extent(Extent::Whole)
+        .estimate(|call| tested(call, Form::Radius(true)))
         .docs(
             "3.2.0",
             "Gives the members within a distance from a place, or stores them.",
@@ -81,7 +83,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
     )
-    .extent(Extent::Whole)
+    .estimate(|call| tested(call, Form::ByMember(true)))
     .docs(
         "3.2.0",
         "Gives the members within a distance from a member, or stores them.",
@@ -92,7 +94,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadius_ro", -6, READ, Group::Geo, georadius_ro)
         .keys(&[KeySpec::one(1, READS)])
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
-        .extent(Extent::Whole)
+        .estimate(|call| tested(call, Form::Radius(false)))
         .docs(
             "3.2.10",
             "Gives the members within a distance from a place.",
@@ -103,7 +105,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadiusbymember_ro", -5, READ, Group::Geo, georadiusbymember_ro)
         .keys(&[KeySpec::one(1, READS)])
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments")
-        .extent(Extent::Whole)
+        .estimate(|call| tested(call, Form::ByMember(false)))
         .docs(
             "3.2.10",
             "Gives the members within a distance from a member.",
@@ -113,7 +115,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("geosearch", -7, READ, Group::Geo, geosearch)
         .keys(&[KeySpec::one(1, READS)])
-        .extent(Extent::Whole)
+        .estimate(|call| tested(call, Form::Search))
         .docs(
             "6.2.0",
             "Gives the members within a circle, a box or a polygon.",
@@ -125,7 +127,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("geosearchstore", -8, WRITE, Group::Geo, geosearchstore)
         .keys(&[KeySpec::one(1, STORES), KeySpec::one(2, READS)])
-        .extent(Extent::Whole)
+        .estimate(|call| tested(call, Form::Store))
         .docs(
             "6.2.0",
             "Stores the members within a circle, a box or a polygon.",
@@ -399,6 +401,11 @@ impl Query {
         Ok(())
     }
 
+    /// The cost of testing one member, in steps.
+    fn steps(&self) -> usize {
+        if let Some(Shape::Polygon(corners)) = &self.shape { corners.len() } else { 1 }
+    }
+
     /// Takes the search area; `None` if no member can match.
     fn take_area(&mut self) -> Option<Area> {
         match self.shape.take()? {
@@ -423,6 +430,33 @@ struct Match<'a> {
     found: usize,
 }
 
+/// The ranks of the members whose geohashes lie in `range`.
+fn span(set: ZsetRef<'_>, range: Range<u64>) -> Range<usize> {
+    let bound = |bits: u64, exclusive| ScoreBound { value: bits as f64, exclusive };
+    set.score_span(&ScoreRange { min: bound(range.start, false), max: bound(range.end, true) })
+}
+
+/// An upper bound on the members that a search will test, and free in its destination.
+fn tested(call: &Preview<'_>, form: Form) -> Option<usize> {
+    let (source, destination) = match (form, call.values) {
+        (Form::Store, [destination, source]) | (_, [source, destination]) => (source, *destination),
+        (_, [source]) => (source, None),
+        _ => return None,
+    };
+    let set = (*source)?.zset()?;
+    let mut query = Query::parse(call.args, form, Some(set), Compat::Redis8).ok()?;
+    let steps = query.steps();
+    let cells = query.take_area()?.cover();
+    // Neighbouring cells mostly have neighbouring geohashes, so one range often suffices.
+    let first = cells.iter().map(|cell| cell.start).min()?;
+    let last = cells.iter().map(|cell| cell.end).max()?;
+    let mut members = span(set, first..last).len();
+    if members as u64 > FEW {
+        members = cells.into_iter().map(|cell| span(set, cell).len()).sum();
+    }
+    Some(members * steps + crate::estimate::members(destination)?)
+}
+
 /// Finds the members within `area`, sorted and limited as `query` requests.
 /// The test of one member costs `steps`.
 fn matches<'a>(
@@ -435,9 +469,7 @@ fn matches<'a>(
     let enough = if query.any { count } else { usize::MAX };
     let mut all: Vec<Match<'a>> = Vec::new();
     'search: for range in area.cover() {
-        let bound = |bits: u64, exclusive| ScoreBound { value: bits as f64, exclusive };
-        let scores = ScoreRange { min: bound(range.start, false), max: bound(range.end, true) };
-        for entry in set.iter_span(set.score_span(&scores), Order::Ascending) {
+        for entry in set.iter_span(span(set, range), Order::Ascending) {
             token::spend(steps)?;
             let place = decode(entry.score);
             if let Some(distance) = area.distance(place) {
@@ -473,7 +505,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let set = ctx.data.view(source).map(as_zset).transpose()?;
     let mut query = Query::parse(args, form, set, ctx.data.env.compat)?;
     let is_polygon = matches!(query.shape, Some(Shape::Polygon(_)));
-    let steps = if let Some(Shape::Polygon(corners)) = &query.shape { corners.len() } else { 1 };
+    let steps = query.steps();
     let found = match (set, query.take_area()) {
         (Some(set), Some(area)) => matches(set, &area, &query, steps)?,
         _ => Vec::new(),

@@ -175,7 +175,8 @@ impl<'a> Query<'a> {
 fn visited(call: &Preview<'_>) -> Option<usize> {
     let query = Query::parse(call.args, false).ok()?;
     let is_ordered = query.keeps_order && call.value()?.set().is_none();
-    usize::try_from(query.count).ok().filter(|_| is_ordered)
+    let count = usize::try_from(query.count).ok().filter(|_| is_ordered)?;
+    Some(count.saturating_mul(1 + query.gets.len()))
 }
 
 fn sort(ctx: &mut Ctx<'_>) -> Result {

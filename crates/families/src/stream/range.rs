@@ -3,10 +3,10 @@
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, FEW, Flags, Group, KeyFlags, KeySpec, Preview};
 use ochre_types::stream::Order;
 
-use super::{READS, interval_end, interval_start, read, write_entry};
+use super::{READS, as_stream, interval_end, interval_start, read, write_entry};
 
 const RANGE_COST: &str = "O(N) with N being the number of elements returned. If N is constant (e.g. \
                           always asking for the first 10 elements with COUNT), you can consider it \
@@ -20,6 +20,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xrange", -4, Flags::READONLY, Group::Stream, xrange)
         .keys(&[KeySpec::one(1, READS)])
         .extent(Extent::Bounds)
+        .estimate(|call| count(call, call.args[2], call.args[3]))
         .docs(
             "5.0.0",
             "Gives the entries of a stream whose ids lie in a range.",
@@ -29,6 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xrevrange", -4, Flags::READONLY, Group::Stream, xrevrange)
         .keys(&[KeySpec::one(1, READS)])
         .extent(Extent::Bounds)
+        .estimate(|call| count(call, call.args[3], call.args[2]))
         .docs(
             "5.0.0",
             "Gives the entries of a stream whose ids lie in a range, from the highest on.",
@@ -36,6 +38,12 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key end start [COUNT count]",
         ),
 ];
+
+/// An upper bound on the entries between two bounds.
+fn count(call: &Preview<'_>, from: &[u8], to: &[u8]) -> Option<usize> {
+    let stream = as_stream(call.value()?).ok()?;
+    Some(stream.count_between(interval_start(from).ok()?, interval_end(to).ok()?, FEW as usize))
+}
 
 fn xlen(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec, Preview};
 use ochre_types::zset::{Order, Zset, ZsetRef};
 
 use super::bounds::{Bounds, Ranks, lex_range, score_range};
@@ -22,6 +22,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrange", -4, READ, Group::SortedSet, zrange)
         .keys(&[READS])
         .extent(Extent::Ranks)
+        .estimate(|call| count(call, None, None))
         .docs(
             "1.2.0",
             "Gives the members in a range of ranks, scores or names.",
@@ -32,6 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
         .extent(Extent::Ranks)
+        .estimate(|call| count(call, Some(By::Rank), Some(Order::Descending)))
         .docs(
             "1.2.0",
             "Gives the members in a range of ranks, counted from the highest score.",
@@ -42,6 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
         .extent(Extent::Bounds)
+        .estimate(|call| count(call, Some(By::Score), Some(Order::Ascending)))
         .docs(
             "1.0.5",
             "Gives the members in a range of scores.",
@@ -52,6 +55,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
         .extent(Extent::Bounds)
+        .estimate(|call| count(call, Some(By::Score), Some(Order::Descending)))
         .docs(
             "2.2.0",
             "Gives the members in a range of scores, the highest first.",
@@ -62,6 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
         .extent(Extent::Bounds)
+        .estimate(|call| count(call, Some(By::Lex), Some(Order::Ascending)))
         .docs(
             "2.8.9",
             "Gives the members in a range of names, all scores being equal.",
@@ -72,6 +77,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
         .extent(Extent::Bounds)
+        .estimate(|call| count(call, Some(By::Lex), Some(Order::Descending)))
         .docs(
             "2.8.9",
             "Gives the members in a range of names, the last first, all scores being equal.",
@@ -89,7 +95,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
         KeySpec::one(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
     ])
-    .extent(Extent::Whole)
+    .estimate(count_stored)
     .docs(
         "6.2.0",
         "Stores the members in a range of ranks, scores or names under another key.",
@@ -113,6 +119,19 @@ struct Form {
     order: Option<Order>,
     /// Whether WITHSCORES is accepted.
     scores: bool,
+}
+
+/// The number of members that a call will return.
+fn count(call: &Preview<'_>, by: Option<By>, order: Option<Order>) -> Option<usize> {
+    let query = Query::parse(call.args, 2, Form { by, order, scores: true }).ok()?;
+    Some(query.span(call.value()?.zset()?).len())
+}
+
+/// The number of members that ZRANGESTORE will store, and free in its destination.
+fn count_stored(call: &Preview<'_>) -> Option<usize> {
+    let [destination, source] = *call.values else { return None };
+    let query = Query::parse(call.args, 3, Form { by: None, order: None, scores: false }).ok()?;
+    Some(crate::estimate::members(destination)? + query.span(source?.zset()?).len())
 }
 
 fn zrange(ctx: &mut Ctx<'_>) -> Result {
