@@ -25,7 +25,6 @@ use ochre_base::clock::Millis;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
-use ochre_types::hash::Hash;
 use ochre_types::pool::Pool;
 use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
 use ochre_types::value::Value;
@@ -264,6 +263,7 @@ impl Db {
         expiry: Option<Millis>,
         access: u32,
     ) -> Option<Value> {
+        self.field_expiries.forget(key.name);
         let mut int = [0; 8];
         let mark = self.mark;
         let index;
@@ -554,6 +554,7 @@ impl Db {
         if let Some(index) = object {
             self.labels.remove(entry.key, self.objects.get(index));
         }
+        self.field_expiries.forget(entry.key);
         if expires {
             self.table.drop_deadline(slot);
         }
@@ -625,10 +626,11 @@ impl Db {
 /// Keeps the index of hashes with expiring fields up to date after a change.
 #[inline]
 fn note_fields(index: &mut FieldExpiries, name: &[u8], value: &Value) {
-    if let Value::Hash(hash @ (Hash::PackedEx(..) | Hash::Table(_))) = value
-        && let Some(at) = hash.view().earliest_expiry()
-    {
-        index.note(name, at);
+    if let Value::Hash(hash) = value {
+        match hash.view().earliest_expiry() {
+            Some(at) => index.note(name, at),
+            None => index.forget(name),
+        }
     }
 }
 

@@ -255,3 +255,45 @@ fn an_emptied_database_holds_no_memory() {
     assert_eq!(db.len(), 1);
     assert!(db.find(Key::new(b"again")).is_some());
 }
+
+#[test]
+fn the_count_of_hashes_with_field_ttls_agrees_with_a_walk() {
+    let limits = Limits::default();
+    let mut rng = Rng::new(1);
+    let mut db = Db::default();
+    for _ in 0..20_000 {
+        let name = [rng.below(20) as u8];
+        let key = Key::new(&name);
+        let slot = db.find(key);
+        let is_hash = slot.is_some_and(|slot| db.stored(&db.entry(slot)).hash().is_some());
+        match (rng.below(8), slot) {
+            (0, Some(slot)) => drop(db.remove(slot)),
+            (1, Some(slot)) => db.set_expiry(slot, Some(9000)),
+            (2, Some(slot)) => {
+                let taken = db.detach(slot);
+                let other = [rng.below(20) as u8];
+                let other = Key::new(&other);
+                db.put(other, db.find(other), NewValue::Detached(taken.value), None, 0);
+            }
+            (3, _) => drop(db.put(key, slot, NewValue::Int(1), None, 0)),
+            (choice, Some(slot)) if is_hash => {
+                db.edit(slot, |value| {
+                    let Value::Hash(hash) = value else { panic!("a hash") };
+                    hash.set(&limits, b"field", b"value", 0);
+                    if choice % 2 == 0 {
+                        hash.set_expiry(b"field", 5000);
+                    }
+                });
+            }
+            _ => {
+                // A long value makes a table of the hash.
+                let mut hash = Hash::new();
+                hash.set(&limits, b"first", &vec![b'v'; rng.below(2) as usize * 2000], 0);
+                db.put(key, slot, NewValue::Whole(Value::Hash(hash)), None, 0);
+            }
+        }
+        let hashes = db.table().iter().filter_map(|value| db.stored(&db.entry_of(value)).hash());
+        let volatile = hashes.filter(|hash| hash.expiring() > 0).count();
+        assert_eq!(db.hashes_with_field_expiry(), volatile);
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! Each hash appears at most once, at or before its earliest deadline. Edits only move it earlier.
 //! The cycle pops due hashes, and deleting their expired fields reinserts them if TTLs remain.
-//! Items of deleted keys are dropped when they come due.
+//! A hash leaves the index with its last field TTL, so the index also counts such hashes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
@@ -31,9 +31,23 @@ impl FieldExpiries {
         debug_assert_eq!(self.by_time.len(), self.by_name.len(), "each hash appears once");
     }
 
-    /// Names of all indexed hashes. Some may be deleted or have no field TTL left.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
-        self.by_name.keys().map(|name| &**name)
+    /// Records that `name` is no hash with expiring fields, or no longer. O(log n).
+    #[inline]
+    pub(crate) fn forget(&mut self, name: &[u8]) {
+        if !self.by_name.is_empty() {
+            self.remove(name);
+        }
+    }
+
+    fn remove(&mut self, name: &[u8]) {
+        if let Some((name, noted)) = self.by_name.remove_entry(name) {
+            self.by_time.remove(&(noted, name));
+        }
+    }
+
+    /// Number of hashes in the index.
+    pub(crate) fn len(&self) -> usize {
+        self.by_name.len()
     }
 
     /// Pops the name of a hash that may have an expired field. O(log n).

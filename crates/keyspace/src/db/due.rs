@@ -7,10 +7,7 @@ use ochre_types::arena::Ref;
 
 use crate::entry::Entry;
 
-use super::{Db, Key, deadline};
-
-/// Maximum number of stale index items that [`Db::has_field_expiry`] examines.
-const STALE_MAX: usize = 1000;
+use super::{Db, deadline};
 
 impl Db {
     /// Appends up to `max` expired key names from one segment to `due`, and updates the segment's
@@ -44,23 +41,14 @@ impl Db {
         true
     }
 
-    /// Whether any hash has expiring fields. To bound the cost, answers true after `STALE_MAX`
-    /// stale index items.
+    /// Whether any hash has expiring fields.
     pub fn has_field_expiry(&self) -> bool {
-        let mut names = self.field_expiries.names().enumerate();
-        names.any(|(at, name)| at >= STALE_MAX || self.has_expiring_fields(name))
+        self.hashes_with_field_expiry() > 0
     }
 
-    /// Number of hashes with expiring fields. Beyond `STALE_MAX`, stale index items are counted
-    /// too.
+    /// Number of hashes with expiring fields. O(1).
     pub fn hashes_with_field_expiry(&self) -> usize {
-        let names = self.field_expiries.names().enumerate();
-        names.filter(|(at, name)| *at >= STALE_MAX || self.has_expiring_fields(name)).count()
-    }
-
-    fn has_expiring_fields(&self, name: &[u8]) -> bool {
-        let Some(slot) = self.find(Key::new(name)) else { return false };
-        self.stored(&self.entry(slot)).hash().is_some_and(|hash| hash.expiring() > 0)
+        self.field_expiries.len()
     }
 
     /// Pops the name of a hash that may have an expired field.
