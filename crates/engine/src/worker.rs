@@ -85,6 +85,8 @@ pub struct Worker {
     pub(crate) put_back: Option<PutBack>,
     /// The monotonic time at which the worker must give up exclusive mode, in microseconds.
     pub(crate) turn_ends_us: u64,
+    /// Exclusive mode outlasts a client's commands, because the next client has waited for it too.
+    pub(crate) keeps_turn: bool,
     /// Whether DEBUG SLOW-COMMANDS makes every data command count as slow.
     pub(crate) all_are_slow: bool,
     /// This worker's cached view of the cluster.
@@ -209,6 +211,7 @@ impl Worker {
             source: Source::Clients,
             put_back: None,
             turn_ends_us: 0,
+            keeps_turn: false,
             all_are_slow: false,
             cluster_view: None,
             obeyed: Obeyed::default(),
@@ -232,6 +235,20 @@ impl Worker {
         if !self.runner.is_current() {
             self.runner.enter();
             self.refresh(engine);
+        }
+    }
+
+    /// Keeps exclusive mode from one client's commands to the next client's, until
+    /// [`Worker::end_turn`] or for a millisecond. So the scripts that have waited run as one batch,
+    /// and the mode does not pass between the threads for each of them.
+    pub fn keep_turn(&mut self) {
+        self.keeps_turn = true;
+    }
+
+    /// Gives up the exclusive mode that [`Worker::keep_turn`] has kept.
+    pub fn end_turn(&mut self) {
+        if std::mem::take(&mut self.keeps_turn) {
+            self.runner.leave();
         }
     }
 

@@ -13,7 +13,8 @@
 //! runner sets the flag, and waits briefly until no other runner is shared. The others test the flag
 //! once they hold their locks, and step back. The exclusive runner then locks shards as it needs
 //! them, in any order. It never keeps the flag while it waits for a slow command. It does keep the
-//! flag for the next command of a batch, because passing it on costs more than a short script.
+//! flag for the next command of a batch, and for the loop's other clients that have waited for it:
+//! passing it on costs more than a short script.
 //!
 //! **The version** counts changes that can alter the gate's verdict. A runner publishes the version
 //! under which its command passed the gate, and tests it again under its locks. So the barrier (G5)

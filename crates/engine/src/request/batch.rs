@@ -137,7 +137,9 @@ pub fn process(
         }
         break;
     }
-    cx.worker.runner.leave();
+    if !(cx.worker.keeps_turn && cx.worker.runner.is_exclusive()) {
+        cx.worker.runner.leave();
+    }
     if cx.worker.has_event_loop && cx.worker.calls.len() < CALLS_KEPT {
         cx.count_for_client();
     } else {

@@ -421,8 +421,14 @@ impl EventLoop {
         self.io.messages.extend(messages.drain(..));
         self.mail = (messages, pushes);
         while let Some(message) = self.io.messages.pop_front() {
+            if self.gives_turn(&message) {
+                self.worker.keep_turn();
+            } else {
+                self.worker.end_turn();
+            }
             self.receive(message);
         }
+        self.worker.end_turn();
     }
 
     fn mailbox(&self) -> &'static Mailbox {

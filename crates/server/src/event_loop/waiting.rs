@@ -10,6 +10,7 @@ use ochre_engine::context::Context;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::session::Wait;
 use ochre_engine::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
+use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
 
 use super::{EventLoop, ThreadResources};
@@ -40,6 +41,14 @@ impl EventLoop {
             delivery::unblock(&mut Context { engine, worker, session, out, held: None }, result);
             go_on(connection, resources)
         });
+    }
+
+    /// Whether a message lets a client with a ticket try again.
+    pub(super) fn gives_turn(&mut self, message: &Message) -> bool {
+        let Message::Resume { client } = message else { return false };
+        let Some(index) = self.io.connections.index_of(*client) else { return false };
+        let connection = self.io.connections.here(index);
+        connection.is_some_and(|it| matches!(it.session.wait, Some(Wait::Turn)))
     }
 
     /// Retries the command of a client that is paused or queued for locks.
