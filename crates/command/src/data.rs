@@ -367,9 +367,15 @@ impl<'a> Data<'a> {
         &mut self,
         key: Key<'_>,
         entry_ref: Option<EntryRef>,
-        value: NewValue<'_>,
+        mut value: NewValue<'_>,
         expiry: Option<Millis>,
     ) {
+        if let Some(large) = &self.work.large_argument
+            && matches!(value, NewValue::Text(text) if std::ptr::eq(text, large.bytes.as_slice()))
+        {
+            // The string was read into its final place.
+            value = NewValue::Whole(Value::Str(std::sync::Arc::clone(&large.bytes)));
+        }
         let db = self.locked.db_mut(self.db, key);
         let access = match entry_ref {
             // Overwriting a value keeps the key's LFU counter.

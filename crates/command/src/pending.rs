@@ -9,6 +9,7 @@ use ochre_base::rng::Rng;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Reader;
 use ochre_keyspace::shard::DbIndex;
+use ochre_resp::request::LargeArgument;
 
 /// Counters that commands update and the event loop collects.
 #[derive(Debug, Default, Clone, Copy)]
@@ -160,6 +161,8 @@ pub struct PendingEffects {
     pub logged_bytes: usize,
     /// Large strings to be written at a position of the reply without a copy.
     pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
+    /// The argument of the running command that has an allocation of its own, if any.
+    pub large_argument: Option<LargeArgument>,
     /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
     pub(crate) own_effects: bool,
 }
@@ -172,6 +175,7 @@ impl PendingEffects {
             ready: Vec::new(),
             pushes: None,
             seen_expired: Vec::new(),
+            large_argument: None,
             flushed_all: false,
             writer: 0,
             writes: false,

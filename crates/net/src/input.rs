@@ -1,14 +1,22 @@
 //! A connection's unread bytes.
 //!
 //! Most reads end at a command boundary. An event loop therefore reads into one shared buffer, and
-//! a connection stores only an incomplete command. Idle connections hold no buffer. For a large
-//! argument, capacity is reserved in advance and the socket is read directly into it.
+//! a connection stores only an incomplete command. Idle connections hold no buffer. A short
+//! incomplete command returns to the shared buffer for the next read, so the commands after it are
+//! not copied.
+//!
+//! The first large argument of a command is read into an allocation of its own, which a key can
+//! keep as its value. Further large arguments are read directly into the query buffer.
 //!
 //! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, capacity at most
 //! doubles with the data received, so announcing 512 MB and sending one byte costs 8 MB. A very
 //! long argument is copied once more in total.
 
 use std::io;
+use std::sync::Arc;
+
+use ochre_resp::Parser;
+use ochre_resp::request::LargeArgument;
 
 use crate::socket::Socket;
 
@@ -18,6 +26,8 @@ pub const SCRATCH: usize = 64 * 1024;
 const STEP: usize = 4 * SCRATCH;
 /// Capacity above which an emptied buffer is freed.
 const KEEP: usize = 32 * 1024;
+/// Length from which an argument is large, in bytes.
+const LARGE: usize = 32 * 1024;
 /// Maximum capacity reserved for an announced length. Larger than nearly all arguments, so that
 /// these are copied once.
 const ANNOUNCED: usize = 8 << 20;
@@ -25,27 +35,52 @@ const ANNOUNCED: usize = 8 << 20;
 /// A connection's query buffer: the bytes not yet consumed.
 #[derive(Debug, Default)]
 pub struct Input {
-    /// Bytes of a command that is not complete.
+    /// Bytes of a command that is not complete, or of commands that wait.
     pending: Vec<u8>,
     /// Minimum total bytes that the incomplete command needs.
     wanted: usize,
+    /// The large argument of the first command in `pending`.
+    large: Option<Box<Large>>,
+}
+
+#[derive(Debug)]
+enum Large {
+    Arriving { index: usize, len: usize, bytes: Vec<u8> },
+    Complete(LargeArgument),
 }
 
 /// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Got {
-    /// The number of bytes read.
-    Bytes(usize),
+    /// The socket had bytes.
+    Bytes {
+        /// Number of bytes that were read.
+        read: usize,
+        /// Number of bytes that were asked for.
+        asked: usize,
+        /// Length of the input at the start of the shared buffer; 0 if [`Input::take`] returns it.
+        in_scratch: usize,
+    },
     /// The read would block.
     Nothing,
     /// The peer has closed.
     Closed,
 }
 
+impl Got {
+    fn of(read: Option<usize>, asked: usize, in_scratch: usize) -> Self {
+        match read {
+            None => Self::Nothing,
+            Some(0) => Self::Closed,
+            Some(read) => Self::Bytes { read, asked, in_scratch },
+        }
+    }
+}
+
 impl Input {
     /// Number of buffered bytes.
     pub fn len(&self) -> usize {
-        self.pending.len()
+        self.pending.len() + self.large_bytes().map_or(0, Vec::len)
     }
 
     /// Whether no input is buffered.
@@ -55,45 +90,52 @@ impl Input {
 
     /// Spare capacity in bytes.
     pub fn room(&self) -> usize {
-        self.pending.capacity() - self.pending.len()
+        self.pending.capacity() + self.large_bytes().map_or(0, Vec::capacity) - self.len()
     }
 
-    /// Reads from the socket once. Appends to the pending bytes if there are any, and otherwise
-    /// fills `scratch`. [`Input::take`] returns the pending bytes.
+    fn large_bytes(&self) -> Option<&Vec<u8>> {
+        match self.large.as_deref()? {
+            Large::Arriving { bytes, .. } => Some(bytes),
+            Large::Complete(argument) => Some(&argument.bytes),
+        }
+    }
+
+    /// The large argument of the first command, once all of it has arrived.
+    pub fn large_argument(&self) -> Option<LargeArgument> {
+        match self.large.as_deref()? {
+            Large::Arriving { .. } => None,
+            Large::Complete(argument) => Some(argument.clone()),
+        }
+    }
+
+    /// Reads from the socket once. Afterwards all input is either in `scratch` or here.
     pub fn read(&mut self, socket: &mut Socket, scratch: &mut [u8]) -> io::Result<Got> {
-        if self.pending.is_empty() {
-            return Ok(match socket.read(scratch)? {
-                None => Got::Nothing,
-                Some(0) => Got::Closed,
-                Some(bytes) => Got::Bytes(bytes),
-            });
+        if let Some(large) = self.large.as_deref_mut()
+            && let Large::Arriving { index, len, bytes } = large
+        {
+            let got = read_directly(socket, bytes, *len)?;
+            if bytes.len() == *len {
+                let bytes = Arc::new(std::mem::take(bytes));
+                *large = Large::Complete(LargeArgument { index: *index, bytes });
+            }
+            return Ok(got);
         }
         let have = self.pending.len();
-        let missing = self.wanted.saturating_sub(have);
-        if missing > scratch.len() {
-            // Read the rest of a large argument directly into the query buffer. Read in steps,
-            // because the space must be zeroed first.
-            Self::grow(&mut self.pending, self.wanted);
-            self.pending.resize(have + missing.min(STEP), 0);
-            let got = socket.read(&mut self.pending[have..]);
-            // The zeros that the read has not filled are removed after an error too.
-            let bytes = *got.as_ref().unwrap_or(&None);
-            self.pending.truncate(have + bytes.unwrap_or(0));
-            got?;
-            return Ok(match bytes {
-                None => Got::Nothing,
-                Some(0) => Got::Closed,
-                Some(bytes) => Got::Bytes(bytes),
-            });
+        if self.wanted > have + scratch.len() {
+            return read_directly(socket, &mut self.pending, self.wanted);
         }
-        match socket.read(scratch)? {
-            None => Ok(Got::Nothing),
-            Some(0) => Ok(Got::Closed),
-            Some(bytes) => {
-                self.pending.extend_from_slice(&scratch[..bytes]);
-                Ok(Got::Bytes(bytes))
-            }
+        if have > scratch.len() / 2 || self.large.is_some() {
+            let read = socket.read(scratch)?;
+            self.pending.extend_from_slice(&scratch[..read.unwrap_or(0)]);
+            return Ok(Got::of(read, scratch.len(), 0));
         }
+        let read = socket.read(&mut scratch[have..])?;
+        if have > 0 && matches!(read, Some(1..)) {
+            scratch[..have].copy_from_slice(&self.pending);
+            self.pending.clear();
+            self.wanted = 0;
+        }
+        Ok(Got::of(read, scratch.len() - have, have + read.unwrap_or(0)))
     }
 
     /// Removes and returns the pending bytes for parsing. Return the unconsumed part with
@@ -104,20 +146,36 @@ impl Input {
 
     /// Stores `bytes` as pending input, without the first `consumed` bytes.
     pub fn keep(&mut self, mut bytes: Vec<u8>, consumed: usize, wanted: usize) {
-        bytes.drain(..consumed);
+        if consumed > 0 {
+            bytes.drain(..consumed);
+            self.large = None;
+        }
         if bytes.is_empty() && bytes.capacity() > KEEP {
             bytes = Vec::new();
         }
-        self.reserve(&mut bytes, wanted);
         self.pending = bytes;
+        self.wanted = wanted;
     }
 
     /// Keeps bytes of the loop's scratch buffer that were not consumed.
     pub fn keep_slice(&mut self, bytes: &[u8], wanted: usize) {
-        let mut pending = std::mem::take(&mut self.pending);
-        self.reserve(&mut pending, wanted.max(bytes.len()));
-        pending.extend_from_slice(bytes);
-        self.pending = pending;
+        self.pending.extend_from_slice(bytes);
+        self.wanted = wanted;
+    }
+
+    /// Gives the argument that `parser` waits for an allocation of its own, if it is large.
+    #[inline]
+    pub fn separate_large_argument(&mut self, parser: &mut Parser) {
+        let Some(len) = parser.bulk_under_way().map(|len| len as usize) else { return };
+        // The CRLF after the argument is among the wanted bytes.
+        if len < LARGE || self.large.is_some() || self.pending.len() + 2 >= self.wanted {
+            return;
+        }
+        let (index, mut bytes) = parser.take_bulk(&mut self.pending);
+        grow(&mut bytes, len);
+        self.pending.shrink_to_fit();
+        self.wanted = 0;
+        self.large = Some(Box::new(Large::Arriving { index, len, bytes }));
     }
 
     /// Frees the buffer if it is empty.
@@ -126,20 +184,28 @@ impl Input {
             self.pending = Vec::new();
         }
     }
+}
 
-    fn reserve(&mut self, bytes: &mut Vec<u8>, wanted: usize) {
-        self.wanted = wanted;
-        Self::grow(bytes, wanted);
-    }
+/// Appends to `bytes` until they are `wanted` long. Reads in steps, because the space must be zeroed
+/// first.
+fn read_directly(socket: &mut Socket, bytes: &mut Vec<u8>, wanted: usize) -> io::Result<Got> {
+    let have = bytes.len();
+    let asked = (wanted - have).min(STEP);
+    grow(bytes, wanted);
+    bytes.resize(have + asked, 0);
+    let read = socket.read(&mut bytes[have..]);
+    // The zeros that the read has not filled are removed after an error too.
+    bytes.truncate(have + read.as_ref().map_or(0, |read| read.unwrap_or(0)));
+    Ok(Got::of(read?, asked, 0))
+}
 
-    /// Reserves capacity for an incomplete argument, bounded by the data actually received.
-    fn grow(bytes: &mut Vec<u8>, wanted: usize) {
-        let room = wanted.min((2 * bytes.len()).max(ANNOUNCED));
-        // Capacity for the next read is enough; the buffer grows again afterwards.
-        let enough = wanted.min(bytes.len() + STEP);
-        if wanted > SCRATCH && bytes.capacity() < enough {
-            bytes.reserve_exact(room.max(enough) - bytes.len());
-        }
+/// Reserves capacity for an incomplete argument, bounded by the data actually received.
+fn grow(bytes: &mut Vec<u8>, wanted: usize) {
+    let room = wanted.min((2 * bytes.len()).max(ANNOUNCED));
+    // Capacity for the next read is enough; the buffer grows again afterwards.
+    let enough = wanted.min(bytes.len() + STEP);
+    if bytes.capacity() < enough {
+        bytes.reserve_exact(room.max(enough) - bytes.len());
     }
 }
 
@@ -160,7 +226,10 @@ mod tests {
     fn an_announced_length_reserves_little_memory_until_data_arrives() {
         let mut input = Input::default();
         input.keep_slice(b"*2\r\n$3\r\nGET\r\n$500000000\r\n", 500_000_030);
-        assert!(input.room() <= ANNOUNCED, "{}", input.room());
+        let mut parser = Parser::new();
+        parser.next(&mut input.pending, &Default::default(), &mut Default::default());
+        input.separate_large_argument(&mut parser);
+        assert!((1..=ANNOUNCED).contains(&input.room()), "{}", input.room());
         let (mut client, mut socket) = connected();
         let mut scratch = vec![0; SCRATCH];
         let mut sent = 0usize;
@@ -172,7 +241,7 @@ mod tests {
             let most = (2 * input.len()).max(ANNOUNCED) + STEP;
             assert!(input.len() + input.room() <= most, "{} of {sent}", input.room());
         }
-        assert_eq!(input.len(), sent + 25);
+        assert_eq!(input.len(), sent + "*2\r\n$3\r\nGET\r\n$0\r\n".len());
     }
 
     #[test]

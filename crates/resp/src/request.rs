@@ -62,6 +62,16 @@ impl ArgRange {
 /// The arguments of one command; eight fit without an allocation.
 pub type Args = SmallVec<[ArgRange; 8]>;
 
+/// An argument that was read into an allocation of its own, so that a key can keep it without a
+/// copy. An empty argument stands for it in the first command of the input.
+#[derive(Debug, Clone)]
+pub struct LargeArgument {
+    /// The argument's position in its command; 0 is the command's name.
+    pub index: usize,
+    /// The argument.
+    pub bytes: std::sync::Arc<Vec<u8>>,
+}
+
 /// The connection's current request limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -206,6 +216,20 @@ impl Parser {
     /// Length in bytes of the argument being received, once its header has been parsed.
     pub fn bulk_under_way(&self) -> Option<u32> {
         self.bulk
+    }
+
+    /// Takes the argument being received out of `buf`, and leaves the header of an empty one. Returns
+    /// its position in the command, and its bytes so far. The parser then starts the command again.
+    pub fn take_bulk(&mut self, buf: &mut Vec<u8>) -> (usize, Vec<u8>) {
+        debug_assert!(self.bulk.is_some_and(|len| buf.len() <= self.at + len as usize));
+        let received = buf.split_off(self.at);
+        // The byte after the header's CR is skipped unread, and so may be a dollar sign too.
+        let header = buf[..buf.len() - 2].iter().rposition(|byte| *byte == b'$').unwrap_or(0);
+        buf.truncate(header);
+        buf.extend_from_slice(b"$0\r\n");
+        let index = self.partial.len();
+        *self = Self::new();
+        (index, received)
     }
 
     /// Takes the next command off the front of `buf`, the connection's unread bytes.

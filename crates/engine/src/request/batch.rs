@@ -114,10 +114,14 @@ pub fn process(
         let mut commands = Commands::new();
         let mut lines = InlineLines::default();
         let (parsed, rest) = parse(cx, parser, input, &mut commands, &mut lines);
+        let large = cx.worker.work.large_argument.clone().filter(|_| !commands.is_empty());
         let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
         operands.args.extend(cx.worker.arg_ranges.iter().map(|range| range.of(input)));
         cx.worker.arg_ranges.clear();
         cx.worker.arg_ranges.shrink_to(RANGES_KEPT);
+        if let Some(large) = &large {
+            operands.args[large.index] = &large.bytes;
+        }
         look_up(cx, &mut commands, &mut operands);
         result.consumed += run_all(cx, &input[..parsed], &commands, &operands);
         drop(operands);
@@ -310,7 +314,11 @@ fn run_all(
         if step == Step::Wait {
             return consumed;
         }
-        let length = command.end - consumed;
+        let mut length = command.end - consumed;
+        if let Some(large) = cx.worker.work.large_argument.take() {
+            // The header of the empty argument has one digit.
+            length += large.bytes.len() + large.bytes.len().ilog10() as usize;
+        }
         consumed = command.end;
         // One clock reading ends this command and starts the next.
         let end_ns = engine.host.ticks_ns();

@@ -141,14 +141,14 @@ impl Connection {
         if !is_ordinary || !is_idle || !self.sends_small {
             return None;
         }
-        let got = self.input.read(&mut self.socket, scratch);
-        let bytes = match got {
-            Ok(Got::Bytes(bytes)) => bytes,
-            _ => 0,
+        let mut got = self.input.read(&mut self.socket, scratch);
+        let bytes = match &mut got {
+            Ok(Got::Bytes { in_scratch, .. }) => &scratch[..std::mem::take(in_scratch)],
+            _ => &[],
         };
         self.ahead = Some(got);
-        self.input.keep_slice(&scratch[..bytes], 0);
-        Some(&scratch[..bytes])
+        self.input.keep_slice(bytes, 0);
+        Some(bytes)
     }
 
     /// Reads available input and runs its commands. The output is written later.
@@ -176,13 +176,12 @@ impl Connection {
                 self.unread = true;
                 return Ok(Next::Stay);
             }
-            // Without pending input, the commands run straight from the shared buffer.
             let was_empty = self.input.is_empty();
             let got = match ahead.take() {
                 Some(got) => got?,
                 None => self.input.read(&mut self.socket, scratch)?,
             };
-            let bytes = match got {
+            let (bytes, asked, in_scratch) = match got {
                 Got::Nothing => {
                     self.unread = self.socket.may_hold_more(0, scratch.len());
                     return Ok(if self.cannot_write && !self.unread {
@@ -192,7 +191,7 @@ impl Connection {
                     });
                 }
                 Got::Closed => return Ok(Next::Close),
-                Got::Bytes(bytes) => bytes,
+                Got::Bytes { read, asked, in_scratch } => (read, asked, in_scratch),
             };
             let ThreadResources { engine, worker, traffic, .. } = resources;
             self.sends_small = bytes <= SMALL;
@@ -206,19 +205,19 @@ impl Connection {
                 state.replica.acknowledged_ms.store(worker.now.steady_ms, Ordering::Relaxed);
             }
             // A command completed by this read may also exceed the limit.
-            if !was_empty && self.over_query_limit(engine, worker) {
+            if !was_empty && self.over_query_limit(engine, worker, in_scratch) {
                 return Ok(Next::Close);
             }
-            if was_empty {
-                self.run_slice(resources, &mut scratch[..bytes]);
+            if in_scratch > 0 {
+                self.run_slice(resources, &mut scratch[..in_scratch]);
             } else {
                 self.run_pending(resources);
             }
             let ThreadResources { engine, worker, .. } = resources;
-            if self.over_query_limit(engine, worker) {
+            if self.over_query_limit(engine, worker, 0) {
                 return Ok(Next::Close);
             }
-            let more = self.socket.may_hold_more(bytes, scratch.len());
+            let more = self.socket.may_hold_more(bytes, asked);
             if (!more && !self.hung_up) || self.over_hard_limit(worker) {
                 // Either the socket is drained and an event will signal more, or the client is
                 // closing.
@@ -233,19 +232,24 @@ impl Connection {
         let (consumed, wanted) = self.run_windows(resources, bytes);
         if consumed < bytes.len() {
             self.input.keep_slice(&bytes[consumed..], wanted);
+            self.input.separate_large_argument(&mut self.parser);
         }
         self.show_sizes();
     }
 
     /// Runs buffered commands after more input arrives or the client is unblocked.
     pub(crate) fn run_pending(&mut self, resources: &mut ThreadResources<'_>) {
+        let len = self.input.len();
         let mut bytes = self.input.take();
         // Update the count first, so that a command is never counted twice in the client's memory.
         let memory = &self.session.info.memory;
         let counted = memory.load(Ordering::Relaxed);
-        memory.store(counted.saturating_sub(bytes.len() as u64), Ordering::Release);
+        memory.store(counted.saturating_sub(len as u64), Ordering::Release);
+        resources.worker.work.large_argument = self.input.large_argument();
         let (consumed, wanted) = self.run_windows(resources, &mut bytes);
+        resources.worker.work.large_argument = None;
         self.input.keep(bytes, consumed, wanted);
+        self.input.separate_large_argument(&mut self.parser);
         self.show_sizes();
     }
 
@@ -299,6 +303,7 @@ impl Connection {
             }
             // A command longer than the window needs a larger one.
             window = if done.consumed == 0 { window.saturating_mul(4) } else { WINDOW };
+            window = window.max(done.wanted.saturating_add(WINDOW));
         }
     }
 
@@ -309,13 +314,15 @@ impl Connection {
     }
 
     /// Whether unparsed input plus commands queued by MULTI exceed the query buffer limit.
-    fn over_query_limit(&self, engine: &Engine, worker: &Worker) -> bool {
+    /// `in_scratch` bytes of the input are in the event loop's shared buffer.
+    fn over_query_limit(&self, engine: &Engine, worker: &Worker, in_scratch: usize) -> bool {
         let queued = self.session.multi.as_ref().map_or(0, |multi| multi.bytes);
         let mut limit = worker.runtime.settings.query_buffer_limit;
         if !self.session.authenticated {
             limit = limit.min(UNAUTHENTICATED_MAX);
         }
-        if (self.input.len() + queued) as u64 <= limit || self.session.import.is_some() {
+        if (self.input.len() + in_scratch + queued) as u64 <= limit || self.session.import.is_some()
+        {
             return false;
         }
         engine.stats(worker.index).query_limit_disconnections += 1;

@@ -7,6 +7,7 @@ mod budget;
 mod client;
 mod command;
 mod connection;
+mod large_arguments;
 mod libraries;
 mod limits;
 mod protocol;
