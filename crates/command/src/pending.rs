@@ -163,6 +163,8 @@ pub struct PendingEffects {
     pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
     /// The argument of the running command that has an allocation of its own, if any.
     pub large_argument: Option<LargeArgument>,
+    /// The number of keys in the selected database, for a command that got it instead of all locks.
+    pub key_count: usize,
     /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
     pub(crate) own_effects: bool,
 }
@@ -176,6 +178,7 @@ impl PendingEffects {
             pushes: None,
             seen_expired: Vec::new(),
             large_argument: None,
+            key_count: 0,
             flushed_all: false,
             writer: 0,
             writes: false,

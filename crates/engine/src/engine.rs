@@ -27,7 +27,6 @@ use crate::state::failover::Failover;
 use crate::state::group::Group;
 use crate::state::history::History;
 use crate::state::hotkeys::HotKeys;
-use crate::state::key_counts::KeyCounts;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{Mailbox, Message};
 use crate::state::migrations::Migrations;
@@ -122,8 +121,9 @@ pub struct Engine {
     pub mailboxes: Vec<Mailbox>,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
-    /// The last known key counts of each shard. No other lock is taken while one of these is held.
-    pub(crate) key_counts: Vec<Mutex<KeyCounts>>,
+    /// The last figures of the allocator and the kernel for INFO, with their time in steady
+    /// milliseconds.
+    pub(crate) memory_facts: Mutex<Option<(i64, crate::host::MemoryFacts)>>,
     /// Each command's cached latency percentiles for INFO, with the call count, time and settings
     /// at their computation.
     pub(crate) percentiles: Mutex<BTreeMap<RowId, ([u64; 3], Value)>>,
@@ -235,7 +235,7 @@ impl Engine {
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
             group: Group::new(&runtime.settings, loops, &host.facts().run_id),
-            key_counts: shards.ids().map(|_| Mutex::default()).collect(),
+            memory_facts: Mutex::default(),
             percentiles: Mutex::default(),
             services: Services::new(&shards),
             shards,
@@ -389,7 +389,7 @@ impl Engine {
     /// Frees the data and metadata of a stopped server whose process continues.
     pub fn free(&self) {
         for id in 0..self.shards.count() {
-            self.shards.visit(id as ShardId, |shard| drop(std::mem::take(shard)));
+            self.shards.visit(id as ShardId, Shard::clear);
         }
         self.log.free();
         self.scripts.free();

@@ -22,11 +22,12 @@ use ochre_types::value::Type;
 
 const WALK: Flags = Flags::READONLY.union(Flags::WALKS_SHARDS);
 const EXACT: Flags = Flags::READONLY.union(Flags::ALL_SHARDS);
+const COUNT: Flags = Flags::READONLY.union(Flags::COUNTS_KEYS);
 const FLUSH: Flags = Flags::WRITE.union(Flags::ALL_KEYS);
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("dbsize", 1, EXACT.union(Flags::FAST), Group::Server, dbsize)
+    CommandSpec::new("dbsize", 1, COUNT.union(Flags::FAST), Group::Server, dbsize)
         .also(Categories::KEYSPACE)
         .docs("1.0.0", "Counts the keys of the database.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"]),
@@ -108,7 +109,9 @@ fn dbsize(ctx: &mut Ctx<'_>) -> Result {
     let db = ctx.db();
     let hidden = ctx.data.env.hidden;
     let len = |shard: &Shard| shard.view(db).len_without(hidden);
-    let sum: usize = ctx.data.locked.each().map(len).sum();
+    let locked = &ctx.data.locked;
+    let sum =
+        if locked.holds_all() { locked.each().map(len).sum() } else { ctx.data.work.key_count };
     ctx.reply.integer(sum as i64);
     Ok(())
 }

@@ -223,7 +223,7 @@ impl<'k> DetachedKeys<'k> {
             }
             let changes = source.end_changes();
             // Free the remaining capacity.
-            *source = Shard::default();
+            source.clear();
             changes
         });
         lock(&shards.private).push(private);

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+pub mod census;
 pub mod db;
 pub mod detach;
 pub mod entry;

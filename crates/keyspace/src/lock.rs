@@ -23,6 +23,7 @@ use smallvec::SmallVec;
 
 use crate::admission::queue::Queue;
 use crate::admission::{Admission, Obstacle, Runner};
+use crate::census::Census;
 use crate::db::{Db, Key};
 use crate::shard::{DbIndex, Shard};
 use crate::sync::Ordering::{Relaxed, SeqCst};
@@ -40,18 +41,30 @@ const SPINS: usize = if cfg!(feature = "shuttle") { 1 } else { 2000 };
 #[derive(Debug)]
 struct Cell {
     queue: Arc<Queue>,
+    census: Arc<Census>,
     /// The time of the last command on the shard, in Unix milliseconds. The lock protects it.
     time_ms: AtomicI64,
     id: ShardId,
     /// A queued command waits for the lock.
     is_awaited: AtomicBool,
+    /// The shard has its mark in the census. The lock protects this copy, which is cheaper to read.
+    is_marked: std::sync::atomic::AtomicBool,
     shard: Mutex<Shard>,
 }
 
 impl Cell {
     #[inline]
     fn guard<'k>(&'k self, shard: MutexGuard<'k, Shard>) -> Guard<'k> {
+        if !self.is_marked.load(Relaxed) {
+            self.mark();
+        }
         Guard { shard, cell: Released(self) }
+    }
+
+    #[cold]
+    fn mark(&self) {
+        self.is_marked.store(true, Relaxed);
+        self.census.mark(self.id);
     }
 
     fn lock(&self) -> Guard<'_> {
@@ -125,6 +138,7 @@ impl Guard<'_> {
 pub struct Shards {
     cells: Box<[Cell]>,
     pub(crate) admission: Admission,
+    pub(crate) census: Arc<Census>,
     /// A pool of unused private shards for slow commands: see [`crate::detach`]. No other lock is
     /// taken under this one.
     pub(crate) private: Mutex<Vec<&'static Shards>>,
@@ -172,16 +186,20 @@ impl Shards {
     pub fn new(count: usize) -> Self {
         assert!(count.is_power_of_two(), "the shard of a key is a mask of its hash");
         let admission = Admission::default();
+        let census = Arc::new(Census::new(count));
         let cell = |id| Cell {
+            census: Arc::clone(&census),
             queue: Arc::clone(&admission.queue),
             time_ms: AtomicI64::new(0),
             id,
             is_awaited: AtomicBool::new(false),
+            is_marked: false.into(),
             shard: Mutex::default(),
         };
         Self {
             cells: (0..count as ShardId).map(cell).collect(),
             admission,
+            census,
             private: Mutex::default(),
         }
     }
@@ -229,6 +247,11 @@ impl Shards {
     #[inline]
     pub(crate) fn lock_one_soon(&self, id: ShardId) -> Result<Locked<'_>, Obstacle> {
         Ok(Locked::new(self, Held::One([self.cell(id).lock_soon()?])))
+    }
+
+    /// Locks one shard if no other thread holds it.
+    pub(crate) fn lock_one_if_free(&self, id: ShardId) -> Option<Locked<'_>> {
+        Some(Locked::new(self, Held::One([self.cell(id).try_lock()?])))
     }
 
     /// Locks shards whose IDs ascend, or fails if one stays busy after a short spin.
@@ -416,6 +439,14 @@ impl<'k> Locked<'k> {
     /// IDs of the locked shards, in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = ShardId> + '_ {
         self.held.guards().iter().map(Guard::id)
+    }
+
+    /// Removes the marks of the locked shards from the census.
+    pub(crate) fn remove_marks(&self) {
+        for guard in self.held.guards() {
+            guard.cell.0.is_marked.store(false, Relaxed);
+            self.shards.census.unmark(guard.id());
+        }
     }
 
     /// Records `now_ms` as the time of the last command on these shards. Returns false if one of them

@@ -14,6 +14,7 @@ use ochre_types::capture::{Remains, Step};
 use ochre_types::table::Stretch;
 use ochre_types::value::{Type, Value};
 
+use crate::census::KeyCounts;
 use crate::db::{Db, Key};
 use crate::detach::{Changed, Changes, Missing};
 use crate::notify::Reader;
@@ -169,6 +170,8 @@ pub struct Shard {
     pub follower: Option<Arc<dyn Follower>>,
     /// Number of database flushes and swaps so far.
     flushes: Cell<u64>,
+    /// This shard's part of the sum in the census.
+    pub(crate) counted: KeyCounts,
 }
 
 /// Change tracking for migrating slots: see [`Shard::begin_export`].
@@ -237,6 +240,11 @@ impl Shard {
             return (Db::default(), keys);
         }
         (taken, keys)
+    }
+
+    /// Frees all that the shard holds. It keeps its part of the census, which a new count replaces.
+    pub fn clear(&mut self) {
+        *self = Self { counted: std::mem::take(&mut self.counted), ..Self::default() };
     }
 
     /// Installs a database at an index that [`Shard::take_db`] emptied. O(1).

@@ -7,6 +7,8 @@ mod names;
 use std::borrow::Cow;
 use std::fmt::{self, Display, Write};
 
+use ochre_base::num::{I64_TEXT_MAX, format_i64};
+
 pub use self::names::{Field, Part, Table};
 
 /// The printed name of a field, a row or a part. Some are made at run time, such as `p99.9`.
@@ -179,6 +181,13 @@ impl Report {
             for (name, value) in &self.fields[*first..end] {
                 let start = out.len();
                 out.extend([name, ":"]);
+                // Most fields are numbers with a fixed name, and need neither `fmt` nor the check below.
+                if let (Cow::Borrowed(_), Value::Int(number)) = (name, value) {
+                    let mut room = [0; I64_TEXT_MAX];
+                    out.extend(format_i64(*number, &mut room).iter().copied().map(char::from));
+                    out.push_str("\r\n");
+                    continue;
+                }
                 // Writing to a string cannot fail.
                 let _ = write!(out, "{value}");
                 // Names and values may come from clients. None of them may begin a line of its own.

@@ -7,7 +7,7 @@ use ochre_command::Result;
 use ochre_command::args::is;
 use ochre_command::spec::{Categories, Flags, Group};
 
-use crate::actions::survey::{Reach, survey};
+use crate::actions::survey::{Reach, Survey, survey};
 use crate::commands::keysizes::{self, KeySizes};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
@@ -39,7 +39,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let all = names("all") || names("everything");
     let default = args.len() == 1 || names("default");
     let is_wanted = |section: &&Section| {
-        names(&section.title.to_ascii_lowercase())
+        args[1..].iter().any(|word| word.eq_ignore_ascii_case(section.title.as_bytes()))
             || match section.shown {
                 Shown::Default => all || default,
                 Shown::All => all,
@@ -72,8 +72,8 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     };
     let mut is_quick_to_scan = false;
     let mut report = report::build(engine, cx.worker.now, &sections, || {
-        let counts = survey(engine, reach);
-        is_quick_to_scan = !counts.is_stale && counts.keys() <= keysizes::KEYS_MAX;
+        let Survey { counts, is_stale } = survey(engine, reach);
+        is_quick_to_scan = !is_stale && counts.keys() <= keysizes::KEYS_MAX;
         counts
     });
     if names_sizes || (all && is_admitted && is_quick_to_scan) {

@@ -49,8 +49,7 @@ struct Walker {
 /// A database's memory by key prefix, and its number of keys. Starts a scan unless one is running
 /// or has ended within `fresh_ms`.
 pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usize) {
-    let counts = survey(engine, Reach::Within(0));
-    let keys = counts.dbs.iter().find(|it| it.index == db).map_or(0, |it| it.keys);
+    let keys = survey(engine, Reach::Within(0)).counts.db(db).keys;
     let known = engine.walks.lock().iter().find(|walk| walk.db == db).cloned();
     // A walk is outdated once the number of keys has changed by more than half.
     if let Some(walk) = known.filter(|walk| walk.keys.abs_diff(keys) <= walk.keys / 2) {

@@ -21,7 +21,7 @@ use crate::state::primary_link::LinkState;
 
 /// Adds a sample and the events since the last call.
 pub fn record(engine: &Engine, now: Now) {
-    survey::renew(engine);
+    survey::renew(engine, now);
     let (totals, slowest_ns) = totals(engine, now);
     let situation = situation(engine);
     let before = engine.past.last.lock().take();

@@ -197,7 +197,7 @@ pub(super) fn latencystats(server: &Observed, out: &mut Report) {
 pub(super) fn cluster(server: &Observed, out: &mut Report) {
     fields!(out, CLUSTER_ENABLED: server.engine.cluster.is_on());
     if server.engine.cluster.is_on() {
-        fields!(out, CLUSTER_HIDDEN_KEYS: server.keys.hidden);
+        fields!(out, CLUSTER_HIDDEN_KEYS: server.keys.hidden());
     }
 }
 
@@ -211,7 +211,7 @@ pub(super) fn keyspace(server: &Observed, out: &mut Report) {
             KEYS: db.keys,
             // The count of TTLs includes keys of hidden slots.
             EXPIRES: db.expires.min(db.keys),
-            AVG_TTL: db.ttl_sum_ms / db.ttl_samples.max(1),
+            AVG_TTL: db.average_ttl_ms(),
         );
         counts.push_part(volatile, db.volatile_hashes.min(db.keys).into());
         out.add_row(Table::DB, db.index, counts);

@@ -114,7 +114,7 @@ fn report(engine: &'static Engine, now: Now, commands: bool) -> Report {
     let sections = super::sections(engine)
         .iter()
         .filter(|it| it.shown != Shown::All || (commands && it.title == "Commandstats"));
-    build(engine, now, &Vec::from_iter(sections), || survey(engine, Reach::Within(0)))
+    build(engine, now, &Vec::from_iter(sections), || survey(engine, Reach::Within(0)).counts)
 }
 
 /// The problems that the health rules currently detect.

@@ -12,13 +12,13 @@ mod process;
 use std::sync::Arc;
 
 use ochre_base::clock::Now;
+use ochre_keyspace::census::KeyCounts;
 use ochre_observe::report::Report;
 use ochre_observe::stats::LoopStats;
 
 use crate::engine::Engine;
 use crate::host::Facts;
 use crate::state::config::RuntimeConfig;
-use crate::state::key_counts::KeyCounts;
 
 pub use self::health::{Unhealthy, findings, liveness, readiness, scrape};
 

@@ -9,6 +9,7 @@ use super::Observed;
 use crate::commands::memory::Buffers;
 use crate::commands::module::built_in;
 use crate::engine::Engine;
+use crate::host::MemoryFacts;
 
 pub(super) fn server(server: &Observed, out: &mut Report) {
     let facts = &server.facts;
@@ -76,11 +77,27 @@ fn human(bytes: usize) -> String {
     if unit == 0 { format!("{bytes}B") } else { format!("{value:.2}{}", units[unit]) }
 }
 
+/// The figures of the allocator and the kernel. They cost more than all the rest of INFO, so they
+/// may be as old as in Redis.
+fn recent_memory_facts(server: &Observed) -> MemoryFacts {
+    const AGE_MAX_MS: i64 = 100;
+    let now_ms = server.now.steady_ms;
+    let known = *server.engine.memory_facts.lock();
+    if let Some((at_ms, facts)) = known
+        && now_ms - at_ms < AGE_MAX_MS
+    {
+        return facts;
+    }
+    let facts = server.engine.host.memory_facts();
+    *server.engine.memory_facts.lock() = Some((now_ms, facts));
+    facts
+}
+
 pub(super) fn memory(server: &Observed, out: &mut Report) {
     let facts = &server.facts;
     let used = server.used;
     let peak = ochre_base::memory::peak();
-    let mut process = server.engine.host.memory_facts();
+    let mut process = recent_memory_facts(server);
     // Free space in the arenas counts as fragmentation, like free space in the slabs.
     process.allocated = process.allocated.saturating_sub(server.keys.arena_free);
     let buffers = Buffers::of(server.engine);

@@ -112,6 +112,23 @@ pub(crate) fn with_companions(cx: &mut Context<'_>, keys: &[Key<'_>]) -> Option<
     add_companions(cx, locked, keys)
 }
 
+/// Admits a command that needs the number of keys, and counts them. The lock set is empty. Returns
+/// `None` if the command must be retried later.
+pub(crate) fn with_key_count(cx: &mut Context<'_>) -> Option<Locked<'static>> {
+    let worker = &**cx.worker;
+    let admitted = worker.runner.lock_keys(&[]).and_then(|locked| {
+        let hidden = worker.cluster_view.as_ref().map(|view| &view.elsewhere);
+        Ok((locked, cx.engine.shards.counts_at_once(hidden, worker.now.unix_ms)?))
+    });
+    match admitted {
+        Ok((locked, counts)) => {
+            cx.worker.work.key_count = counts.db(cx.session.db).keys;
+            Some(locked)
+        }
+        Err(refusal) => put_back(cx, refusal, Scope::AllShards),
+    }
+}
+
 fn add_companions(
     cx: &mut Context<'_>,
     locked: Locked<'static>,

@@ -14,7 +14,6 @@ use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::Locked;
 use smallvec::SmallVec;
 
-use crate::actions::survey;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
@@ -121,9 +120,9 @@ pub(crate) fn begin(
             *locked = detached.lock();
             Some(detached)
         }
-        Err(held) => {
+        Err(mut held) => {
             if before.is_none() && !held.is_exclusive() {
-                survey::renew_held(engine, worker, &held, held.ids());
+                held.note_all_numbers();
             }
             *locked = held;
             None

@@ -309,6 +309,9 @@ fn run_data<'a>(
 /// Admits a data command that needs more than its named keys.
 #[cold]
 fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Option<Locked<'static>> {
+    if row.spec.flags.contains(Flags::COUNTS_KEYS) {
+        return admit::with_key_count(cx);
+    }
     let scope = if row.spec.flags.contains(Flags::WALKS_SHARDS) {
         Scope::Walk
     } else if row.spec.flags.contains(Flags::ALL_SHARDS) {

@@ -11,7 +11,6 @@ pub mod failover;
 pub mod group;
 pub mod history;
 pub mod hotkeys;
-pub mod key_counts;
 pub mod loading;
 pub mod mailbox;
 pub mod migrate_round;

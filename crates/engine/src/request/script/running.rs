@@ -37,7 +37,7 @@ use ochre_script::{Function, shebang};
 use smallvec::SmallVec;
 
 use self::watch::ScriptWatch;
-use crate::actions::{output_limit, survey, tracking};
+use crate::actions::{output_limit, tracking};
 use crate::cluster;
 use crate::context::Context;
 use crate::engine::Engine;
@@ -338,7 +338,7 @@ impl Running {
     /// Locks a shard for an exclusive script, which may keep it for long.
     fn take_shard(&mut self, id: ShardId) {
         if !self.locked.holds(u64::from(id)) && self.locked.widen(u64::from(id)) {
-            survey::renew_held(self.engine, &self.worker, &self.locked, [id]);
+            self.locked.note_numbers(id);
         }
     }
 
@@ -467,7 +467,7 @@ impl Running {
         if !self.is_long && !self.locked.is_exclusive() {
             // If the script turns out slow, other clients see its keys as they are now.
             self.before.note(&self.locked, self.declared.iter().map(Key::new));
-            survey::renew_held(self.engine, &self.worker, &self.locked, self.locked.ids());
+            self.locked.note_all_numbers();
         }
         Ok(())
     }

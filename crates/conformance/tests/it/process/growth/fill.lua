@@ -1,4 +1,4 @@
--- Adds a thousand elements to each large value, and a thousand keys. ARGV[1] is the last one's number.
+-- Adds a thousand elements to each large value, and two thousand keys. ARGV[1] is the last one's number.
 local call = redis.call
 local last = tonumber(ARGV[1])
 
@@ -30,6 +30,7 @@ for n = last - 999, last do
   call('SADD', 'set', member)
   call('HSET', 'hash', member, n)
   call('HSETEX', 'ttls', 'EX', 100000 + n, 'FIELDS', 1, member, n)
+  call('HSETEX', 'volatile:' .. n, 'EX', 100000, 'FIELDS', 1, member, n)
   call('ZADD', 'zset', n, member)
   call('ZADD', 'lex', 0, member)
   call('GEOADD', 'geo', 10 * math.random(), 10 * math.random(), member)

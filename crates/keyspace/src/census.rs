@@ -1,0 +1,192 @@
+//! The census: counts that exist only inside the shards, summed over all of them.
+//!
+//! DBSIZE and INFO must not visit every shard, and a write must not update a counter that all threads
+//! share. So the census keeps the sum, and each shard keeps its own part of it (`Shard::counted`).
+//! The first thread that locks a shard after its count marks it. A reader counts only the marked
+//! shards again, so its cost is at most that of the commands since the last reader.
+//!
+//! **Invariants**
+//! - The sum is that of the parts of all shards.
+//! - A shard without a mark is not locked, and agrees with its part.
+//! - A part changes, and a mark is removed, only under both the shard's lock and the sum's.
+//!
+//! Lock: the sum's mutex is a leaf.
+
+mod counts;
+#[cfg(all(test, not(feature = "shuttle")))]
+mod tests;
+
+use ochre_base::clock::Millis;
+use ochre_base::slot_set::SlotSet;
+
+pub use self::counts::{DbCounts, KeyCounts};
+use crate::admission::Obstacle;
+use crate::lock::{Locked, ShardId, Shards};
+use crate::shard::Shard;
+use crate::sync::Ordering::SeqCst;
+use crate::sync::{AtomicU64, Mutex, MutexGuard, lock};
+
+/// Shards for each word of marks.
+const WORD: ShardId = u64::BITS as ShardId;
+/// Number of calls of [`Shards::sample_ttls`] that together cover all shards.
+const SAMPLING_ROUNDS: usize = 8;
+
+/// The sum of the shards' counts, and the marks of the shards that may differ from it.
+#[derive(Debug)]
+pub(crate) struct Census {
+    marks: Box<[AtomicU64]>,
+    sum: Mutex<Sum>,
+}
+
+#[derive(Debug, Default)]
+struct Sum {
+    counts: KeyCounts,
+    /// The cluster slots whose keys count as hidden.
+    hidden: Option<SlotSet>,
+}
+
+impl Sum {
+    fn replace(&mut self, shard: &mut Shard, counts: KeyCounts) {
+        self.counts.add(&counts);
+        self.counts.subtract(&shard.counted);
+        shard.counted = counts;
+    }
+}
+
+impl Census {
+    pub(crate) fn new(shards: usize) -> Self {
+        let words = shards.div_ceil(WORD.into());
+        Self { marks: (0..words).map(|_| AtomicU64::new(0)).collect(), sum: Mutex::default() }
+    }
+
+    pub(crate) fn mark(&self, id: ShardId) {
+        self.marks[usize::from(id / WORD)].fetch_or(1 << (id % WORD), SeqCst);
+    }
+
+    pub(crate) fn unmark(&self, id: ShardId) {
+        self.marks[usize::from(id / WORD)].fetch_and(!(1 << (id % WORD)), SeqCst);
+    }
+
+    /// The marked shards, in ascending order.
+    fn marked(&self) -> Vec<ShardId> {
+        let mut ids = Vec::new();
+        for (index, word) in (0..).zip(&self.marks) {
+            let mut bits = word.load(SeqCst);
+            while bits != 0 {
+                ids.push(index * WORD + bits.trailing_zeros() as ShardId);
+                bits &= bits - 1;
+            }
+        }
+        ids
+    }
+}
+
+impl Shards {
+    /// The shards that must be counted again, if the keys of these slots count as hidden.
+    pub fn uncounted(&self, hidden: Option<&SlotSet>) -> Vec<ShardId> {
+        drop(self.sum_for(hidden));
+        self.census.marked()
+    }
+
+    /// Counts a shard again. Fails if it stays busy after a short spin. `now_ms` is Unix time.
+    pub fn recount(&self, id: ShardId, now_ms: Millis) -> Result<(), Obstacle> {
+        let mut locked = self.lock_one_soon(id)?;
+        self.recount_all(&mut locked, &mut lock(&self.census.sum), now_ms);
+        Ok(())
+    }
+
+    /// Like [`Shards::recount`], but only if the lock is free.
+    pub fn try_recount(&self, id: ShardId, now_ms: Millis) {
+        if let Some(mut locked) = self.lock_one_if_free(id) {
+            self.recount_all(&mut locked, &mut lock(&self.census.sum), now_ms);
+        }
+    }
+
+    /// The sum of the last counts of all shards.
+    pub fn counts(&self) -> KeyCounts {
+        lock(&self.census.sum).counts.clone()
+    }
+
+    /// The counts of all shards at one moment. Fails if a shard stays busy after a short spin. The
+    /// caller's runner must be in shared mode, because an exclusive command locks shards in any order.
+    pub fn counts_at_once(
+        &self,
+        hidden: Option<&SlotSet>,
+        now_ms: Millis,
+    ) -> Result<KeyCounts, Obstacle> {
+        let mut ids = self.census.marked();
+        loop {
+            let mut locked = self.lock_set_soon(ids.iter().copied())?;
+            let mut sum = self.sum_for(hidden);
+            // No mark is removed meanwhile. So if these are all, the other shards had none when
+            // the reading began.
+            if self.census.marked() == ids {
+                self.recount_all(&mut locked, &mut sum, now_ms);
+                return Ok(sum.counts.clone());
+            }
+            debug_assert!(!locked.holds_all(), "a locked shard has a mark");
+            ids = self.ids().collect();
+        }
+    }
+
+    /// Samples the TTLs of some shards again. Successive values of `round` cover all shards.
+    pub fn sample_ttls(&self, round: usize, now_ms: Millis) {
+        for id in self.ids().skip(round % SAMPLING_ROUNDS).step_by(SAMPLING_ROUNDS) {
+            // A busy shard keeps its samples.
+            self.try_lock_one(id, |shard| {
+                let counts = shard.counted.with_new_samples(shard, now_ms);
+                lock(&self.census.sum).replace(shard, counts);
+            });
+        }
+    }
+
+    /// Locks the sum. If other slots are hidden than before, all shards must be counted again.
+    fn sum_for(&self, hidden: Option<&SlotSet>) -> MutexGuard<'_, Sum> {
+        let mut sum = lock(&self.census.sum);
+        if sum.hidden.as_ref() != hidden {
+            sum.hidden = hidden.cloned();
+            self.ids().for_each(|id| self.census.mark(id));
+        }
+        sum
+    }
+
+    /// Counts the locked shards, and removes their marks. The caller must not change them afterwards.
+    fn recount_all(&self, locked: &mut Locked<'_>, sum: &mut Sum, now_ms: Millis) {
+        for shard in locked.each_mut() {
+            let counts = shard.counted.renewed(shard, sum.hidden.as_ref(), now_ms);
+            sum.replace(shard, counts);
+        }
+        locked.remove_marks();
+    }
+}
+
+impl Locked<'_> {
+    /// Brings the numbers of keys of a locked shard up to date in the census. A command calls this
+    /// before it changes a shard that it may keep for long: INFO then shows these numbers.
+    pub fn note_numbers(&mut self, id: ShardId) {
+        let census = &self.shards().census;
+        let shard = self.shard_mut(id.into());
+        if !shard.counted.has_numbers_of(shard) {
+            let mut sum = lock(&census.sum);
+            let counts = shard.counted.with_new_numbers(shard, sum.hidden.as_ref());
+            sum.replace(shard, counts);
+        }
+    }
+
+    /// Calls [`Locked::note_numbers`] for each locked shard.
+    pub fn note_all_numbers(&mut self) {
+        for id in self.ids().collect::<smallvec::SmallVec<[ShardId; 8]>>() {
+            self.note_numbers(id);
+        }
+    }
+
+    /// The counts that the holder of all locks sees, with its own changes.
+    pub fn counts(&self, hidden: Option<&SlotSet>, now_ms: Millis) -> KeyCounts {
+        debug_assert!(self.holds_all());
+        let mut sum = KeyCounts::default();
+        for shard in self.each() {
+            sum.add(&shard.counted.renewed(shard, hidden, now_ms));
+        }
+        sum
+    }
+}
