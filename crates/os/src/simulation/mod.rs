@@ -122,6 +122,7 @@ impl Simulation {
     ///
     /// # Panics
     /// The build has no debug assertions, or this process has begun a simulation before.
+    #[cfg_attr(not(debug_assertions), expect(unused_variables, reason = "it panics at once"))]
     pub fn begin(settings: Settings) -> Self {
         let simulation = IN_THIS_BUILD.expect("a simulation needs a build with debug assertions");
         let kernel = Kernel {
