@@ -11,8 +11,8 @@ use std::time::Instant;
 /// Number of benchmark client connections.
 const CLIENTS: &str = "50";
 
-/// Number of requests in the calibration run. A slow workload gets a tenth of them.
-const CALIBRATION: u64 = 20_000;
+/// A run that takes so many seconds is long enough to estimate the rate.
+const CALIBRATION_S: f64 = 0.2;
 
 /// The pipelining and CPU placement of a run.
 #[derive(Debug, Clone, Copy)]
@@ -125,20 +125,21 @@ pub(crate) fn requests_for_at(
     regime: &Regime,
     seconds: f64,
 ) -> Result<u64> {
-    let mut first = run_at(target, workload, regime, CALIBRATION / 10)?;
-    if first.rps > CALIBRATION as f64 {
-        first = run_at(target, workload, regime, CALIBRATION * u64::from(regime.pipeline).min(10))?;
+    let mut requests = 16 * u64::from(regime.pipeline);
+    loop {
+        let rps = run_at(target, workload, regime, requests)?.rps;
+        if requests as f64 >= rps * CALIBRATION_S {
+            return Ok(requests.max((rps * seconds) as u64));
+        }
+        requests *= 4;
     }
-    let count = (first.rps * seconds / 1000.0).ceil() as u64 * 1000;
-    Ok(count.max(1000))
 }
 
 /// Parses the request rate from the client's last CSV line. Columns are counted from the right,
-/// because the command may contain commas.
+/// because the command may contain commas and line breaks.
 fn requests_per_second(text: &str) -> Option<f64> {
-    let mut lines = text.lines().filter(|line| line.starts_with('"'));
-    let columns = lines.next()?.split("\",\"").count();
-    let row: Vec<&str> = lines.next_back()?.split("\",\"").collect();
+    let columns = text.lines().find(|line| line.starts_with('"'))?.split("\",\"").count();
+    let row: Vec<&str> = text.lines().rfind(|line| line.ends_with('"'))?.split("\",\"").collect();
     row.get((row.len() + 1).checked_sub(columns)?)?.trim_matches('"').parse().ok()
 }
 

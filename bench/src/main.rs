@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -20,7 +20,8 @@
 //! * `sync`: the cost of `min-sync-replicas` ([`sync`]);
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
 //! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]);
-//! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]).
+//! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]);
+//! * `worst`: scripts, real libraries, large values and INFO beside both peers, the worst first ([`worst`]).
 //!
 //! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
 //!
@@ -40,6 +41,7 @@ mod expiry;
 mod failover;
 mod floor;
 mod growth;
+mod libraries;
 mod listeners;
 mod load;
 mod loops;
@@ -56,6 +58,7 @@ mod stats;
 mod sync;
 mod tls;
 mod workload;
+mod worst;
 
 use anyhow::Result;
 
@@ -85,6 +88,7 @@ fn main() -> Result<()> {
             options::Part::Slow => slow::run(&options)?,
             options::Part::Cluster => cluster::run(&options)?,
             options::Part::Modules => modules::run(&options)?,
+            options::Part::Worst => worst::run(&options)?,
         }
     }
     Ok(())

@@ -51,8 +51,8 @@ pub(crate) struct Workload {
 }
 
 const R: [&str; 2] = ["-r", "1000000"];
-const KEY: &str = "key:__rand_int__";
-const COUNTER: &str = "counter:__rand_int__";
+pub(crate) const KEY: &str = "key:__rand_int__";
+pub(crate) const COUNTER: &str = "counter:__rand_int__";
 
 /// The workloads of the basic data types.
 pub(crate) const WORKLOADS: &[Workload] = &[
@@ -177,9 +177,14 @@ pub(crate) const WORKLOADS: &[Workload] = &[
 
 /// A script that runs three commands.
 const SCRIPT: &str = "redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) return redis.call('get', KEYS[1])";
-const SCRIPT_SHA: &str = "6f40bf73662bb4c9c5b29ef027fd14d5e6f353e8";
+pub(crate) const SCRIPT_SHA: &str = "6f40bf73662bb4c9c5b29ef027fd14d5e6f353e8";
 
-const fn family(name: &'static str, data: Data, args: &'static [&'static str]) -> Workload {
+/// A workload that needs nothing but its data and the arguments of the client.
+pub(crate) const fn family(
+    name: &'static str,
+    data: Data,
+    args: &'static [&'static str],
+) -> Workload {
     Workload { name, data, args, first: &[], listeners: 0, at_p1: false, tls: false }
 }
 
@@ -224,7 +229,7 @@ pub(crate) const FAMILIES: &[Workload] = &[
 
 /// A script of three commands on keys that it does not declare, as job queues write them.
 const ANY_KEY: &str = "redis.call('set', ARGV[1], ARGV[3]) redis.call('incr', ARGV[2]) return redis.call('get', ARGV[1])";
-const ANY_KEY_SHA: &str = "57780fbfaa966be2f082f4a7e0944365e49851f0";
+pub(crate) const ANY_KEY_SHA: &str = "57780fbfaa966be2f082f4a7e0944365e49851f0";
 /// A library whose function `three` runs three commands.
 const LIBRARY: &str = "#!lua name=bench\nredis.register_function('three', function(keys, args) \
     redis.call('set', keys[1], args[1]) redis.call('incr', keys[2]) return redis.call('get', keys[1]) end)";
@@ -243,6 +248,14 @@ pub(crate) const WHOLE_SERVER: &[Workload] = &[
     family("DBSIZE", Data::Keys, &["DBSIZE"]),
     family("INFO", Data::Keys, &["INFO"]),
 ];
+
+/// Loads the scripts and the library that the workloads call.
+pub(crate) fn load_scripts(server: &Server) -> Result<()> {
+    for (command, code) in [("SCRIPT", SCRIPT), ("SCRIPT", ANY_KEY), ("FUNCTION", LIBRARY)] {
+        load(server, 0, 1, |_| [command, "LOAD", code].map(str::to_owned).to_vec())?;
+    }
+    Ok(())
+}
 
 /// Loads what a workload needs.
 pub(crate) fn prepare(server: &Server, data: Data) -> Result<()> {
@@ -269,10 +282,7 @@ pub(crate) fn prepare(server: &Server, data: Data) -> Result<()> {
         }),
         Data::List => load(server, 0, LIST, |_| vec![word("RPUSH"), word("biglist"), word("xxx")]),
         Data::Script => {
-            for (command, code) in [("SCRIPT", SCRIPT), ("SCRIPT", ANY_KEY), ("FUNCTION", LIBRARY)]
-            {
-                load(server, 0, 1, |_| vec![word(command), word("LOAD"), word(code)])?;
-            }
+            load_scripts(server)?;
             prepare(server, Data::Keys)?;
             prepare(server, Data::Counters)
         }

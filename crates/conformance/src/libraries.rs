@@ -108,12 +108,17 @@ fn node_packages() -> PathBuf {
 
 /// Runs a Node.js script with any arguments.
 pub fn node(script: &str, args: &[String]) {
-    let dir = node_packages();
+    run(node_command(&scripts().join(script)).args(args));
+}
+
+/// The command that runs a Node.js script with the pinned libraries. Installs them if needed.
+pub fn node_command(script: &Path) -> Command {
     // Modules are looked up beside the script.
-    let script = scripts().join(script);
-    let copy = dir.join(script.file_name().unwrap());
+    let copy = node_packages().join(script.file_name().unwrap());
     // Another test may be reading the same script.
     let unfinished = copy.with_extension(format!("{:?}", std::thread::current().id()));
     fs::copy(script, &unfinished).and_then(|_| fs::rename(&unfinished, &copy)).unwrap();
-    run(Command::new("node").arg(copy).args(args));
+    let mut node = Command::new("node");
+    node.arg(copy);
+    node
 }
