@@ -59,7 +59,7 @@ const SECOND_TIER: &[Stage] = &[
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
-    stage("sanitizer", "the tests of scripts, with Luau, under the address sanitizer", sanitizer),
+    stage("sanitizer", "the tests and fuzzers of scripts under the address sanitizer", sanitizer),
     stage("instructions", "no workload has become 5 % dearer, by callgrind", instructions),
     stage("interleavings", "locks and queues under shuttle", interleavings),
     stage("packages", "the Debian package, image, compose files and chart; needs root", |_| {
@@ -251,13 +251,12 @@ fn sanitizer(tally: &mut Tally) -> Result<()> {
     let mut tests = Command::new("cargo");
     tests.args(["+nightly", "test", "-p", "ochre-script", "--lib", "--quiet", &target]);
     tests.arg("--target-dir").arg(cargo::target_dir().join("sanitizer"));
-    tests.env("RUSTFLAGS", "-Zsanitizer=address");
-    // The macro makes Luau mark the free blocks inside its own pages.
-    tests.env("LUAU_CXXFLAGS", "-fsanitize=address -DLUAU_ENABLE_ASAN");
+    crate::fuzz::sanitize(&mut tests, "");
     // Checked frames are several times as large.
     tests.env("RUST_MIN_STACK", (64 << 20).to_string());
     tests.env_remove("CARGO").env_remove("RUSTUP_TOOLCHAIN");
-    count_tests(tests.current_dir(root()), tally)
+    count_tests(tests.current_dir(root()), tally)?;
+    crate::fuzz::run(&[&["60"], &crate::fuzz::LUA_TARGETS[..]].concat())
 }
 
 fn docs(tally: &mut Tally) -> Result<()> {

@@ -2,11 +2,12 @@
 //! and coverage, and has libFuzzer run each for SECONDS, from the corpus in `fuzz/corpus`. New and
 //! failing inputs are saved in `target/fuzz`, from which the next run continues.
 //!
-//! This replaces `cargo fuzz`, which need not be installed. No address sanitizer: nearly all of the
-//! code is safe Rust, and the panics, hangs and leaks that are searched for need none. The targets
-//! also run as ordinary tests, on the corpus and on damaged copies of it.
+//! This replaces `cargo fuzz`, which need not be installed. The targets for Lua run under the
+//! address sanitizer, because they reach Luau's C API. The others are nearly all safe Rust, and their
+//! panics and hangs need none. The targets also run as ordinary tests, on the corpus and on damaged
+//! copies of it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -28,6 +29,36 @@ const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer
     -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares \
     -Ccodegen-units=1";
 
+/// The targets that run under the address sanitizer.
+pub(crate) const LUA_TARGETS: [&str; 2] = ["lua_libraries", "lua_source"];
+
+/// Makes a build use the address sanitizer, in Luau too. `flags` are further flags for rustc.
+pub(crate) fn sanitize(cargo: &mut Command, flags: &str) {
+    cargo.env("RUSTFLAGS", format!("-Zsanitizer=address {flags}"));
+    // The macro makes Luau mark the free blocks inside its own pages.
+    cargo.env("LUAU_CXXFLAGS", "-fsanitize=address -DLUAU_ENABLE_ASAN");
+}
+
+/// Builds the program for the Lua targets or that for the others, and returns its path.
+fn build(target: &Path, is_for_lua: bool) -> Result<PathBuf> {
+    let program = if is_for_lua { "ochre-libfuzzer-lua" } else { "ochre-libfuzzer" };
+    let target = target.join(program);
+    let mut cargo = Command::new("cargo");
+    cargo
+        .args(["+nightly", "build", "--release", "--quiet", "--bin", program, "--target", HOST])
+        .arg("--target-dir")
+        .arg(&target)
+        .current_dir(root().join("fuzz/libfuzzer"))
+        .env("RUSTFLAGS", FLAGS)
+        .env_remove("CARGO")
+        .env_remove("RUSTUP_TOOLCHAIN");
+    if is_for_lua {
+        sanitize(cargo.arg("--no-default-features"), FLAGS);
+    }
+    ensure!(cargo.status()?.success(), "the targets do not build");
+    Ok(target.join(HOST).join("release").join(program))
+}
+
 /// Builds and runs the targets; `words` are the seconds for each, and the targets' names.
 pub(crate) fn run(words: &[&str]) -> Result<()> {
     let seconds = match words.first() {
@@ -35,18 +66,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         None => SECONDS,
     };
     let folder = root().join("fuzz");
-    let target =
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
-    let target = target.join("fuzz");
-    let mut build = Command::new("cargo");
-    build
-        .args(["+nightly", "build", "--release", "--quiet", "--target", HOST, "--target-dir"])
-        .arg(&target)
-        .current_dir(folder.join("libfuzzer"))
-        .env("RUSTFLAGS", FLAGS)
-        .env_remove("CARGO")
-        .env_remove("RUSTUP_TOOLCHAIN");
-    ensure!(build.status()?.success(), "the targets do not build");
+    let target = crate::cargo::target_dir().join("fuzz");
     let mut names: Vec<String> = words.iter().skip(1).map(|&word| word.to_owned()).collect();
     if names.is_empty() {
         let corpora = std::fs::read_dir(folder.join("corpus"))?;
@@ -59,7 +79,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         let failures = target.join("failures").join(&name);
         std::fs::create_dir_all(&found)?;
         std::fs::create_dir_all(&failures)?;
-        let mut fuzz = Command::new(target.join(HOST).join("release/ochre-libfuzzer"));
+        let mut fuzz = Command::new(build(&target, LUA_TARGETS.contains(&name.as_str()))?);
         // libFuzzer writes new inputs to the first directory.
         fuzz.env("OCHRE_FUZZ", &name).arg(&found).arg(folder.join("corpus").join(&name)).args([
             format!("-max_total_time={seconds}"),
