@@ -28,6 +28,8 @@ const STEP: usize = 4 * SCRATCH;
 const KEEP: usize = 32 * 1024;
 /// Length from which an argument is large, in bytes.
 const LARGE: usize = 32 * 1024;
+/// Bytes of the first read after a large argument.
+const TAIL: usize = 1024;
 /// Maximum capacity reserved for an announced length. Larger than nearly all arguments, so that
 /// these are copied once.
 const ANNOUNCED: usize = 8 << 20;
@@ -125,9 +127,12 @@ impl Input {
             return read_directly(socket, &mut self.pending, self.wanted);
         }
         if have > scratch.len() / 2 || self.large.is_some() {
-            let read = socket.read(scratch)?;
+            // A command mostly ends soon after its large argument. Bytes of the next one would count
+            // towards the limit of the query buffer, and be copied twice.
+            let asked = if have < TAIL { TAIL } else { scratch.len() };
+            let read = socket.read(&mut scratch[..asked])?;
             self.pending.extend_from_slice(&scratch[..read.unwrap_or(0)]);
-            return Ok(Got::of(read, scratch.len(), 0));
+            return Ok(Got::of(read, asked, 0));
         }
         let read = socket.read(&mut scratch[have..])?;
         if have > 0 && matches!(read, Some(1..)) {

@@ -77,6 +77,20 @@ fn a_command_with_a_large_argument_waits_in_a_pause_and_is_replicated() {
 }
 
 #[test]
+fn a_pipeline_of_arguments_just_below_the_limit_of_the_query_buffer_is_served() {
+    let server = Server::ochre(&["--client-query-buffer-limit", "1mb"]);
+    let mut client = server.client();
+    let mut stream = Vec::new();
+    for _ in 0..3 {
+        push_command(&mut stream, &[&b"SET"[..], b"a", &vec![b'x'; 1_040_000]]);
+    }
+    client.send_raw(&stream);
+    for _ in 0..3 {
+        assert_eq!(client.reply().error(), None);
+    }
+}
+
+#[test]
 fn a_large_string_is_not_copied() {
     /// The server allocates an argument of this length at once.
     const LEN: usize = 8 << 20;
