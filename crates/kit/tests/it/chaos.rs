@@ -65,6 +65,8 @@ async fn cut_off_and_killed_primaries_cost_no_lock_and_no_job() {
     let group = Watched::start(1, 2000).await;
     let third = process(&["--replicaof", "127.0.0.1", &group.primary.port().to_string()]);
     let mut servers = vec![&third, &group.replica, &group.primary];
+    // A replica refuses the directive while it loads its first snapshot.
+    until_said(third.port(), "INFO replication", "master_link_status:up").await;
     for server in &servers {
         assert_eq!(server.client().shown("CONFIG SET min-sync-replicas 1"), "OK");
     }
