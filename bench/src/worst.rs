@@ -28,7 +28,8 @@ const ELEMENTS: u64 = 200_000;
 /// Calls of a library in one run, for each second of `--seconds`.
 const LIBRARY_CALLS: f64 = 4000.0;
 
-/// Adds a thousand elements to each large value, and 500 keys. ARGV[1] is the first one's number.
+/// Adds a thousand elements to each large value, and sets a thousand keys. Its argument is the number
+/// of elements so far.
 const FILL: &str = "for n = ARGV[1] + 1, ARGV[1] + 1000 do
     local name = 'element:' .. n
     redis.call('SET', string.format('key:%012d', n % 100000), name, 'EX', 100000 + n)
