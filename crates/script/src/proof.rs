@@ -8,7 +8,7 @@
 //! to or passed on.
 //!
 //! A command may take its name from a fixed place in the list of arguments. The proof then has a
-//! [`Condition`], which is checked before each run.
+//! `Condition`, which is checked before each run.
 //!
 //! A script keeps nothing between runs, so its closures may use its keys. A library keeps its
 //! locals, so a closure or coroutine may outlive the call whose keys it captured. In a library, a
