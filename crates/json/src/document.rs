@@ -1,8 +1,9 @@
 //! A stored document, and changes to it.
 //!
 //! A command collects [`Edits`] while it reads the document, and applies them at once. They are
-//! checked first, so a refused command has changed nothing. Applying costs the bytes behind the
-//! first edit, however many edits there are. An edit inside a range that another replaces is dropped.
+//! checked first, so a refused command has changed nothing. A few edits to a large document
+//! cost their own size. Others cost the document's size once, however many they are. An edit inside a
+//! range that another replaces is dropped.
 //!
 //! A document is saved as its text, as RedisJSON and valkey-json save it.
 
@@ -17,6 +18,7 @@ use ochre_command::outcome::{ReplyError, Result};
 use ochre_types::defrag::{self, Cursor, Defrag, Progress};
 use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
 
+use crate::directory::Directory;
 use crate::node::{self, DEPTH_MAX, HEADER, Kind, Node};
 use crate::precision::Precision;
 use crate::{parse, print};
@@ -37,69 +39,97 @@ pub(crate) const TOO_LARGE: ReplyError =
     ReplyError::fixed("ERR document exceeds maximum allowed size (proto-max-bulk-len)");
 const TOO_DEEP: ReplyError = ReplyError::fixed("ERR recursion limit exceeded");
 
+/// Maximum number of edits that are applied one by one. Each may have to move the document.
+const FEW_EDITS: usize = 16;
+
 /// A JSON document. A clone shares its bytes.
 #[derive(Debug, Clone)]
-pub struct Json(Arc<Vec<u8>>);
+pub struct Json {
+    bytes: Arc<Vec<u8>>,
+    /// `None` if the document is small.
+    directory: Option<Arc<Directory>>,
+}
 
 impl Json {
     /// Parses a document. The error is the parser's text, without an error code.
     pub fn parse(text: &[u8]) -> std::result::Result<Self, String> {
-        let mut bytes = parse::parse(text)?;
+        Self::new(parse::parse(text)?).map_err(|error| error.to_string())
+    }
+
+    fn new(mut bytes: Vec<u8>) -> Result<Self> {
         if bytes.len() > BYTES_MAX {
-            return Err(TOO_LARGE.to_string());
+            return Err(TOO_LARGE);
         }
         bytes.shrink_to_fit();
-        Ok(Self(Arc::new(bytes)))
+        Ok(Self { directory: Directory::of(&bytes).map(Arc::new), bytes: Arc::new(bytes) })
     }
 
     /// The document with its arrays of floats rounded.
     pub(crate) fn rounded(&self, precision: Precision) -> Result<Self> {
-        let mut bytes = Vec::with_capacity(self.0.len());
+        let mut bytes = Vec::with_capacity(self.bytes.len());
         precision.copy(self.root(), &mut bytes)?;
-        bytes.shrink_to_fit();
-        if bytes.len() > BYTES_MAX { Err(TOO_LARGE) } else { Ok(Self(Arc::new(bytes))) }
+        Self::new(bytes)
     }
 
     /// The top-level value.
     pub fn root(&self) -> Node<'_> {
-        Node::root(&self.0)
+        Node::root(&self.bytes).with(self.directory.as_deref())
     }
 
     /// Applies edits that were made for this document.
     pub(crate) fn apply(&mut self, edits: Edits<'_>) {
         let mut edits = edits.outermost();
-        let bytes = Arc::make_mut(&mut self.0);
-        // The headers change first, while the offsets in the edits are still valid.
-        edits.sort_by_key(|edit| edit.parent);
-        let inner = edits.partition_point(|edit| edit.parent.is_none());
-        if inner < edits.len() {
-            update_headers(bytes, 0, &edits[inner..]);
-        }
-        edits.sort_by_key(Edit::order);
-        let growth: isize = edits.iter().map(Edit::growth).sum();
-        let len = bytes.len().saturating_add_signed(growth);
-        if len > bytes.capacity() {
-            // An eighth of room makes a run of appends cost O(1) each.
-            bytes.reserve_exact(len - bytes.len() + len / 8);
-        }
-        if growth == 0 && edits.iter().all(|edit| edit.growth() == 0) {
-            for edit in &edits {
-                bytes[edit.range.clone()].copy_from_slice(&edit.bytes);
+        let bytes = Arc::make_mut(&mut self.bytes);
+        if let Some(directory) = self.directory.as_mut().filter(|_| edits.len() <= FEW_EDITS) {
+            let directory = Arc::make_mut(directory);
+            while edits.pop_if(|last| directory.edit(bytes, last)).is_some() {}
+            if edits.is_empty() && directory.padding() < bytes.len() / 3 {
+                return;
             }
-        } else if let Some(from) = edits.first().map(|edit| edit.range.start) {
-            let old = bytes[from..].to_vec();
-            let mut done = 0;
-            bytes.truncate(from);
-            for edit in &edits {
-                bytes.extend_from_slice(&old[done..edit.range.start - from]);
-                bytes.extend_from_slice(&edit.bytes);
-                done = edit.range.end - from;
-            }
-            bytes.extend_from_slice(&old[done..]);
         }
-        if bytes.capacity() / 2 > len {
-            bytes.shrink_to_fit();
+        rewrite(bytes, edits);
+        if self.directory.take().is_some_and(|directory| directory.padding() > 0) {
+            let mut unpadded = Vec::with_capacity(bytes.len());
+            Node::root(bytes).copy_unpadded(&mut unpadded);
+            unpadded.shrink_to_fit();
+            *bytes = unpadded;
         }
+        self.directory = Directory::of(bytes).map(Arc::new);
+    }
+}
+
+/// Applies edits by writing all bytes behind the first one anew.
+fn rewrite(bytes: &mut Vec<u8>, mut edits: Vec<Edit<'_>>) {
+    // The headers change first, while the offsets in the edits are still valid.
+    edits.sort_by_key(|edit| edit.parent);
+    let inner = edits.partition_point(|edit| edit.parent.is_none());
+    if inner < edits.len() {
+        update_headers(bytes, 0, &edits[inner..]);
+    }
+    edits.sort_by_key(Edit::order);
+    let growth: isize = edits.iter().map(Edit::growth).sum();
+    let len = bytes.len().saturating_add_signed(growth);
+    if len > bytes.capacity() {
+        // An eighth of room makes a run of appends cost O(1) each.
+        bytes.reserve_exact(len - bytes.len() + len / 8);
+    }
+    if growth == 0 && edits.iter().all(|edit| edit.growth() == 0) {
+        for edit in &edits {
+            bytes[edit.range.clone()].copy_from_slice(&edit.bytes);
+        }
+    } else if let Some(from) = edits.first().map(|edit| edit.range.start) {
+        let old = bytes[from..].to_vec();
+        let mut done = 0;
+        bytes.truncate(from);
+        for edit in &edits {
+            bytes.extend_from_slice(&old[done..edit.range.start - from]);
+            bytes.extend_from_slice(&edit.bytes);
+            done = edit.range.end - from;
+        }
+        bytes.extend_from_slice(&old[done..]);
+    }
+    if bytes.capacity() / 2 > len {
+        bytes.shrink_to_fit();
     }
 }
 
@@ -131,13 +161,13 @@ fn update_headers(bytes: &mut [u8], at: usize, edits: &[Edit<'_>]) {
 
 /// The replacement of a range of bytes.
 #[derive(Debug)]
-struct Edit<'a> {
+pub(crate) struct Edit<'a> {
     /// Offset of the container whose children change; `None` for the root itself.
-    parent: Option<usize>,
-    range: Range<usize>,
-    bytes: Cow<'a, [u8]>,
+    pub(crate) parent: Option<usize>,
+    pub(crate) range: Range<usize>,
+    pub(crate) bytes: Cow<'a, [u8]>,
     /// The change in the container's number of children.
-    children: isize,
+    pub(crate) children: isize,
 }
 
 /// The sort key that puts edits in the order of the new document.
@@ -151,7 +181,8 @@ struct EditOrder {
 }
 
 impl Edit<'_> {
-    fn growth(&self) -> isize {
+    /// The bytes that the edit adds to the document.
+    pub(crate) fn growth(&self) -> isize {
         self.bytes.len() as isize - self.range.len() as isize
     }
 
@@ -176,7 +207,7 @@ impl<'a> Edits<'a> {
         Self {
             edits: Vec::new(),
             growth: 0,
-            room: max.min(BYTES_MAX).saturating_sub(document.0.len()),
+            room: max.min(BYTES_MAX).saturating_sub(document.root().document_len()),
         }
     }
 
@@ -257,8 +288,11 @@ impl ModuleValue for Json {
     }
 
     fn heap_bytes(&self) -> usize {
-        let shared = 2 * size_of::<usize>() + size_of::<Vec<u8>>();
-        occupied(size_of::<Self>()) + occupied(shared) + occupied(self.0.capacity())
+        let shared = |bytes| occupied(2 * size_of::<usize>() + bytes);
+        let bytes = shared(size_of::<Vec<u8>>()) + occupied(self.bytes.capacity());
+        let directory =
+            self.directory.as_ref().map(|it| shared(size_of::<Directory>()) + it.heap_bytes());
+        occupied(size_of::<Self>()) + bytes + directory.unwrap_or(0)
     }
 
     fn free_effort(&self) -> usize {
@@ -274,11 +308,11 @@ impl ModuleValue for Json {
     }
 
     fn defrag(&mut self, _: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
-        step.string(&mut self.0);
+        step.string(&mut self.bytes);
         Ok(())
     }
 
     fn spare_bytes(&self) -> usize {
-        defrag::spare(self.0.len(), self.0.capacity())
+        defrag::spare(self.bytes.len(), self.bytes.capacity())
     }
 }

@@ -1,42 +1,54 @@
 //! JSON Merge Patch on packed values. Source: RFC 7396.
 
+use ochre_command::outcome::Result;
+
+use crate::document::Edits;
 use crate::node::{self, Kind, Node};
 
-/// Appends `target` with `patch` applied. Members keep their order, and new ones come last.
-/// O(n log n).
-pub(crate) fn merge(out: &mut Vec<u8>, target: Option<Node<'_>>, patch: Node<'_>) {
-    if !matches!(patch.kind(), Kind::Object(_)) {
-        return out.extend_from_slice(patch.bytes());
+fn is_object(value: Node<'_>) -> bool {
+    matches!(value.kind(), Kind::Object(_))
+}
+
+/// Collects the edits that apply `patch` to `target`. Members keep their order, and new ones come
+/// last. The cost follows the size of the patch.
+pub(crate) fn merge(target: Node<'_>, patch: Node<'_>, edits: &mut Edits<'_>) -> Result {
+    if !is_object(target) || !is_object(patch) {
+        let mut new = Vec::new();
+        put_without_nulls(&mut new, patch);
+        return edits.replace(target, new);
     }
-    let target = target.filter(|target| matches!(target.kind(), Kind::Object(_)));
-    let changes = patch.sorted_members();
-    let find_change =
-        |name: &[u8]| changes.binary_search_by_key(&name, |change| change.name()).ok();
-    let mut is_applied = vec![false; changes.len()];
-    let at = node::open(out, node::OBJECT);
+    let mut added = Vec::new();
     let mut count = 0;
-    let mut put = |name, old: Option<Node<'_>>, change: Option<Node<'_>>| {
+    for change in patch.children() {
         // A null in the patch deletes the member.
-        if change.is_none_or(|change| change.kind() != Kind::Null) {
-            count += 1;
-            node::put_string(out, name);
-            match change {
-                Some(change) => merge(out, old, change),
-                None => out.extend_from_slice(old.map_or(&[node::NULL], Node::bytes)),
+        match (target.member(change.name()), change.kind()) {
+            (Some(old), Kind::Null) => edits.remove(old)?,
+            (Some(old), _) => merge(old, change, edits)?,
+            (None, Kind::Null) => {}
+            (None, _) => {
+                node::put_string(&mut added, change.name());
+                put_without_nulls(&mut added, change);
+                count += 1;
             }
         }
-    };
-    for old in target.into_iter().flat_map(Node::children) {
-        let index = find_change(old.name());
-        if let Some(index) = index {
-            is_applied[index] = true;
-        }
-        put(old.name(), Some(old), index.map(|index| changes[index]));
     }
-    for change in patch.children() {
-        if find_change(change.name()).is_some_and(|index| !is_applied[index]) {
-            put(change.name(), None, Some(change));
-        }
+    if count > 0 {
+        edits.splice(target.at(), target.end()..target.end(), added, count)?;
+    }
+    Ok(())
+}
+
+/// Appends the result of a patch that has no object to change.
+fn put_without_nulls(out: &mut Vec<u8>, patch: Node<'_>) {
+    if !is_object(patch) {
+        return out.extend_from_slice(patch.bytes());
+    }
+    let at = node::open(out, node::OBJECT);
+    let mut count = 0;
+    for member in patch.children().filter(|member| member.kind() != Kind::Null) {
+        node::put_string(out, member.name());
+        put_without_nulls(out, member);
+        count += 1;
     }
     node::close(out, at, count);
 }

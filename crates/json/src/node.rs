@@ -6,6 +6,7 @@
 //! 04         f32, for a float that it holds exactly
 //! 05         u64, for an integer above i64::MAX
 //! 06         string: length:u32, UTF-8
+//! 07         padding between the children of a large container: see `directory`
 //! 08..0F     integer of 1 to 8 bytes
 //! 10         array:  bytes:u32, count:u32, values
 //! 11         object: bytes:u32, count:u32, (string, value)..
@@ -23,6 +24,8 @@
 
 use std::cmp::Ordering;
 
+use crate::directory::{Directory, Table};
+
 /// Deepest nesting of containers. It is the limit of RedisJSON's parser and ours.
 pub(crate) const DEPTH_MAX: usize = 127;
 /// Size of a container's header in bytes.
@@ -35,6 +38,7 @@ const F64: u8 = 3;
 const F32: u8 = 4;
 const U64: u8 = 5;
 const LONG_STRING: u8 = 6;
+pub(crate) const PADDING: u8 = 7;
 const INTEGER: u8 = 8;
 pub(crate) const ARRAY: u8 = 0x10;
 pub(crate) const OBJECT: u8 = 0x11;
@@ -143,6 +147,14 @@ pub(crate) fn set_header(out: &mut [u8], at: usize, bytes: usize, count: usize) 
     out[at + 5..at + 9].copy_from_slice(&(count as u32).to_le_bytes());
 }
 
+/// Adds to the size of the content and to the number of children of the container at `at`.
+pub(crate) fn change_header(out: &mut [u8], at: usize, bytes: isize, count: isize) {
+    let container = Node::at_offset(out, at);
+    let bytes = container.length(1).strict_add_signed(bytes);
+    let count = container.len().strict_add_signed(count);
+    set_header(out, at, bytes, count);
+}
+
 /// The content of a node.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind<'a> {
@@ -179,6 +191,7 @@ impl Kind<'_> {
 #[derive(Debug, Clone, Copy)]
 pub struct Node<'a> {
     document: &'a [u8],
+    directory: Option<&'a Directory>,
     /// Offset of the member's name if the value is in an object; otherwise equal to `at`.
     start: u32,
     /// Offset of the value's type tag.
@@ -197,7 +210,17 @@ impl<'a> Node<'a> {
 
     /// The value at an offset, without knowledge of its container.
     pub(crate) fn at_offset(document: &'a [u8], at: usize) -> Self {
-        Self { document, start: at as u32, at: at as u32, parent: 0, depth: 0 }
+        Self { document, directory: None, start: at as u32, at: at as u32, parent: 0, depth: 0 }
+    }
+
+    /// The same value, with the directory of its document.
+    pub(crate) fn with(self, directory: Option<&'a Directory>) -> Self {
+        Self { directory, ..self }
+    }
+
+    /// Bytes of the whole document, without its padding.
+    pub(crate) fn document_len(self) -> usize {
+        self.document.len() - self.directory.map_or(0, Directory::padding)
     }
 
     /// Offset of the value.
@@ -282,24 +305,70 @@ impl<'a> Node<'a> {
         self.document.get(self.start() + header..self.at()).unwrap_or_default()
     }
 
+    /// Number of children; 0 for a value that is no container.
+    pub(crate) fn len(self) -> usize {
+        if matches!(self.document[self.at()], ARRAY | OBJECT) { self.length(5) } else { 0 }
+    }
+
     /// The elements of an array or the members of an object; none for other values.
     pub fn children(self) -> impl Iterator<Item = Node<'a>> + Clone {
+        self.children_at(self.at() + HEADER)
+    }
+
+    /// The children from the one that begins at the offset `start`.
+    #[inline]
+    pub(crate) fn children_at(self, mut start: usize) -> impl Iterator<Item = Node<'a>> + Clone {
         let document = self.document;
-        let tag = self.document[self.at()];
-        let mut start = self.at() + HEADER;
-        let end = self.end();
-        let is_container = matches!(tag, ARRAY | OBJECT);
+        let tag = document[self.at()];
+        let end = if matches!(tag, ARRAY | OBJECT) { self.end() } else { 0 };
         std::iter::from_fn(move || {
-            if !is_container || start >= end {
+            while start < end && document[start] == PADDING {
+                start += 1;
+            }
+            if start >= end {
                 return None;
             }
             let at = if tag == OBJECT { Self::at_offset(document, start).end() } else { start };
             let parent = self.at;
             let depth = self.depth + 1;
-            let child = Self { document, start: start as u32, at: at as u32, parent, depth };
+            let child = Self { start: start as u32, at: at as u32, parent, depth, ..self };
             start = child.end();
             Some(child)
         })
+    }
+
+    fn table(self) -> Option<&'a Table> {
+        self.directory?.table(self.at())
+    }
+
+    /// The children from the one at `index`. In a document, finding that one takes O(log n).
+    pub(crate) fn children_from(self, index: usize) -> impl Iterator<Item = Node<'a>> {
+        let near = self.table().map(|table| table.before_index(index));
+        let (start, first) = near.unwrap_or((self.at() + HEADER, 0));
+        self.children_at(start).skip(index - first).take(self.len().saturating_sub(index))
+    }
+
+    /// The member of an object with this name. O(1) in a document.
+    pub(crate) fn member(self, name: &[u8]) -> Option<Node<'a>> {
+        debug_assert_eq!(self.document[self.at()], OBJECT);
+        match self.table() {
+            Some(table) => table.member(self, name),
+            None => self.children().find(|member| member.name() == name),
+        }
+    }
+
+    /// Appends the value without its padding.
+    pub(crate) fn copy_unpadded(self, out: &mut Vec<u8>) {
+        let tag = self.document[self.at()];
+        if !matches!(tag, ARRAY | OBJECT) {
+            return out.extend_from_slice(self.bytes());
+        }
+        let at = open(out, tag);
+        for child in self.children() {
+            out.extend_from_slice(&self.document[child.start()..child.at()]);
+            child.copy_unpadded(out);
+        }
+        close(out, at, self.len());
     }
 
     /// Number of containers on the longest way down from this value, itself included. O(size).

@@ -10,7 +10,7 @@ use super::{
     path_text, read, reads, reply_all, reply_changes, value, write_count, wrong_type,
 };
 use crate::document::Edits;
-use crate::node::{HEADER, Kind, Node};
+use crate::node::{Kind, Node};
 use crate::path::Path;
 use crate::print;
 
@@ -50,10 +50,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 const NO_ARRAY: &str = " or not an array";
 
-/// The offset at which the element `index` begins, or the end of an array of `len` elements.
-fn offset(array: Node<'_>, len: usize, index: usize) -> usize {
-    let element = if index < len { array.children().nth(index) } else { None };
-    element.map_or(array.end(), Node::at)
+/// The offset at which the element `index` begins, or else the array's end.
+fn offset(array: Node<'_>, index: usize) -> usize {
+    array.children_from(index).next().map_or(array.end(), Node::at)
 }
 
 /// Resolves an array index. A negative index counts from the end, and is clamped to 0.
@@ -96,7 +95,7 @@ fn add(
     let results = change_each(ctx, &path, event, |array, edits| {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         Edits::check_depth(array.depth() + 1, height)?;
-        let at = offset(array, len, position(len)?);
+        let at = offset(array, position(len)?);
         edits.splice(array.at(), at..at, &packed[..], count as isize)?;
         Ok(Some(len + count))
     })?;
@@ -111,7 +110,7 @@ fn pop(ctx: &mut Ctx<'_>) -> Result {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         let index = from_start(index, len).min(len.saturating_sub(1));
         // An empty array has the right type, so it gives null and not an error.
-        let Some(element) = array.children().nth(index) else { return Ok(Some(None)) };
+        let Some(element) = array.children_from(index).next() else { return Ok(Some(None)) };
         edits.remove(element)?;
         Ok(Some(Some(print::text(element))))
     })?;
@@ -131,10 +130,10 @@ fn trim(ctx: &mut Ctx<'_>) -> Result {
         let Kind::Array(len) = array.kind() else { return Ok(None) };
         let end = from_start(stop, len).saturating_add(1).min(len);
         let start = from_start(start, len).min(end);
-        let head = (array.at() + HEADER..offset(array, len, start), start);
-        let tail = (offset(array, len, end)..array.end(), len - end);
-        for (range, count) in [head, tail].into_iter().filter(|(_, count)| *count > 0) {
-            edits.splice(array.at(), range, &[][..], -(count as isize))?;
+        for dropped in [0..start, end..len].into_iter().filter(|dropped| !dropped.is_empty()) {
+            let last = array.children_from(dropped.end - 1).next().map_or(array.end(), Node::end);
+            let bytes = offset(array, dropped.start)..last;
+            edits.splice(array.at(), bytes, &[][..], -(dropped.len() as isize))?;
         }
         Ok(Some(end - start))
     })?;
@@ -157,7 +156,7 @@ fn index(ctx: &mut Ctx<'_>) -> Result {
         let Kind::Array(len) = array.kind() else { return None };
         let start = from_start(start, len).min(len.saturating_sub(1));
         let end = if stop == 0 { len } else { from_start(stop, len) };
-        let mut range = array.children().take(end).skip(start);
+        let mut range = array.children_from(start).take(end.saturating_sub(start));
         Some(range.position(|it| it.equals(wanted.root())).map_or(-1, |at| (start + at) as i64))
     };
     let nodes = path.select(json.root())?;

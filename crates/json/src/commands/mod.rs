@@ -23,7 +23,7 @@ use crate::node::Node;
 use crate::path::{self, Path};
 
 const SINCE: &str = "8.0.0";
-const LINEAR: &str = "O(N) in the size of the document";
+const LINEAR: &str = "O(N) in the number and size of the values that the path visits";
 
 const NO_KEY: ReplyError =
     ReplyError::fixed("ERR could not perform this operation on a key that doesn't exist");
@@ -94,13 +94,19 @@ fn wrong_type(expected: &str, found: &str) -> ReplyError {
     ))
 }
 
-/// Applies edits to the document that they were made for, and reports the change.
+/// Applies edits to the document that they were made for.
+fn apply(data: &mut Data<'_>, key: Key<'_>, edits: Edits<'_>) -> Result {
+    data.edit_module(key, |json: &mut Json| {
+        json.apply(edits);
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// Applies edits, if there are any, and reports the change.
 fn commit(data: &mut Data<'_>, key: Key<'_>, edits: Edits<'_>, event: &'static str) -> Result {
     if !edits.is_empty() {
-        data.edit_module(key, |json: &mut Json| {
-            json.apply(edits);
-            Ok(())
-        })?;
+        apply(data, key, edits)?;
         data.changed(key, Class::Module, event);
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::token;
 use ochre_command::args::Cursor;
 use ochre_command::args::is;
 use ochre_command::data::Class;
@@ -10,7 +11,8 @@ use ochre_command::spec::{CommandSpec, KeySpec};
 use ochre_command::{Ctx, Key};
 
 use super::{
-    LINEAR, SINCE, UPDATE, change_each, changes, commit, grows, path_text, peek, value, write_count,
+    LINEAR, SINCE, UPDATE, apply, change_each, changes, commit, grows, path_text, peek, value,
+    write_count,
 };
 use crate::document::{Edits, Json};
 use crate::merge;
@@ -157,6 +159,27 @@ fn add_member(old: &Json, path: &Path, new: Node<'_>, edits: &mut Edits<'_>) -> 
     Ok(())
 }
 
+/// The pending change of JSON.MSET to one key.
+enum Change<'a> {
+    /// Edits to the stored document. A key that is named only once is thus not copied.
+    Edits(Edits<'a>),
+    Whole(Json),
+}
+
+impl Change<'_> {
+    /// The document after the change, given the stored one.
+    fn result(self, stored: &Json) -> Json {
+        match self {
+            Self::Whole(document) => document,
+            Self::Edits(edits) => {
+                let mut copy = stored.clone();
+                copy.apply(edits);
+                copy
+            }
+        }
+    }
+}
+
 /// Implements JSON.MSET. As in RedisJSON, paths are checked against the documents before the
 /// command. Logs one JSON.SET per value, so that a slot migration can forward changes to a large
 /// document.
@@ -165,31 +188,48 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
         return Err(wrong_arity("json.mset"));
     };
     let max = ctx.data.env.string_max;
-    // The changes go to copies first, so that an error stores nothing.
-    let mut documents = BTreeMap::<&[u8], Json>::new();
-    let mut stored = Vec::new();
-    for triple @ [name, path, text] in triples {
-        let old = peek(&mut ctx.data, Key::new(name))?;
+    let mut parsed = Vec::new();
+    for [name, path, text] in triples {
+        let exists = peek(&mut ctx.data, Key::new(name))?.is_some();
         let path = Path::parse(path)?;
         let new = value(text)?;
+        if !exists && !path.is_root() {
+            return Err(NOT_AT_ROOT);
+        }
+        parsed.push((path, new));
+    }
+    // Nothing is stored until all is checked, so that an error stores nothing.
+    let mut changes = BTreeMap::<&[u8], Change<'_>>::new();
+    let mut stored = Vec::new();
+    for (triple @ [name, ..], (path, new)) in triples.iter().zip(&parsed) {
         if path.is_root() {
-            documents.insert(name, new);
+            changes.insert(name, Change::Whole(new.clone()));
             stored.push(triple);
             continue;
         }
-        let old = old.ok_or(NOT_AT_ROOT)?;
-        if plan(old, &path, Condition::Any, &new, max)?.is_empty() {
+        let old = peek(&mut ctx.data, Key::new(name))?.ok_or(NOT_AT_ROOT)?;
+        let edits = plan(old, path, Condition::Any, new, max)?;
+        if edits.is_empty() {
             continue;
         }
-        let document = documents.entry(name).or_insert_with(|| old.clone());
-        let edits = plan(document, &path, Condition::Any, &new, max)?;
+        let Some(earlier) = changes.remove(name) else {
+            changes.insert(name, Change::Edits(edits));
+            stored.push(triple);
+            continue;
+        };
+        let mut copy = earlier.result(old);
+        let edits = plan(&copy, path, Condition::Any, new, max)?;
         if !edits.is_empty() {
             stored.push(triple);
         }
-        document.apply(edits);
+        copy.apply(edits);
+        changes.insert(name, Change::Whole(copy));
     }
-    for (name, document) in documents {
-        ctx.data.put_module(Key::new(name), document);
+    for (name, change) in changes {
+        match change {
+            Change::Whole(document) => ctx.data.put_module(Key::new(name), document),
+            Change::Edits(edits) => apply(&mut ctx.data, Key::new(name), edits)?,
+        }
     }
     for [name, path, text] in stored {
         ctx.data.changed(Key::new(name), Class::Module, "json.mset");
@@ -223,19 +263,24 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
     if nodes.is_empty() {
         add_member(old, &path, patch.root(), &mut edits)?;
     }
-    // Only the outermost matches count. Each one is copied, so the others are left out at once.
+    let is_found = !nodes.is_empty() || !edits.is_empty();
+    // Only the outermost matches count.
     nodes.sort_by_key(|node| node.at());
     nodes.dedup_by(|inner, outer| inner.at() < outer.end());
     for node in nodes {
         Edits::check_depth(node.depth(), height)?;
-        let mut merged = Vec::new();
-        merge::merge(&mut merged, Some(node), patch.root());
-        edits.replace(node, merged)?;
+        // Many matches multiply the work of a large patch.
+        token::spend(patch.root().len())?;
+        merge::merge(node, patch.root(), &mut edits)?;
     }
-    if edits.is_empty() {
+    if !is_found {
         ctx.reply.null();
-    } else {
-        ctx.reply.ok();
+        return Ok(());
+    }
+    ctx.reply.ok();
+    // A patch that changes nothing counts as a write too.
+    if edits.is_empty() {
+        ctx.data.changed(key, Class::Module, "json.merge");
     }
     commit(&mut ctx.data, key, edits, "json.merge")
 }

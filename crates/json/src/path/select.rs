@@ -15,13 +15,16 @@ use crate::node::{Kind, Node};
 const VISITS_MIN: usize = 1_000_000;
 /// Additional nodes that a path may visit per byte of the document.
 const VISITS_PER_BYTE: usize = 4;
+/// The most that finding a child by its name or index costs. A replica must count as its primary
+/// does, so the cost does not depend on the document's directory.
+const LOOKUP_VISITS: usize = 16;
 /// The cost of compiling a regular expression that comes from the document.
 const PATTERN_VISITS: usize = 200;
 
 const TOO_MANY: ReplyError = ReplyError::fixed("ERR the path visits too many values");
 
 pub(super) fn select<'a>(steps: &[Step], root: Node<'a>) -> Result<Vec<Node<'a>>> {
-    let budget = VISITS_MIN + VISITS_PER_BYTE * root.bytes().len();
+    let budget = VISITS_MIN + VISITS_PER_BYTE * root.document_len();
     Selection { root, budget }.run(steps, root)
 }
 
@@ -55,32 +58,23 @@ impl<'a> Selection<'a> {
             _ => len.saturating_sub(index.unsigned_abs() as usize),
         };
         match (step, node.kind()) {
-            (Step::Names(names), Kind::Object(_)) => {
+            (Step::Names(names), Kind::Object(len)) => {
                 for name in names {
-                    for member in node.children() {
-                        self.budget = self.budget.saturating_sub(1);
-                        if member.name() == name {
-                            out.push(member);
-                            break;
-                        }
-                    }
-                    self.spend(1)?;
+                    self.spend(1 + len.min(LOOKUP_VISITS))?;
+                    out.extend(node.member(name));
                 }
             }
-            (Step::Indices(indices), Kind::Array(len)) if indices.len() == 1 => {
-                let index = from_start(indices[0], len).min(len);
-                self.spend(index)?;
-                out.extend(node.children().nth(index));
-            }
             (Step::Indices(indices), Kind::Array(len)) => {
-                self.spend(len + indices.len())?;
-                let elements = Vec::from_iter(node.children());
-                out.extend(indices.iter().filter_map(|at| elements.get(from_start(*at, len))));
+                for index in indices {
+                    self.spend(1 + len.min(LOOKUP_VISITS))?;
+                    out.extend(node.children_from(from_start(*index, len).min(len)).next());
+                }
             }
             (&Step::Slice { start, end, step }, Kind::Array(len)) => {
-                let end = from_start(end, len).min(len);
-                self.spend(end)?;
-                out.extend(node.children().take(end).skip(from_start(start, len)).step_by(step));
+                let start = from_start(start, len).min(len);
+                let count = from_start(end, len).min(len).saturating_sub(start);
+                self.spend(count + start.min(LOOKUP_VISITS))?;
+                out.extend(node.children_from(start).take(count).step_by(step));
             }
             (Step::Children, Kind::Array(len) | Kind::Object(len)) => {
                 self.spend(len)?;
