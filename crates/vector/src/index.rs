@@ -27,7 +27,7 @@ use crate::store::{Store, store_of};
 /// The cost of computing one distance, in the steps of [`token`].
 const DISTANCE_STEPS: usize = 8;
 /// The length of a range query's candidate list. It only has to lead the search into the range.
-const RANGE_EF: usize = 64;
+const RANGE_EF: usize = 16;
 /// Heap bytes of a claim: two reference counts and a flag.
 const CLAIM_BYTES: usize = occupied(24);
 
@@ -229,7 +229,7 @@ impl VectorIndex {
     }
 
     /// Frees the memory of removed nodes, and gives their ids to other nodes. Calls `moved` with
-    /// each old and new id.
+    /// each old and new id. O(m²) for each removed node.
     pub fn compact(&mut self, mut moved: impl FnMut(NodeId, NodeId)) {
         let mut holes = std::mem::take(&mut self.free);
         holes.sort_unstable();
@@ -250,12 +250,9 @@ impl VectorIndex {
             }
             moved(last, hole);
         }
-        self.slots.shrink_to_fit();
-    }
-
-    /// The part of [`VectorIndex::heap_bytes`] that [`VectorIndex::compact`] would free, about.
-    pub fn spare_bytes(&self) -> usize {
-        self.free.len() * self.space.bytes()
+        if self.slots.len() < self.slots.capacity() / 4 {
+            self.slots.shrink_to_fit();
+        }
     }
 
     /// Number of nodes.
@@ -316,14 +313,20 @@ impl VectorIndex {
         ef: usize,
         accepts: &dyn Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, f64)> {
-        self.find(query, Best::new(k, f64::INFINITY), ef.max(k), accepts)
+        let ef = ef.max(k);
+        // Opening a node costs about as much as asking the filter about 128. Beyond this effort a
+        // scan is faster, and needs no memory.
+        let effort = ef.saturating_mul(4).saturating_add(256 + (self.len() / 128).min(16_384));
+        self.find(query, Best::new(k, f64::INFINITY), ef, effort, accepts)
     }
 
     /// The nodes within `radius`, nearest first. The search extends to `radius * (1 + epsilon)`.
     pub fn within(&self, query: &Query, radius: f64, epsilon: f64) -> Vec<(NodeId, f64)> {
         // `max` drops the NaN of an infinite radius times zero.
         let reach = (radius + radius.abs() * epsilon).max(radius);
-        let mut found = self.find(query, Best::new(usize::MAX, reach), RANGE_EF, &|_| true);
+        // A scan computes every distance, and opening a node computes about eight.
+        let effort = 256 + self.len() / 8;
+        let mut found = self.find(query, Best::new(usize::MAX, reach), RANGE_EF, effort, &|_| true);
         found.retain(|(_, distance)| *distance <= radius);
         found
     }
@@ -343,18 +346,17 @@ impl VectorIndex {
         }
     }
 
-    /// Fills an empty set of results from the graph and the unlinked nodes, or else by a scan.
+    /// Fills an empty set of results from the graph and the unlinked nodes, or else by a scan. The
+    /// walk may open `effort` nodes.
     fn find(
         &self,
         query: &Query,
         mut results: Best,
         ef: usize,
+        effort: usize,
         accepts: &dyn Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, f64)> {
         let distance = |node| self.distance(query, node);
-        // Opening a node costs about as much as asking the filter about 128. Beyond this effort a
-        // scan is faster, and needs no memory.
-        let effort = ef.saturating_mul(4).saturating_add(256 + (self.len() / 128).min(16_384));
         let search = Search { distance: &distance, accepts, ef, effort };
         match self.walk(search, results.clone()) {
             Some(found) => results = found,

@@ -19,10 +19,16 @@ use std::any::Any;
 use std::fmt::Debug;
 
 use ochre_base::memory::occupied;
+use ochre_types::table::prefetch_many;
 
 use crate::cell::{Cell, Kernels};
 use crate::index::{Metric, NodeId};
 use crate::pages::{LARGE_PAGE, Pages, SMALL_PAGE};
+
+/// Bytes of a cache line.
+const CACHE_LINE: usize = 64;
+/// Cache lines to prefetch of each vector. The processor's own prefetcher continues from there.
+const PREFETCHED_LINES: usize = 4;
 
 /// A query vector, decoded for the store that made it.
 #[derive(Debug)]
@@ -57,6 +63,9 @@ pub(crate) trait Store: Debug + Send + Sync {
 
     /// The distance by which the graph links two nodes. It is never NaN.
     fn between(&self, a: NodeId, b: NodeId) -> f64;
+
+    /// Begins to load the vectors of these nodes into the processor's cache.
+    fn prefetch(&self, nodes: &[NodeId]);
 
     /// Whether two nodes have the same vector.
     fn are_twins(&self, a: NodeId, b: NodeId) -> bool;
@@ -188,6 +197,13 @@ impl<T: Cell> Store for Rows<T> {
             Metric::Cosine | Metric::L2 => self.kernels.l2(x, y),
             Metric::Ip => self.kernels.l2(x, y) / lengths().powi(2),
         })
+    }
+
+    fn prefetch(&self, nodes: &[NodeId]) {
+        for node in nodes {
+            let lines = self.cells.row(*node).iter().step_by(CACHE_LINE / size_of::<T>());
+            lines.take(PREFETCHED_LINES).for_each(prefetch_many);
+        }
     }
 
     fn are_twins(&self, a: NodeId, b: NodeId) -> bool {

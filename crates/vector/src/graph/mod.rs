@@ -156,9 +156,14 @@ impl Graph {
 
     /// Changes the links of a node on one of its levels.
     fn edit(&mut self, node: NodeId, level: usize, change: impl FnOnce(&mut Vec<NodeId>)) {
-        let mut levels: Vec<Vec<NodeId>> = self.levels(node).map(<[_]>::to_vec).collect();
-        change(&mut levels[level]);
-        self.set_levels(node, &levels);
+        let start: usize = self.levels(node).take(level).map(|links| 1 + links.len()).sum();
+        let (lower, rest) = self.lists[node].split_at(start);
+        let (old, higher) = rest[1..].split_at(rest[0] as usize);
+        let mut links = Vec::with_capacity(old.len() + 1);
+        links.extend_from_slice(old);
+        change(&mut links);
+        let list = [lower, &[links.len() as u32], &links, higher].concat();
+        self.set_list(node, list);
     }
 
     fn set_levels(&mut self, node: NodeId, levels: &[Vec<NodeId>]) {
@@ -167,6 +172,10 @@ impl Graph {
             list.push(links.len() as u32);
             list.extend_from_slice(links);
         }
+        self.set_list(node, list);
+    }
+
+    fn set_list(&mut self, node: NodeId, list: Vec<u32>) {
         self.list_bytes += occupied(size_of_val(&*list));
         let old = std::mem::replace(&mut self.lists[node], list.into());
         self.list_bytes -= occupied(size_of_val(&*old));

@@ -128,7 +128,8 @@ impl Graph {
         results: &mut Best,
     ) -> Option<Best> {
         let mut beam = Best::new(search.ef.max(1), f64::INFINITY);
-        let mut seen = Seen::with_capacity_and_hasher(8 * search.ef.min(400), Default::default());
+        let mut seen =
+            Seen::with_capacity_and_hasher(16 * search.ef.clamp(32, 400), Default::default());
         let mut open = BinaryHeap::new();
         for &(node, distance) in starts {
             seen.insert(node);
@@ -136,6 +137,7 @@ impl Graph {
             open.push(Reverse(Scored { distance, order: seen.len() as u32, node }));
         }
         let mut effort = search.effort;
+        let mut unseen = Vec::new();
         while let Some(Reverse(near)) = open.pop() {
             let is_result = results.admits(near.distance);
             if !is_result && beam.ends_before(near.distance) {
@@ -146,14 +148,16 @@ impl Graph {
             if is_result && (search.accepts)(near.node) {
                 results.offer(near.node, near.distance);
             }
-            for &node in self.links(near.node, level) {
-                if !seen.insert(node) {
-                    continue;
-                }
+            let first_order = seen.len() as u32 + 1;
+            unseen.clear();
+            unseen.extend(self.links(near.node, level).iter().filter(|node| seen.insert(**node)));
+            // Loading the vectors takes longer than the arithmetic, so it begins for all at once.
+            store.prefetch(&unseen);
+            for (order, &node) in (first_order..).zip(&unseen) {
                 let distance = search.measure(node);
                 let is_twin = distance == near.distance && self.is_chained(store, near.node, node);
                 if (!is_twin && beam.offer(node, distance)) || results.admits(distance) {
-                    open.push(Reverse(Scored { distance, order: seen.len() as u32, node }));
+                    open.push(Reverse(Scored { distance, order, node }));
                 }
             }
         }
