@@ -90,7 +90,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("kit", &["server"]),
-    ("cli", &["base", "net", "resp"]),
+    ("cli", &["base", "net", "resp", "search"]),
     ("benchmark", &["base", "cli", "net", "resp"]),
     ("testkit", &["os", "base", "net", "resp"]),
     ("conformance", &["base", "resp", "testkit"]),

@@ -452,7 +452,7 @@ impl<'a> Data<'a> {
         if !self.env.interest.is_none() {
             self.publish(key, class, event);
         }
-        if !self.locked.shard(key.hash).is_unobserved() {
+        if !self.locked.shard(key.hash).is_unobserved(self.db, key.name) {
             self.tell_observers(key);
         }
     }

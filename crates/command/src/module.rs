@@ -8,12 +8,13 @@
 use std::any::Any;
 
 use ochre_keyspace::db::{Key, NewValue, Stored};
-use ochre_keyspace::lock::{ShardId, Shards};
+use ochre_keyspace::lock::Shards;
 use ochre_types::module::{ModuleAux, ModuleType, ModuleValue};
 use ochre_types::value::Value;
 
 use crate::data::Data;
 use crate::outcome::{Result, WRONG_TYPE};
+use crate::server::Server;
 use crate::spec::CommandSpec;
 
 /// A built-in module: a group of commands with their value types.
@@ -67,9 +68,15 @@ pub trait Service: Any + Send + Sync {
     fn save(&self) -> Option<(&'static str, Vec<u8>)>;
 
     /// Loads the service's definitions from a file, after the file's keys. An aux field arrives as
-    /// one string. Returns false if the definitions belong to another module, and an error if they
-    /// are unreadable.
-    fn load(&self, aux: &ModuleAux) -> std::result::Result<bool, String>;
+    /// one string. Returns false if the definitions belong to another module.
+    fn load(&self, aux: &ModuleAux) -> bool;
+
+    /// Describes each definition in a file that [`Service::load`] would have to leave out.
+    fn unloadable(&self, aux: &ModuleAux) -> Vec<String>;
+
+    /// Calls `each` with the commands that bring back those definitions of an aux field that the
+    /// server lacks now. `name` and `saved` are a result of [`Service::save`].
+    fn restoring_commands(&self, name: &[u8], saved: &[u8], each: &mut dyn FnMut(&[&[u8]]));
 
     /// Forgets the definitions, because database 0 was flushed.
     fn clear(&self);
@@ -80,8 +87,9 @@ pub trait Service: Any + Send + Sync {
     /// Whether the service needs calls to [`Service::work`].
     fn is_on(&self) -> bool;
 
-    /// Does about a millisecond of work. Background threads call it, without any lock.
-    fn work(&self, shards: &Shards) -> Work;
+    /// Does about a millisecond of work. Background threads call it, without any lock. It
+    /// waits for no command.
+    fn work(&self, shards: &Shards, server: &dyn Server) -> Work;
 
     /// Whether a definition has expired by this time of the steady clock. None does on a replica.
     fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool;
@@ -97,15 +105,25 @@ pub trait Service: Any + Send + Sync {
     /// Whether background work, such as indexing, lags so far that writers should wait.
     fn is_behind(&self) -> bool;
 
-    /// Whether a write to this key causes background work for the service.
-    fn follows(&self, name: &[u8]) -> bool;
+    /// Whether a write to this key would add to the work that lags.
+    fn is_behind_for(&self, name: &[u8]) -> bool;
 
     /// Stops counting the memory that will be freed because this key of database 0 was evicted. The
     /// caller holds the key's shard.
-    fn expect_removal(&self, shard: ShardId, name: &[u8]);
+    fn expect_removal(&self, name: &[u8]);
 
-    /// Whether a command with the flag `QUERY` can run without a long wait for background work.
+    /// Whether a command with the flag `QUERY` can run without a long wait for other threads.
     fn is_ready(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool;
+
+    /// Whether derived data may still be incomplete, as after FT.CREATE. Takes no lock.
+    fn is_building(&self) -> bool;
+
+    /// Like [`Service::is_ready`], for the queries that a script with this source and these
+    /// arguments appears to run.
+    fn is_ready_for_script(&self, source: &[u8], args: &[&[u8]]) -> bool;
+
+    /// The service's figures for INFO, by name. Waits for no command.
+    fn figures(&self) -> Vec<(&'static str, u64)>;
 }
 
 /// The start of the names of the aux fields that services save.

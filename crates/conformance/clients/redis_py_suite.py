@@ -17,8 +17,6 @@ from xml.etree import ElementTree
 import redis
 
 SOURCE = Path(sys.prefix) / f"redis-{redis.__version__}"
-# INFO has no section `search`: docs/types/search.md.
-KNOWN_FAILURES = {"tests.test_search.test_info_exposes_search_info"}
 
 
 def download():
@@ -53,5 +51,5 @@ for family, ports in {**pairs, "vsets": (ochre, redis_8)}.items():
         ours |= run(family, ochre_7, "-k", " or ".join(name.split(".")[-1] for name in older))[0]
     print(f"passed of {family}: {len(ours)} on Ochre, {len(theirs)} on the reference", flush=True)
     assert len(theirs) > 50, "too few tests ran to say anything"
-    missing += sorted((theirs | (too_new - skipped)) - ours - KNOWN_FAILURES)
+    missing += sorted((theirs | (too_new - skipped)) - ours)
 assert not missing, missing

@@ -395,7 +395,7 @@ impl Engine {
         self.scripts.free();
         self.services.clear();
         for service in self.services.all() {
-            while service.work(&self.shards) == Work::Done {}
+            while service.work(&self.shards, self) == Work::Done {}
         }
         for stats in &self.stats {
             *stats.lock() = LoopStats::default();

@@ -12,7 +12,7 @@
 //!   first.
 //! - No key is detached while a command is exclusive, because the slow command's runner is shared.
 //!   Keys are not detached from a database that is being snapshotted, or during a recovery.
-//! - A key that a query finds without its name is not detached: see `Shard::is_queried`.
+//! - A key with labels is not detached, because queries find it through its database.
 //! - Tracking clients move with their key. Watching and blocked clients stay in the original shard:
 //!   the private shard records changed keys, and they are notified on reattachment.
 
@@ -71,7 +71,7 @@ impl Before {
         for key in keys {
             let shard = locked.shard(key.hash);
             self.states.push((key.hash, states_of(shard, key)));
-            self.has_labels |= shard.dbs().any(|(_, db)| db.is_labelled(key));
+            self.has_labels |= shard.is_labelled(key);
         }
     }
 }
@@ -133,13 +133,13 @@ impl<'k> Locked<'k> {
             runner.announce_slow(self.ids().next().is_some());
             return Err(self);
         }
-        // Snapshots, recoveries and queries look for values in the shard, and would miss a
+        // Snapshots, recoveries and queries by label look for values in the shard, and would miss a
         // detached one.
         let keeps_locks = self.is_exclusive()
             || keys.len() > KEYS_MAX
             || self.each().any(|shard| is_captured(shard) || shard.written.is_some())
             || before.is_some_and(|before| before.has_labels)
-            || keys.iter().any(|key| self.shard(key.hash).is_queried(*key, before.is_some()));
+            || keys.iter().any(|key| self.shard(key.hash).is_labelled(*key));
         let owner = runner.announce_slow(keeps_locks);
         if keeps_locks {
             return Err(self);
@@ -251,16 +251,9 @@ impl Shard {
         })
     }
 
-    /// Whether queries may find a key, by its labels or through a search index. After a script has
-    /// written, the key's current type cannot decide this.
-    fn is_queried(&self, key: Key<'_>, has_written: bool) -> bool {
-        self.dbs().any(|(index, db)| {
-            let kind = || Some(type_of(&db.stored(&db.entry(db.find(key)?))));
-            let is_followed = self.follower.as_ref().is_some_and(|it| it.follows(index, key.name));
-            let may_be_indexed = is_followed
-                && (has_written || matches!(kind(), Some(Type::Hash | Type::Module(_))));
-            may_be_indexed || db.is_labelled(key)
-        })
+    /// Whether a key has labels in any database.
+    fn is_labelled(&self, key: Key<'_>) -> bool {
+        self.dbs().any(|(_, db)| db.is_labelled(key))
     }
 
     fn forget_missing(&mut self, hash: u64, name: &[u8]) {

@@ -318,14 +318,14 @@ impl Shard {
         *self.db_mut(a) = held;
     }
 
-    /// Whether the shard has no blocked, watching or tracking clients. Writers check this common
+    /// Whether a change to this key concerns no client and no observer. Writers check this common
     /// case first.
     #[inline]
-    pub fn is_unobserved(&self) -> bool {
+    pub fn is_unobserved(&self, db: DbIndex, key: &[u8]) -> bool {
         let has_no_clients =
             self.waiters.is_empty() && self.watches.is_empty() && self.readers.is_empty();
         let records = self.changes.is_some() || self.exports.is_some() || self.written.is_some();
-        has_no_clients && !records && self.follower.is_none()
+        has_no_clients && !records && self.follower.as_ref().is_none_or(|it| !it.follows(db, key))
     }
 
     /// Excludes the tables of waiters, watches and readers from `maxmemory`: eviction cannot free them.

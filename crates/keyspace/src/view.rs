@@ -1,8 +1,8 @@
 //! The one view of a shard's database for commands that find keys without their names.
 //!
 //! A slow command takes its keys out of the shard ([`crate::detach`]). The view shows them as they were
-//! before that command. It has their names, types and TTLs, but not their values. A key that a query
-//! finds by its value is therefore never detached.
+//! before that command. It has their names, types and TTLs, but not their values. A search that needs
+//! the value waits for the key, and a key with labels is never detached.
 
 use ochre_base::clock::Millis;
 use ochre_base::slot::{slot_of, stretch};

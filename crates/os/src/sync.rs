@@ -157,17 +157,34 @@ impl<T> RwLock<T> {
     }
 
     /// Waits until there is no writer.
-    pub fn read(&self) -> RwLockGuard<parking_lot::RwLockReadGuard<'_, T>> {
+    pub fn read(&self) -> RwLockReadGuard<'_, T> {
         await_free(&self.0, parking_lot::RwLock::is_locked_exclusive);
         RwLockGuard { guard: self.0.read(), waiters: Queue::of(&self.0) }
     }
 
     /// Waits until there is no reader and no writer.
-    pub fn write(&self) -> RwLockGuard<parking_lot::RwLockWriteGuard<'_, T>> {
+    pub fn write(&self) -> RwLockWriteGuard<'_, T> {
         await_free(&self.0, parking_lot::RwLock::is_locked);
         RwLockGuard { guard: self.0.write(), waiters: Queue::of(&self.0) }
     }
+
+    /// Locks for reading, unless a writer holds the lock or waits for it.
+    pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
+        preemption_point();
+        Some(RwLockGuard { guard: self.0.try_read()?, waiters: Queue::of(&self.0) })
+    }
+
+    /// Locks for writing, if the lock is free.
+    pub fn try_write(&self) -> Option<RwLockWriteGuard<'_, T>> {
+        preemption_point();
+        Some(RwLockGuard { guard: self.0.try_write()?, waiters: Queue::of(&self.0) })
+    }
 }
+
+/// Holds a [`RwLock`] for reading.
+pub type RwLockReadGuard<'a, T> = RwLockGuard<parking_lot::RwLockReadGuard<'a, T>>;
+/// Holds a [`RwLock`] for writing.
+pub type RwLockWriteGuard<'a, T> = RwLockGuard<parking_lot::RwLockWriteGuard<'a, T>>;
 
 /// Holds a [`RwLock`] until it is dropped. `G` says whether for reading or for writing.
 #[derive(Debug)]

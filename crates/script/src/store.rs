@@ -233,6 +233,13 @@ impl Libraries {
         self.by_function.get(&name).map(|(_, facts)| &**facts)
     }
 
+    /// The library that has a function, ignoring case.
+    pub fn library_of(&self, function: &[u8]) -> Option<Arc<Library>> {
+        let function = std::str::from_utf8(function).ok()?.to_ascii_lowercase();
+        let (library, _) = self.by_function.get(&function)?;
+        self.by_name.get(library).cloned()
+    }
+
     /// Removes all libraries.
     pub fn clear(&mut self) {
         self.by_name.clear();

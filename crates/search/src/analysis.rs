@@ -12,12 +12,11 @@ use ochre_json::node::{Kind as JsonKind, Node};
 use ochre_types::geohash::{self, Position};
 use ochre_vector::index::Space;
 
-use crate::postings::{self, Posting};
+use crate::postings::{self, Bytes, Posting};
 use crate::schema::{Field, FieldMask, Flag, Kind, Schema, Selector};
 use crate::shapes::Shape;
 use crate::source::{Raw, Source};
 use crate::text::{self, Language};
-use crate::value::Value;
 use crate::words::shown;
 
 /// The gap in word positions between two values of one field, so that no phrase spans both.
@@ -47,7 +46,7 @@ pub(crate) struct Analysis {
 pub(crate) struct Occurrences {
     frequency: u32,
     fields: FieldMask,
-    positions: Vec<u8>,
+    positions: Bytes,
     last: u32,
 }
 
@@ -70,6 +69,13 @@ pub(crate) enum FieldValue {
     Shape(Shape),
 }
 
+impl FieldValue {
+    /// The distinct tags of a TAG field.
+    pub(crate) fn tags(&self) -> &[Vec<u8>] {
+        if let Self::Text(_, tags) = self { tags } else { &[] }
+    }
+}
+
 /// The field that keeps a document out of the index, and the reason.
 pub(crate) type Failure = (usize, String);
 
@@ -88,7 +94,7 @@ pub(crate) fn analyse(
         }
     }
     let special = |selector: &Option<Selector>| source.raw(selector.as_ref()?).first().copied();
-    let language = special(&schema.language_field).and_then(|raw| Language::named(raw.text()?));
+    let language = source.language(schema);
     let mut analysis = Analysis {
         score: special(&schema.score_field).and_then(|raw| raw.number()).unwrap_or(schema.score)
             as f32,
@@ -204,7 +210,7 @@ impl Analysis {
             self.add(Vec::new(), self.position, weight, bit);
         }
         words.language.split(text, |range, is_part| {
-            let word = text::term(&text[range]);
+            let word = words.language.term(&text[range]);
             if word.is_empty() || words.schema.stop_words.contains(&word) {
                 return;
             }
@@ -288,6 +294,6 @@ fn blob(space: &Space, raw: &Raw<'_>) -> Result<Vec<u8>, String> {
 }
 
 /// The sortable value of a point.
-pub(crate) fn point_value(at: Position) -> Value {
-    Value::Number(geohash::encode(at) as f64)
+pub(crate) fn point_number(at: Position) -> f64 {
+    geohash::encode(at) as f64
 }

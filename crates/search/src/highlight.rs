@@ -90,7 +90,8 @@ pub(crate) struct Highlighter<'a> {
     terms: BTreeSet<&'a [u8]>,
     patterns: Vec<&'a Pattern>,
     synonyms: &'a Synonyms,
-    language: Language,
+    /// The first bytes of the wanted words and stems; `None` if a word with any may be wanted.
+    first_bytes: Option<BTreeSet<u8>>,
 }
 
 impl<'a> Highlighter<'a> {
@@ -99,7 +100,6 @@ impl<'a> Highlighter<'a> {
         options: &'a Options<'a>,
         query: &'a Query,
         synonyms: &'a Synonyms,
-        language: Language,
     ) -> Option<Self> {
         if !options.is_on() {
             return None;
@@ -111,14 +111,33 @@ impl<'a> Highlighter<'a> {
             Clause::Words(pattern, _) => patterns.push(pattern),
             _ => {}
         });
-        Some(Self { options, terms, patterns, synonyms, language })
+        let first_of_term = |term: &&[u8]| match **term {
+            [text::STEM, first, ..] => Some(first),
+            [text::SOUND | text::SYNONYM, ..] => None,
+            _ => term.first().copied(),
+        };
+        let heads = patterns.iter().map(|pattern| pattern.head().first().copied());
+        let first_bytes = terms.iter().map(first_of_term).chain(heads).collect();
+        Some(Self { options, terms, patterns, synonyms, first_bytes })
     }
 
-    fn is_wanted(&self, word: &[u8]) -> bool {
+    /// Whether a word as it is written may be wanted. Most are not, and stemming them would take long.
+    fn may_be_wanted(&self, written: &[u8], language: Language) -> bool {
+        match (&self.first_bytes, written.first()) {
+            (Some(wanted), Some(first))
+                if first.is_ascii_alphanumeric() && language.keeps_first_letter() =>
+            {
+                wanted.contains(&first.to_ascii_lowercase())
+            }
+            _ => true,
+        }
+    }
+
+    fn is_wanted(&self, word: &[u8], language: Language) -> bool {
         let has = |mark, term: &[u8]| self.terms.contains(&text::marked(mark, term)[..]);
         let has_sounds = || self.terms.iter().any(|term| term.first() == Some(&text::SOUND));
         self.terms.contains(word)
-            || self.language.stem(word).is_some_and(|stem| has(text::STEM, &stem))
+            || language.stem(word).is_some_and(|stem| has(text::STEM, &stem))
             || self.synonyms.get(word).into_iter().flatten().any(|group| has(text::SYNONYM, group))
             || has_sounds()
                 && text::sound(word).is_some_and(|sound| self.terms.contains(&sound[..]))
@@ -126,17 +145,17 @@ impl<'a> Highlighter<'a> {
     }
 
     /// The text of the TEXT field `name`, as the options ask for it.
-    pub(crate) fn apply(&self, name: &[u8], text: &[u8]) -> Vec<u8> {
+    pub(crate) fn apply(&self, name: &[u8], text: &[u8], language: Language) -> Vec<u8> {
         let applies = |fields: &[&[u8]]| fields.is_empty() || fields.contains(&name);
         let tags = match self.options.highlight {
             Some((fields, tags)) if applies(fields) => tags,
             _ => [&b""[..]; 2],
         };
-        let matches = self.find_matches(text);
+        let matches = self.find_matches(text, language);
         if let Some((fields, summary)) = self.options.summary
             && applies(fields)
         {
-            return summary.apply(text, &matches, tags);
+            return summary.apply(text, &matches, tags, language);
         }
         let mut out = Vec::new();
         append_tagged(&mut out, text, 0..text.len(), &matches, tags);
@@ -144,13 +163,14 @@ impl<'a> Highlighter<'a> {
     }
 
     /// The query's words in a text, in order and without overlaps.
-    fn find_matches(&self, text: &[u8]) -> Vec<Match> {
+    fn find_matches(&self, text: &[u8], language: Language) -> Vec<Match> {
         let mut matches = Vec::<Match>::new();
         let mut word_number = 0;
-        self.language.split(text, |range, is_part| {
+        language.split(text, |range, is_part| {
             word_number += usize::from(!is_part);
             if token::goes_on(10 + 10 * self.patterns.len())
-                && self.is_wanted(&text::term(&text[range.clone()]))
+                && self.may_be_wanted(&text[range.clone()], language)
+                && self.is_wanted(&language.term(&text[range.clone()]), language)
             {
                 // A Chinese word comes after its parts, and replaces them.
                 while matches.pop_if(|last| last.range.end > range.start).is_some() {}
@@ -181,7 +201,9 @@ fn append_tagged(
         if !token::goes_on(1) {
             break;
         }
-        out.extend([&text[part.start..range.start], open, &text[range.clone()], close].concat());
+        for piece in [&text[part.start..range.start], open, &text[range.clone()], close] {
+            out.extend_from_slice(piece);
+        }
         part.start = range.end;
     }
     out.extend_from_slice(&text[part]);
@@ -189,10 +211,25 @@ fn append_tagged(
 
 impl Summary<'_> {
     /// The fragments of a text that have the most matches. Without a match, the start of the text.
-    fn apply(&self, text: &[u8], matches: &[Match], tags: [&[u8]; 2]) -> Vec<u8> {
+    fn apply(
+        &self,
+        text: &[u8],
+        matches: &[Match],
+        tags: [&[u8]; 2],
+        language: Language,
+    ) -> Vec<u8> {
+        // No separator shows where a Chinese word ends.
+        let words = (language == Language::CHINESE).then(|| whole_words_of(text, language));
         if matches.is_empty() {
             let len_max = ((self.words + 1) * self.fragments * WORD_BYTES).min(text.len());
-            let ends_word = |at: &usize| text.get(*at).is_none_or(|byte| is_separator(*byte));
+            let ends_chinese = |at: &usize| {
+                words
+                    .as_ref()
+                    .is_some_and(|it| it.binary_search_by_key(at, |word| word.end).is_ok())
+            };
+            let ends_word = |at: &usize| {
+                text.get(*at).is_none_or(|byte| is_separator(*byte)) || ends_chinese(at)
+            };
             let len = (0..=len_max).rfind(ends_word).unwrap_or(0);
             return text[..len].to_vec();
         }
@@ -215,7 +252,11 @@ impl Summary<'_> {
             let before = first.range.start.saturating_sub(margin).max(floor)..first.range.start;
             let after = last.range.end..(last.range.end + margin + 1).min(ceiling);
             floor = last.range.end;
-            append_tagged(&mut out, text, whole_words(text, before, after), fragment, tags);
+            let part = match &words {
+                Some(words) => listed_words(words, before, after),
+                None => whole_words(text, before, after),
+            };
+            append_tagged(&mut out, text, part, fragment, tags);
             out.extend_from_slice(self.separator);
         }
         out
@@ -231,4 +272,19 @@ fn whole_words(text: &[u8], mut before: Range<usize>, after: Range<usize>) -> Ra
     let gap = (last..after.end).rfind(is_gap);
     let end = gap.map_or(last, |gap| (last..gap).rfind(|at| !is_gap(at)).unwrap_or(last) + 1);
     start..end
+}
+
+/// The words of a text in order, without the parts of Chinese words.
+fn whole_words_of(text: &[u8], language: Language) -> Vec<Range<usize>> {
+    let mut words = Vec::new();
+    language.split(text, |range, is_part| words.extend((!is_part).then_some(range)));
+    words
+}
+
+/// Joins the contexts around a fragment, from the first to the last of the `words` that lie within them.
+fn listed_words(words: &[Range<usize>], before: Range<usize>, after: Range<usize>) -> Range<usize> {
+    let first = words.get(words.partition_point(|word| word.start < before.start));
+    let last = words[..words.partition_point(|word| word.end <= after.end)].last();
+    let start = first.map_or(before.end, |word| word.start.min(before.end));
+    start..last.map_or(after.start, |word| word.end.max(after.start))
 }

@@ -1,22 +1,26 @@
 //! From a query to documents: settles the index, runs the query, and reads the results' keys.
 //!
-//! No lock is held from the match to the read, so a document may have changed in between. Its
-//! fingerprint shows that. The query is then run on an index of that one copy. So a returned document
-//! matches the query as it is returned. One that is gone or no longer matches is left out.
+//! No lock is held from the match to the read, so a document may have changed in between. The index's
+//! queue rules that out for most keys, and their fingerprints for most others. For the rest, the query is
+//! run on an index of that one copy. So a returned document matches the query as it is returned. One
+//! that is gone or no longer matches is left out.
 
+use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
 
 use ochre_base::token;
 use ochre_command::{Data, Key};
+use ochre_keyspace::shard::Shard;
 
-use crate::analysis::analyse;
-use crate::catalog::Index;
 use crate::contents::{Contents, Version};
+use crate::index::{Definition, Index};
 use crate::query::profile::Profile;
-use crate::query::run::{self, Found, Hit, IndexView, Page, Stored, Wanted};
+use crate::query::run::{self, Found, Hit, IndexView, Page, Sink, Stored, Wanted};
 use crate::query::{Query, Timer};
-use crate::service::Search;
-use crate::source::{Extra, Source};
+use crate::queue::Place;
+use crate::schema::Selector;
+use crate::service::{Search, await_detached};
+use crate::source::{Fields, Source};
 
 /// Results whose documents are in memory at a time.
 pub(crate) const CHUNK: usize = 1024;
@@ -25,95 +29,146 @@ pub(crate) const CHUNK: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) index: Arc<Index>,
+    /// The definition under which the query was parsed. A cursor may outlive it.
+    pub(crate) definition: Definition,
     pub(crate) query: Query,
     pub(crate) wanted: Wanted,
     /// The time limit for finding the matches, in milliseconds; 0 for none.
     pub(crate) timeout_ms: u64,
 }
 
+/// The copy of a result's key.
+enum Copy {
+    Gone,
+    /// The key is as the query has seen it.
+    Unchanged(Source),
+    /// The key may have changed. The copy has all indexed fields.
+    Doubtful(Source),
+}
+
 impl Request {
-    /// Finds the query's results. They reflect all writes that were acknowledged so far.
+    /// Finds the query's results. They reflect all writes that were acknowledged so far. `args` are
+    /// the command's arguments after the index. Without a `sink`, the results are returned as hits.
     pub(crate) fn find(
         &self,
         search: &Search,
         data: &mut Data<'_>,
+        args: &[&[u8]],
         mut profile: Option<&mut Profile>,
+        sink: Option<Sink<'_>>,
     ) -> Found {
         let server = data.env.server;
         if let Some(profile) = &mut profile {
             profile.parsed_ns = server.ticks_ns();
         }
-        search.settle(data, Some(&self.index), || token::look().is_ok());
-        let contents = self.index.contents.read();
+        let as_of = search.settle(data, &self.index, args);
+        let contents = self.index.read();
         if let Some(profile) = &mut profile {
             profile.settled_ns = server.ticks_ns();
         }
         let clock = || server.ticks_ns();
         let timer = Timer { clock: &clock, measures: profile.is_some() };
-        let index =
-            IndexView { schema: &self.index.schema, contents: &contents, now: data.env.expiry_now };
-        run::run(index, &self.query, &self.wanted, self.timeout_ms, &timer, profile)
+        let schema = &self.definition.schema;
+        let index = IndexView { schema, contents: &contents, now: data.env.expiry_now, as_of };
+        let mut hits = Vec::new();
+        let mut collect = |result: run::Matched<'_>| {
+            hits.push(result.hit());
+            Continue(())
+        };
+        let sink = match sink {
+            Some(sink) => sink as Sink<'_>,
+            None => &mut collect,
+        };
+        let found =
+            run::run(index, &self.query, &self.wanted, self.timeout_ms, &timer, profile, sink);
+        Found { hits, ..found }
     }
 
-    /// Copies the documents of some results, with one lock for each shard.
+    /// Copies the documents of some results, with one lock for each shard. A copy of a hash has the
+    /// fields of `selectors`, or all fields for `None`.
     pub(crate) fn read(
         &self,
         data: &mut Data<'_>,
         hits: Vec<Hit>,
-        extra: Extra<'_>,
+        selectors: Option<&[Selector]>,
     ) -> Vec<(Hit, Source)> {
-        let schema = &*self.index.schema;
+        let schema = &*self.definition.schema;
+        let wanted = selectors.map_or(Fields::all(schema), |it| Fields::only(schema, it.iter()));
+        let checked = selectors.map_or(Fields::all(schema), |it| Fields::indexed(schema, it));
         let now = data.env.expiry_now;
+        let copy = |shard: &Shard, key: Key<'_>, as_of: Place| {
+            let copy = |fields| Source::copy(shard.db(0), key, fields, now, now);
+            let is_unwritten = self.index.queue.is_unwritten_since(as_of, key.name);
+            match is_unwritten.then(|| copy(&wanted)).flatten() {
+                // A field expires without a write.
+                Some(source) if !source.has_field_ttls => Copy::Unchanged(source),
+                _ => copy(&checked).map_or(Copy::Gone, Copy::Doubtful),
+            }
+        };
+
         let shards = data.env.shards;
         let mut keys = Vec::from_iter(hits.iter().map(|hit| Key::new(&hit.key)).enumerate());
         keys.sort_unstable_by_key(|(_, key)| shards.of(key.hash));
-        let mut sources = Vec::from_iter(hits.iter().map(|_| None));
-        for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
-            data.with_shard(shards.of(group[0].1.hash), |shard| {
-                for (at, key) in group.iter().take_while(|_| token::goes_on(100)) {
-                    sources[*at] = Source::copy(shard.db(0), *key, schema, extra, now, now);
-                }
-            });
-        }
-        let mut current = Vec::new();
-        for (hit, source) in hits.into_iter().zip(sources) {
-            // No lock was held since the match, so the key may be gone or changed.
-            let Some(source) = source else { continue };
-            if source.fingerprint(schema) == hit.fingerprint {
-                current.push((hit, source));
-            } else if let Some(hit) = self.match_again(hit, &source) {
-                current.push((hit, source));
+        let mut copies = Vec::from_iter(hits.iter().map(|_| Copy::Gone));
+        while !keys.is_empty() {
+            let mut detached = Vec::new();
+            for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
+                data.with_shard(shards.of(group[0].1.hash), |shard| {
+                    for &(at, key) in group.iter().take_while(|_| token::goes_on(100)) {
+                        if shard.misses(key.hash) {
+                            detached.push((at, key));
+                        } else {
+                            copies[at] = copy(shard, key, hits[at].as_of);
+                        }
+                    }
+                });
             }
+            if !detached.is_empty() && !await_detached(&self.index) {
+                break;
+            }
+            keys = detached;
         }
-        current
+
+        let current = hits.into_iter().zip(copies).filter_map(|(hit, copy)| match copy {
+            Copy::Gone => None,
+            Copy::Unchanged(source) => Some((hit, source)),
+            Copy::Doubtful(source) if self.definition.fingerprint(&source) == hit.fingerprint => {
+                Some((hit, source))
+            }
+            Copy::Doubtful(source) => Some((self.match_again(hit, &source)?, source)),
+        });
+        current.collect()
     }
 
     /// Checks whether a changed document still matches. The hit keeps its old score, which depends
     /// on the other documents.
     fn match_again(&self, mut hit: Hit, source: &Source) -> Option<Hit> {
-        let schema = &*self.index.schema;
-        let analysis = analyse(schema, &self.index.synonyms(), &hit.key, source).ok()??;
+        let schema = &*self.definition.schema;
+        let analysis = self.definition.analyse(&hit.key, source).ok()??;
         let mut contents = Contents::new(schema);
-        contents.insert(Arc::clone(&hit.key), Version::default(), analysis);
-        let values = self.wanted.values.clone();
-        let limits = self.wanted.limits;
+        contents.put(Arc::clone(&hit.key), Version::default(), analysis);
         let wanted = Wanted {
             scorer: None,
             explains: false,
             payload: Vec::new(),
-            limits,
-            values,
+            limits: self.wanted.limits,
+            values: self.wanted.values.clone(),
             order: None,
             page: Page::first(1),
+            counts: false,
         };
-        let index = IndexView { schema, contents: &contents, now: 0 };
+        let index = IndexView { schema, contents: &contents, now: 0, as_of: hit.as_of };
         let no_timer = Timer { clock: &|| 0, measures: false };
-        let new = run::run(index, &self.query, &wanted, 0, &no_timer, None).hits.pop()?;
-        for ((old, new), stored) in hit.values.iter_mut().zip(new.values).zip(&wanted.values) {
-            if matches!(stored, Stored::Field(_) | Stored::Distance(_)) {
-                *old = new;
+        let mut matches = false;
+        run::run(index, &self.query, &wanted, 0, &no_timer, None, &mut |result| {
+            matches = true;
+            for (old, stored) in hit.values.iter_mut().zip(&wanted.values) {
+                if matches!(stored, Stored::Field(_) | Stored::Distance(_)) {
+                    *old = result.value(*stored);
+                }
             }
-        }
-        Some(hit)
+            Continue(())
+        });
+        matches.then_some(hit)
     }
 }

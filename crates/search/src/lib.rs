@@ -5,17 +5,18 @@
 //! write that was acknowledged before it.
 //!
 //! ```text
-//! write   -> lane      the shard lists the key
-//! thread  -> service   copies the key's fields under the shard's lock      (source)
+//! write   -> routes    the shard finds the indexes that cover the key
+//!         -> queue     each of them lists the key; so does its `scan`
+//! thread  -> index     copies the key's fields under the shard's lock      (source)
 //!                      analyses them without a lock                        (analysis, text)
-//!                      adds them to the index under the index's lock       (contents, postings)
-//! query   -> query     parses, settles the lanes, matches and ranks under the index's read lock
+//!                      applies the change under the index's lock           (contents, column, dictionary)
+//! query   -> service   settles the index's queue
+//!         -> query     parses, matches and ranks under the index's read lock
 //!         -> hits      reads the documents shard by shard, and tests changed ones again
 //!         -> commands  replies, or passes the rows through `aggregate`
 //! ```
 //!
-//! Lock order: shard, then a lane's turn, then an index. A thread that holds a turn or an index
-//! never waits for a shard.
+//! Lock order: shard, then an index, then its queue. A thread that holds an index never waits for a shard.
 //!
 //! Source: the documentation of the commands on redis.io; the replies of RediSearch 2.10.5.
 
@@ -24,23 +25,34 @@
 mod aggregate;
 mod analysis;
 mod catalog;
+mod chinese;
+mod column;
 mod commands;
 mod contents;
+mod dictionary;
 mod expiring;
+mod fuzzy;
 mod highlight;
 mod hits;
-mod lane;
+mod index;
 mod postings;
 mod query;
+mod queue;
+mod readiness;
+mod routes;
+mod scan;
 mod schema;
 mod service;
 mod shapes;
 mod source;
 mod suggestions;
+#[cfg(test)]
+mod tests;
 mod text;
 mod value;
 mod words;
 
+use ochre_command::ReplyError;
 use ochre_command::module::Module;
 
 /// The module registration of the FT.* commands.
@@ -51,3 +63,11 @@ pub static MODULE: Module = Module {
     service: Some(|shards| Box::new(service::Search::new(shards))),
     ..Module::EMPTY
 };
+
+pub use schema::NEXT_FIELD;
+
+/// Checks the arguments of FT.CREATE after the index's name. The error is the reply of FT.CREATE.
+pub fn check_definition(words: &[&[u8]]) -> Result<(), ReplyError> {
+    schema::Schema::parse(words)?;
+    Ok(())
+}

@@ -1,96 +1,70 @@
 //! Keeps the indexes in step with the keys.
 //!
-//! All indexing is [`Search::take`] under a shard's lock, and then [`Search::apply`] without it. A
-//! batch has noted keys, or the next keys of an index's scan. Background threads and queries run the
-//! same two steps. A query runs them until the writes before it are indexed ([`Search::settle`]).
+//! Background threads and queries take the same steps through an index's queue. A background thread
+//! leaves out what it would have to wait for. A query goes on until the writes before it are indexed
+//! ([`Search::settle`]).
 //!
-//! A shard follows the catalog's prefixes before its scan begins, so no write falls between the two.
-//! A batch belongs to the indexes of the moment of its copy. If those were replaced meanwhile, it
-//! goes into indexes that nobody reads.
+//! A shard gets the catalog's routes before its scan begins, so no write falls between the two.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
-use ochre_base::memory::Uncounted;
 use ochre_base::token;
 use ochre_command::data::Class;
 use ochre_command::module::{Service, Work};
+use ochre_command::server::Server;
 use ochre_command::spec::{CommandSpec, Extent};
 use ochre_command::{Data, Key};
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::shard::Shard;
-use ochre_os::sync::{Mutex, MutexGuard, RwLock};
+use ochre_os::sync::{Mutex, RwLock};
 use ochre_types::module::{ModuleAux, Part};
 
 use crate::aggregate::cursors::Cursors;
-use crate::analysis::analyse;
-use crate::catalog::{self, Catalog, Index};
-use crate::contents::Version;
-use crate::lane::{Lane, Listener, Prefixes, Totals};
-use crate::schema::foreign;
-use crate::source::{Extra, Source};
+use crate::catalog::{self, Catalog};
+use crate::index::{Index, NoCopy};
+use crate::queue::{Origin, Place, Step};
+use crate::readiness::names_a_command;
+use crate::scan::FOUND_MAX;
 
-/// The aux field that holds the definitions.
-const AUX_NAME: &str = "ochre-module-search";
-
-/// Maximum number of keys per indexing batch. With the byte limit, it bounds how long a shard stays
-/// locked.
-const BATCH_KEYS: usize = 32;
-const BATCH_BYTES: usize = 256 << 10;
-/// Steps of a scan in one batch. A step visits about ten keys.
-const BATCH_STEPS: usize = 50;
-/// Writers wait when more keys than this are queued for indexing. A query may have to index that
-/// many.
-const BACKLOG_MAX: u64 = 1024;
+/// Number of keys that a background thread analyses in one step.
+const STEP_KEYS: usize = 16;
+/// Writers wait when more keys than this wait for their index. A query may have to index that many.
+const BACKLOG_MAX: usize = 1024;
 /// Writers wait when more vectors than this are not yet linked into the graph. A query computes its
 /// distance to each of them.
 const UNLINKED_MAX: usize = 2000;
+/// The time between a query's looks at a key that a slow command has.
+const DETACHED_PAUSE: Duration = Duration::from_millis(1);
 
 /// The search state of one server.
 pub(crate) struct Search {
     catalog: RwLock<Arc<Catalog>>,
-    lanes: Box<[Arc<Lane>]>,
-    totals: Arc<Totals>,
-    /// The indexing queue that the next background step checks first.
-    next_lane: AtomicUsize,
-    /// The time of the latest query. Hash fields that have expired by then are not indexed.
-    fields_now: AtomicI64,
+    shards: usize,
+    /// The newest version of the catalog whose routes all shards have had.
+    followed: AtomicU64,
+    /// A scan may be running. Set when one begins, and cleared by a background thread.
+    is_building: AtomicBool,
+    /// The position among the indexes at which the next background step looks first.
+    next_index: AtomicUsize,
     /// Dropped indexes. A background thread frees them, because that takes long.
     dropped: Mutex<Vec<Arc<Index>>>,
+    /// Number of queries that their time limit has cut short or failed.
+    pub(crate) timeouts: AtomicU64,
     pub(crate) cursors: Cursors,
-}
-
-/// Copies of one shard's keys, with the exclusive right to process that shard's indexing queue.
-struct Batch<'a> {
-    _turn: MutexGuard<'a, ()>,
-    shard: ShardId,
-    changes: Vec<Change>,
-    /// Number of keys taken from the shard's indexing queue.
-    noted: u64,
-    /// The memory that applying the batch will free.
-    freeing: Uncounted,
-    /// The index whose scan has found the keys, and its next cursor.
-    scan: Option<(Arc<Index>, u64)>,
-}
-
-/// The state of one key for one index.
-struct Change {
-    index: Arc<Index>,
-    name: Arc<[u8]>,
-    write: u64,
-    /// `None` if the key is gone, or has another type.
-    source: Option<Source>,
 }
 
 impl Search {
     pub(crate) fn new(shards: &Shards) -> Self {
         Self {
             catalog: RwLock::default(),
-            lanes: shards.ids().map(|_| Arc::default()).collect(),
-            totals: Arc::default(),
-            next_lane: AtomicUsize::new(0),
-            fields_now: AtomicI64::new(0),
+            shards: shards.count(),
+            followed: AtomicU64::new(0),
+            is_building: AtomicBool::new(false),
+            next_index: AtomicUsize::new(0),
             dropped: Mutex::default(),
+            timeouts: AtomicU64::new(0),
             cursors: Cursors::default(),
         }
     }
@@ -109,10 +83,11 @@ impl Search {
         let dropped =
             Vec::from_iter(installed.indexes.values().filter(|old| !is_kept(old)).cloned());
         if !dropped.is_empty() || new.indexes.len() != installed.indexes.len() {
-            let prefixes = new.indexes.values().flat_map(|index| &index.schema.prefixes);
-            new.prefixes = Prefixes::new(prefixes.cloned().collect());
-            new.version += 1;
-            new.aliases.retain(|_, name| new.indexes.contains_key(name));
+            new.follow_indexes();
+            self.is_building.store(true, SeqCst);
+        }
+        for index in &dropped {
+            index.queue.retire();
         }
         self.cursors.drop_if(|name, _| !new.indexes.contains_key(name));
         self.dropped.lock().extend(dropped);
@@ -120,316 +95,207 @@ impl Search {
         result
     }
 
+    /// Begins the scan of an index in the catalog, or with `is_skipped` counts it as done. The caller
+    /// holds all shards.
+    pub(crate) fn begin_scan(&self, data: &mut Data<'_>, index: &Index, is_skipped: bool) {
+        let catalog = self.catalog();
+        for (id, shard) in (0..).zip(data.locked.each_mut()) {
+            catalog.route(shard);
+            index.scan.reset(id, is_skipped || shard.db(0).is_empty());
+        }
+        // Under this lock, no background thread is between its look at the scans and its verdict.
+        let _catalog = self.catalog.write();
+        self.is_building.store(true, SeqCst);
+    }
+
     /// Drops an index, and logs that. The caller holds all shards.
     ///
     /// Each deletion of a document is logged too, because a replica's index may have other keys.
-    pub(crate) fn drop_index(&self, data: &mut Data<'_>, index: &Arc<Index>, deletes: bool) {
+    pub(crate) fn drop_index(&self, data: &mut Data<'_>, index: &Index, deletes: bool) {
+        let mut names = Vec::new();
         if deletes {
-            self.settle(data, Some(index), || true);
-            let names = Vec::from_iter(index.contents.read().ids.keys().cloned());
-            for key in names.iter().map(|name| Key::new(name)) {
-                if let Some(bytes) = data.delete_measured(key) {
-                    data.work.deleted.add_key(0, key.name, bytes);
-                    data.changed(key, Class::Generic, "del");
-                    data.effect([data.env.log.deletion(), key.name].into_iter());
-                }
-            }
+            self.continue_scan(data, index, &|| true);
+            self.settle_writes(data, index);
+            names.extend(index.read().keys().cloned());
         }
         self.change(|catalog| catalog.indexes.remove(&index.name));
+        for key in names.iter().map(|name| Key::new(name)) {
+            if let Some(bytes) = data.delete_measured(key) {
+                data.work.deleted.add_key(0, key.name, bytes);
+                data.changed(key, Class::Generic, "del");
+                data.effect([data.env.log.deletion(), key.name].into_iter());
+            }
+        }
         // Without the last word, a replica deletes the documents of a temporary index by itself.
         let words = [b"FT._DROPINDEXIFX", &index.name[..], b"_FORCEKEEPDOCS"];
-        let len = if index.schema.idle_max_ms.is_some() { 3 } else { 2 };
+        let len = if index.schema().idle_max_ms.is_some() { 3 } else { 2 };
         data.effect(words[..len].iter());
         data.work.counts.dirty += 1;
     }
 
-    /// Makes a shard report the keys that the catalog covers.
-    pub(crate) fn follow(&self, catalog: &Catalog, id: ShardId, shard: &mut Shard) {
-        let lane = &self.lanes[usize::from(id)];
-        if lane.follows.swap(catalog.version, SeqCst) != catalog.version {
-            let lane = Arc::clone(lane);
-            let totals = Arc::clone(&self.totals);
-            let listener = Listener { lane, totals, prefixes: catalog.prefixes.clone() };
-            shard.follower = (!catalog.indexes.is_empty()).then(|| Arc::new(listener) as _);
+    /// Brings an index up to date for a query with these arguments, and takes expired hash fields out
+    /// of it. Returns the goal that it has reached. It ends early if the command is stopped.
+    pub(crate) fn settle(&self, data: &mut Data<'_>, index: &Index, args: &[&[u8]]) -> Place {
+        if index.needs_scan(args) {
+            self.continue_scan(data, index, &|| true);
         }
+        self.settle_writes(data, index)
     }
 
-    /// Indexes every write that was acknowledged so far. Also continues the scan of `index`, for as
-    /// long as `may_scan` holds, and takes expired hash fields out of it.
-    pub(crate) fn settle(
-        &self,
-        data: &mut Data<'_>,
-        index: Option<&Arc<Index>>,
-        may_scan: impl Fn() -> bool,
-    ) {
+    /// Like [`Search::settle`], but leaves the scan to others.
+    pub(crate) fn settle_writes(&self, data: &mut Data<'_>, index: &Index) -> Place {
         let now = data.env.expiry_now;
-        self.fields_now.fetch_max(now, SeqCst);
-        self.catch_up(data, index, may_scan);
-        // Batches from now on are copied at `now` or later, so one more round is enough.
-        let due = index.map(|index| index.expiring.lock().due(now)).unwrap_or_default();
+        index.fields_now.fetch_max(now, SeqCst);
+        // The goal is fixed now, so later writes cannot keep the caller here.
+        let goal = index.queue.goal(Origin::Write);
+        catch_up(data, index, goal, &|| true);
+        // Keys are copied at `now` or later from here on, so one more round is enough.
+        let due = index.read().expiring.due(now);
         for name in &due {
-            let id = data.env.shards.of(Key::new(name).hash);
-            self.lanes[usize::from(id)].note(name, 0, &self.totals);
+            index.queue.note_expiry(name);
         }
         if !due.is_empty() {
-            self.catch_up(data, None, || false);
+            catch_up(data, index, index.queue.goal(Origin::Write), &|| true);
         }
+        if index.is_congested() {
+            index.apply();
+        }
+        goal
     }
 
-    fn catch_up(
+    /// Works on the scan of an index, for as long as `goes_on` holds.
+    pub(crate) fn continue_scan(
         &self,
         data: &mut Data<'_>,
-        index: Option<&Arc<Index>>,
-        may_scan: impl Fn() -> bool,
+        index: &Index,
+        goes_on: &dyn Fn() -> bool,
     ) {
-        if self.totals.backlog.load(SeqCst) == 0 && !index.is_some_and(|index| index.is_scanning())
-        {
+        while index.is_scanning() && goes_on() && token::look().is_ok() {
+            if let Some(id) = index.scan.next_shard() {
+                data.with_shard(id, |shard| self.scan(index, id, shard));
+            }
+            catch_up(data, index, index.queue.goal(Origin::Scan), goes_on);
+        }
+    }
+
+    fn scan(&self, index: &Index, id: ShardId, shard: &mut Shard) {
+        self.catalog().route(shard);
+        index.scan.advance(id, shard, &index.queue);
+    }
+
+    /// Does one step of an index's work. Returns whether there was any that needed no wait.
+    fn work_on(&self, index: &Index, shards: &Shards) -> bool {
+        let mut has_worked = false;
+        if let Some(id) = index.scan.next_shard().filter(|_| index.queue.found() < FOUND_MAX) {
+            has_worked = shards.visit_soon(id, |shard| self.scan(index, id, shard)).is_ok();
+            if !has_worked {
+                index.scan.pass_over(id);
+            }
+        }
+        for (place, name) in std::iter::from_fn(|| index.queue.next_waiting()).take(STEP_KEYS) {
+            let key = Key::new(&name);
+            let copied = shards.visit_soon(shards.of(key.hash), |it| index.copy(it, place, key));
+            if let Ok(Ok(copied)) = copied {
+                index.analyse(&name, copied);
+                has_worked = true;
+            }
+        }
+        // Queries wait for a scan, but not for links.
+        let is_urgent = index.gauges.unlinked_writes.load(SeqCst) > UNLINKED_MAX / 2;
+        if !has_worked || is_urgent || !index.is_scanning() {
+            has_worked |= index.plan_link();
+        }
+        index.try_apply() || has_worked
+    }
+
+    /// Gives the catalog's routes to the shards that lack them, such as after a flush.
+    fn update_routes(&self, shards: &Shards) {
+        let version = self.catalog().version;
+        if self.followed.load(SeqCst) == version {
             return;
         }
-        // The goals are fixed now, so later writes cannot keep the caller here.
-        let goals = Vec::from_iter(self.lanes.iter().map(|lane| lane.noted.load(SeqCst)));
-        for ((id, lane), goal) in (0..).zip(&self.lanes).zip(goals) {
-            loop {
-                // Noted keys come first: the caller needs them, but may cut the scan short.
-                let has_noted_keys = lane.applied.load(SeqCst) < goal;
-                let scan = if has_noted_keys {
-                    None
-                } else if index.is_some_and(|index| index.cursor(id).is_some()) && may_scan() {
-                    index
-                } else {
-                    break;
-                };
-                match data.with_shard(id, |shard| self.take(id, shard, scan)) {
-                    Some(batch) => self.apply(batch),
-                    // Another thread is indexing this lane. Wait for it, and look again.
-                    None => drop(lane.turn.lock()),
-                }
-            }
+        // The catalog is read under each shard's lock, so no older one replaces a newer one.
+        let busy = shards
+            .ids()
+            .filter(|id| shards.visit_soon(*id, |it| self.catalog().route(it)).is_err());
+        if busy.count() == 0 {
+            self.followed.fetch_max(version, SeqCst);
         }
     }
 
-    /// Copies the next keys to index: from the scan of the index `scan`, or else from the shard's
-    /// queue. Returns `None` if another thread is processing that queue.
-    fn take(&self, id: ShardId, shard: &mut Shard, scan: Option<&Arc<Index>>) -> Option<Batch<'_>> {
-        let catalog = self.catalog();
-        let lane = &self.lanes[usize::from(id)];
-        let _turn = lane.turn.try_lock()?;
-        self.follow(&catalog, id, shard);
-        let mut batch = Batch {
-            _turn,
-            shard: id,
-            changes: Vec::new(),
-            noted: 0,
-            freeing: Uncounted::default(),
-            scan: None,
-        };
-        let db = shard.db(0);
-        let mut bytes = 0;
-        // Expired keys count until they are deleted.
-        let keys_now = 0;
-        let fields_now = self.fields_now.load(SeqCst);
-        // Returns whether the batch is full.
-        let mut copy = |index: &Arc<Index>, name: &Arc<[u8]>, write| {
-            let source = Source::copy(
-                db,
-                Key::new(name),
-                &index.schema,
-                Extra::These(&[]),
-                keys_now,
-                fields_now,
-            );
-            bytes += source.as_ref().map_or(0, Source::len);
-            batch.changes.push(Change {
-                index: Arc::clone(index),
-                name: Arc::clone(name),
-                write,
-                source,
-            });
-            batch.changes.len() >= BATCH_KEYS || bytes >= BATCH_BYTES
-        };
-        let mut is_full = false;
-        let Some(index) = scan else {
-            while !is_full && batch.noted < BATCH_KEYS as u64 {
-                let Some((name, note)) = lane.take() else { break };
-                batch.freeing.add(note.freeing.bytes());
-                let covering = catalog.indexes.values().filter(|index| index.schema.covers(&name));
-                for index in covering {
-                    is_full = copy(index, &name, note.write);
-                }
-                batch.noted += 1;
-            }
-            return Some(batch);
-        };
-        if let Some(mut cursor) = index.cursor(id) {
-            for _ in 0..BATCH_STEPS {
-                cursor = db.scan(cursor, |entry| {
-                    if index.schema.covers(entry.key) {
-                        is_full = copy(index, &entry.key.into(), 0);
-                    }
-                });
-                if cursor == 0 || is_full {
-                    break;
-                }
-            }
-            batch.scan = Some((Arc::clone(index), cursor));
-        }
-        Some(batch)
-    }
-
-    fn apply(&self, batch: Batch<'_>) {
-        for change in batch.changes {
-            let index = Arc::clone(&change.index);
-            let name = Arc::clone(&change.name);
-            let field_expiry = change.source.as_ref().and_then(|source| source.field_expiry);
-            // A query that is stopped must not leave a document half indexed.
-            token::apart(|| change.apply());
-            // Until here, other queries must see the old time, and wait for this key.
-            index.expiring.lock().set(&name, field_expiry);
-        }
-        self.lanes[usize::from(batch.shard)].applied.fetch_add(batch.noted, SeqCst);
-        let backlog = self.totals.backlog.fetch_sub(batch.noted, SeqCst);
-        debug_assert!(backlog >= batch.noted, "a key is noted before it is applied");
-        if let Some((index, cursor)) = batch.scan {
-            index.advance(batch.shard, cursor);
-        }
-    }
-
-    /// Applies one batch of any shard that is free. Returns whether there was one.
-    fn index_some(&self, shards: &Shards, catalog: &Catalog) -> bool {
-        let scanning = Vec::from_iter(catalog.indexes.values().filter(|index| index.is_scanning()));
-        let first = self.next_lane.load(SeqCst);
-        for at in first..first + self.lanes.len() {
-            let id = (at % self.lanes.len()) as ShardId;
-            let lane = &self.lanes[at % self.lanes.len()];
-            let has_keys = lane.applied.load(SeqCst) < lane.noted.load(SeqCst);
-            let scan = scanning.iter().copied().find(|index| index.cursor(id).is_some());
-            if !has_keys && scan.is_none() && lane.follows.load(SeqCst) == catalog.version {
-                continue;
-            }
-            self.next_lane.store(usize::from(id) + 1, SeqCst);
-            // A lane that is always busy must not starve the scan.
-            let has_applied = self.try_batch(shards, id, None);
-            let has_scanned = scan.is_some() && self.try_batch(shards, id, scan);
-            if has_applied || has_scanned {
-                return true;
+    /// Clears `is_building` once no scan runs.
+    fn note_end_of_scans(&self) {
+        if self.is_building.load(SeqCst) {
+            let catalog = self.catalog.read();
+            if !catalog.indexes.values().any(|index| index.is_scanning()) {
+                self.is_building.store(false, SeqCst);
             }
         }
-        false
-    }
-
-    /// Takes and applies one batch. Returns false if the shard or its indexing queue is busy.
-    fn try_batch(&self, shards: &Shards, id: ShardId, scan: Option<&Arc<Index>>) -> bool {
-        let Ok(Some(batch)) = shards.visit_soon(id, |shard| self.take(id, shard, scan)) else {
-            return false;
-        };
-        self.apply(batch);
-        true
     }
 }
 
-impl Change {
-    fn apply(self) {
-        let Self { index, name, write, source } = self;
-        let fingerprint = source.as_ref().map_or(0, |source| source.fingerprint(&index.schema));
-        let mut version =
-            Version { write, expiry: source.as_ref().and_then(|it| it.expiry), fingerprint };
-        let known = {
-            let contents = index.contents.read();
-            contents.ids.get(&name).and_then(|id| Some(contents.doc(*id)?.version))
-        };
-        // A scan has no write number, and must not reset a known one.
-        version.write = write.max(known.map_or(0, |known| known.write));
-        if source.is_some() && known.is_some_and(|known| known.fingerprint == fingerprint) {
-            // No indexed field has changed, so the document keeps its id.
-            if let Some(doc) = index.contents.write().doc_mut(&name) {
-                doc.version = version;
+/// Indexes the keys of a goal, for as long as `goes_on` holds and the command is not stopped.
+fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, goes_on: &dyn Fn() -> bool) {
+    let server = data.env.server;
+    while let Some(step) = index.queue.next_step(goal) {
+        let began_ns = server.ticks_ns();
+        match step {
+            Step::Apply => index.apply(),
+            Step::Copy(..) if !goes_on() => return index.apply(),
+            Step::Copy(place, name) => {
+                let key = Key::new(&name);
+                let id = data.env.shards.of(key.hash);
+                match data.with_shard(id, |shard| index.copy(shard, place, key)) {
+                    Ok(copied) => index.analyse(&name, copied),
+                    Err(NoCopy::Taken) => {}
+                    Err(NoCopy::Detached) if await_detached(index) => continue,
+                    Err(NoCopy::Detached) => return,
+                }
             }
-            return;
         }
-        let analysis =
-            source.map(|source| analyse(&index.schema, &index.synonyms(), &name, &source));
-        let analysis = match analysis {
-            None => None,
-            Some(Ok(analysis)) => analysis,
-            Some(Err((field, reason))) => {
-                let mut statistics = index.statistics.lock();
-                let failures = statistics.failures.entry(field).or_default();
-                failures.count += 1;
-                failures.reason = reason;
-                failures.key = name.to_vec();
-                statistics.last_failed = field;
-                None
-            }
-        };
-        if analysis.is_none() && known.is_none() {
-            return;
-        }
-        let mut contents = index.contents.write();
-        match analysis {
-            Some(analysis) => contents.insert(name, version, analysis),
-            None => contents.remove(&name),
-        }
-        contents.compact();
-        index.bytes_per_document.store(contents.bytes_per_document(), SeqCst);
-        count_unlinked(&index, contents.unlinked(), write != 0);
+        index.gauges.indexing_ns.fetch_add(server.ticks_ns() - began_ns, SeqCst);
     }
 }
 
-/// Publishes the number of unlinked vectors, under the index's write lock. Vectors found by a scan
-/// do not delay writers, because after a restart they are the whole index.
-fn count_unlinked(index: &Index, now: usize, is_write: bool) {
-    let before = index.unlinked.swap(now, SeqCst);
-    if is_write || now < before {
-        let count = (index.unlinked_writes.load(SeqCst) + now).saturating_sub(before);
-        index.unlinked_writes.store(count, SeqCst);
-    }
+/// Lets a query wait a little for a key that a slow command has taken out of its shard. Returns false
+/// if the query must stop. A query that holds all shards never meets such a key.
+pub(crate) fn await_detached(index: &Index) -> bool {
+    index.stall(|| ochre_os::thread::sleep(DETACHED_PAUSE));
+    token::look().is_ok()
 }
 
-/// Links one pending vector into its index's graph. Returns whether there was one.
-fn link_one(index: &Index) -> bool {
-    if index.unlinked.load(SeqCst) == 0 {
-        return false;
-    }
-    // The search for neighbours needs only the read lock, so queries go on meanwhile.
-    let contents = index.contents.read();
-    let mut columns = contents.columns.iter().enumerate();
-    let plan = columns.find_map(|(at, column)| Some((at, column.vectors.as_ref()?.plan_link()?)));
-    drop(contents);
-    let Some((at, plan)) = plan else { return false };
-    let mut contents = index.contents.write();
-    if let Some(vectors) = &mut contents.columns[at].vectors {
-        vectors.link(plan);
-    }
-    index.bytes_per_document.store(contents.bytes_per_document(), SeqCst);
-    count_unlinked(index, contents.unlinked(), false);
-    true
+fn is_behind(index: &Index) -> bool {
+    index.queue.backlog() > BACKLOG_MAX || index.gauges.unlinked_writes.load(SeqCst) > UNLINKED_MAX
 }
 
 impl Service for Search {
     fn save(&self) -> Option<(&'static str, Vec<u8>)> {
-        Some((AUX_NAME, self.catalog().save())).filter(|(_, saved)| !saved.is_empty())
+        Some((catalog::AUX_NAME, self.catalog().save())).filter(|(_, saved)| !saved.is_empty())
     }
 
-    fn load(&self, aux: &ModuleAux) -> Result<bool, String> {
-        let records = match (&*aux.name, aux.version, &aux.parts[..]) {
-            (AUX_NAME, _, [Part::String(saved)]) => catalog::records(saved),
-            (foreign::NAME, foreign::VERSION, parts) => foreign::records(parts).ok(),
-            (foreign::DICTIONARIES, 1, parts) => foreign::dictionaries(parts).ok(),
-            (foreign::NAME, ..) => None,
-            _ => return Ok(false),
-        };
-        let records =
-            records.ok_or("the definitions of indexes cannot be read. Run FT.CREATE again.")?;
-        let failures = self.change(|catalog| {
-            let mut failures = Vec::new();
-            for record in &records {
-                if let Err(why) = catalog.load(record, self.lanes.len()) {
-                    failures.push(why.to_string());
-                }
-            }
-            failures
-        });
-        if failures.is_empty() { Ok(true) } else { Err(failures.join("; ")) }
+    fn load(&self, aux: &ModuleAux) -> bool {
+        let Some(records) = catalog::records_of(aux) else { return false };
+        // The loader has reported what cannot be loaded.
+        self.change(|catalog| catalog.load(&records.unwrap_or_default(), self.shards));
+        true
+    }
+
+    fn unloadable(&self, aux: &ModuleAux) -> Vec<String> {
+        match catalog::records_of(aux) {
+            None => Vec::new(),
+            Some(Ok(records)) => Catalog::default().load(&records, 0),
+            Some(Err(why)) => vec![why],
+        }
+    }
+
+    fn restoring_commands(&self, name: &[u8], saved: &[u8], each: &mut dyn FnMut(&[&[u8]])) {
+        let name = String::from_utf8_lossy(name).into_owned();
+        let aux = ModuleAux { name, version: 0, parts: vec![Part::String(saved.to_vec().into())] };
+        let Some(Ok(records)) = catalog::records_of(&aux) else { return };
+        let mut old = Catalog::default();
+        old.load(&records, 0);
+        old.keep_restorable(&self.catalog());
+        old.as_commands(each);
     }
 
     fn clear(&self) {
@@ -441,7 +307,9 @@ impl Service for Search {
 
     fn rebuild(&self) {
         self.change(|catalog| {
-            catalog.indexes.values_mut().for_each(|index| *index = index.empty_copy());
+            for index in catalog.indexes.values_mut() {
+                *index = Index::new(&index.name, index.schema(), index.synonyms(), self.shards);
+            }
         });
     }
 
@@ -449,28 +317,29 @@ impl Service for Search {
         let catalog = self.catalog();
         !catalog.indexes.is_empty()
             || !self.dropped.lock().is_empty()
-            || self.totals.backlog.load(SeqCst) > 0
-            || catalog.version > 0
-                && self.lanes.iter().any(|lane| lane.follows.load(SeqCst) != catalog.version)
+            || self.followed.load(SeqCst) != catalog.version
     }
 
-    fn work(&self, shards: &Shards) -> Work {
+    fn work(&self, shards: &Shards, server: &dyn Server) -> Work {
         let catalog = self.catalog();
         let dropped = self.dropped.lock().pop();
-        let has_indexed = self.index_some(shards, &catalog);
-        // Queries wait for a scan, but not for links.
-        let may_link = |index: &Index| {
-            !has_indexed
-                || !index.is_scanning()
-                || index.unlinked_writes.load(SeqCst) > UNLINKED_MAX / 2
-        };
-        let mut has_linked = false;
-        for index in catalog.indexes.values() {
-            if may_link(index) {
-                has_linked |= link_one(index);
+        self.update_routes(shards);
+        // The indexes take turns.
+        let indexes = catalog.indexes.values().enumerate();
+        let first = self.next_index.load(SeqCst);
+        let worked = indexes.clone().skip(first).chain(indexes.take(first)).find(|(_, index)| {
+            let began_ns = server.ticks_ns();
+            let has_worked = self.work_on(index, shards);
+            if has_worked {
+                index.gauges.indexing_ns.fetch_add(server.ticks_ns() - began_ns, SeqCst);
             }
+            has_worked
+        });
+        self.note_end_of_scans();
+        if let Some((at, _)) = worked {
+            self.next_index.store(at + 1, SeqCst);
         }
-        if has_indexed || has_linked || dropped.is_some() {
+        if worked.is_some() || dropped.is_some() {
             Work::Done
         } else if self.is_on() {
             Work::Idle
@@ -494,7 +363,7 @@ impl Service for Search {
     fn expire(&self, data: &mut Data<'_>) {
         for index in self.catalog().indexes.values() {
             if index.left_ms(data.env.now.steady_ms) == Some(0) {
-                self.drop_index(data, index, index.schema.owns_documents());
+                self.drop_index(data, index, index.schema().owns_documents());
             }
         }
     }
@@ -504,29 +373,62 @@ impl Service for Search {
     }
 
     fn is_behind(&self) -> bool {
-        self.totals.backlog.load(SeqCst) > BACKLOG_MAX
-            || self
-                .catalog()
-                .indexes
-                .values()
-                .any(|it| it.unlinked_writes.load(SeqCst) > UNLINKED_MAX)
+        self.catalog().indexes.values().any(|index| is_behind(index))
     }
 
-    fn follows(&self, name: &[u8]) -> bool {
-        self.catalog.read().prefixes.cover(name)
+    fn is_behind_for(&self, name: &[u8]) -> bool {
+        self.catalog().covering(name).any(|index| is_behind(index))
     }
 
-    fn expect_removal(&self, shard: ShardId, name: &[u8]) {
-        let catalog = self.catalog.read();
-        let covering = catalog.indexes.values().filter(|index| index.schema.covers(name));
-        let bytes = covering.map(|index| index.bytes_per_document.load(SeqCst)).sum();
-        if bytes > 0 {
-            self.lanes[usize::from(shard)].expect_freeing(name, bytes);
+    fn expect_removal(&self, name: &[u8]) {
+        for index in self.catalog.read().covering(name) {
+            let documents = index.gauges.documents.load(SeqCst).max(1);
+            index.queue.expect_freeing(name, index.gauges.bytes.load(SeqCst) / documents);
         }
     }
 
     fn is_ready(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let name = args.get(1).filter(|_| spec.extent == Extent::Whole);
-        !name.is_some_and(|name| self.catalog.read().find(name).is_some_and(|it| it.is_scanning()))
+        let [_, name, rest @ ..] = args else { return true };
+        let catalog = self.catalog();
+        let Some(index) = catalog.find(name) else { return true };
+        let must_wait =
+            index.is_stalled() || spec.extent == Extent::Whole && index.needs_scan(rest);
+        !must_wait
+    }
+
+    fn is_building(&self) -> bool {
+        self.is_building.load(SeqCst)
+    }
+
+    fn is_ready_for_script(&self, source: &[u8], args: &[&[u8]]) -> bool {
+        if !names_a_command(source)
+            && !args.iter().any(|arg| names_a_command(&arg[..arg.len().min(3)]))
+        {
+            return true;
+        }
+        // The script may build the name of its index, so every index counts.
+        let words = [&[source], args].concat();
+        !self.catalog().indexes.values().any(|index| index.needs_scan(&words))
+    }
+
+    fn figures(&self) -> Vec<(&'static str, u64)> {
+        let catalog = self.catalog();
+        let sum = |figure: fn(&Index) -> u64| catalog.indexes.values().map(|it| figure(it)).sum();
+        vec![
+            ("number_of_indexes", catalog.indexes.len() as u64),
+            ("number_of_active_indexes_indexing", sum(|it| it.is_scanning().into())),
+            ("total_num_docs_in_indexes", sum(|it| it.gauges.documents.load(SeqCst) as u64)),
+            ("used_memory_indexes", sum(|it| it.gauges.bytes.load(SeqCst) as u64)),
+            ("total_indexing_time", sum(|it| it.gauges.indexing_ns.load(SeqCst)) / 1_000_000),
+            ("unindexed_writes", sum(|it| it.queue.backlog() as u64)),
+            ("unlinked_vectors", sum(|it| it.gauges.unlinked.load(SeqCst) as u64)),
+            (
+                "errors_indexing_failures",
+                sum(|it| it.statistics.lock().failures.values().map(|it| it.count).sum()),
+            ),
+            ("global_total", self.cursors.counts(&[]).0 as u64),
+            ("total_queries_processed", sum(|it| it.statistics.lock().queries.iter().sum())),
+            ("query_timeouts", self.timeouts.load(SeqCst)),
+        ]
     }
 }

@@ -40,6 +40,11 @@ mod built {
             is_usable.then_some(Self(shape))
         }
 
+        /// Approximate memory in bytes.
+        pub(crate) fn bytes(&self) -> usize {
+            size_of::<Self>() + geo::CoordsIter::coords_count(&self.0) * size_of::<geo::Coord>()
+        }
+
         pub(crate) fn is(&self, relation: Relation, other: &Self) -> bool {
             let meets = self.0.intersects(&other.0);
             match relation {
@@ -61,6 +66,10 @@ mod built {
     impl Shape {
         pub(crate) fn parse(_: &[u8]) -> Option<Self> {
             None
+        }
+
+        pub(crate) fn bytes(&self) -> usize {
+            match *self {}
         }
 
         pub(crate) fn is(&self, _: super::Relation, _: &Self) -> bool {

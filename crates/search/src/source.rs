@@ -1,6 +1,6 @@
 //! A copy of a hash or a JSON document. It is made under the shard's lock, and read without it.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ochre_base::clock::Millis;
 use ochre_base::hash::hash;
@@ -14,7 +14,8 @@ use ochre_json::{Json, print};
 use ochre_keyspace::db::Db;
 
 use crate::schema::{KEY, Schema, Selector};
-use crate::value::Value;
+use crate::text::Language;
+use crate::value::{Matches, Value};
 
 /// A document at one moment.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(crate) struct Source {
     pub(crate) expiry: Option<Millis>,
     /// No field of the copy expires before this time. `None` if none has a TTL.
     pub(crate) field_expiry: Option<Millis>,
+    /// A field of the hash has a TTL, or has expired and is not deleted yet.
+    pub(crate) has_field_ttls: bool,
 }
 
 #[derive(Debug)]
@@ -34,11 +37,31 @@ enum Content {
 
 type Bytes = Box<[u8]>;
 
-/// The fields of a hash that a copy has, besides those that the schema reads.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Extra<'a> {
-    These(&'a [Selector]),
-    All,
+/// The type of key to copy, and of a hash the fields.
+#[derive(Debug)]
+pub(crate) struct Fields<'a> {
+    is_json: bool,
+    /// Distinct names; `None` for all fields.
+    names: Option<Vec<&'a [u8]>>,
+}
+
+impl<'a> Fields<'a> {
+    pub(crate) fn all(schema: &Schema) -> Self {
+        Self { is_json: schema.is_json, names: None }
+    }
+
+    pub(crate) fn only(schema: &Schema, selectors: impl Iterator<Item = &'a Selector>) -> Self {
+        let mut names = Vec::from_iter(selectors.map(|selector| &selector.name[..]));
+        // Many selectors may name one field.
+        names.sort_unstable();
+        names.dedup();
+        Self { is_json: schema.is_json, names: Some(names) }
+    }
+
+    /// The fields that indexing reads, and those of `more`.
+    pub(crate) fn indexed(schema: &'a Schema, more: &'a [Selector]) -> Self {
+        Self::only(schema, schema.selectors().chain(more))
+    }
 }
 
 /// A value as the document has it.
@@ -49,12 +72,11 @@ pub(crate) enum Raw<'a> {
 }
 
 impl Source {
-    /// Copies a key, if it is of the schema's type and live at `now`. Fields must be live at `fields_now`.
+    /// Copies a key, if it is of the wanted type and live at `now`. Fields must be live at `fields_now`.
     pub(crate) fn copy(
         db: &Db,
         key: Key<'_>,
-        schema: &Schema,
-        extra: Extra<'_>,
+        wanted: &Fields<'_>,
         now: Millis,
         fields_now: Millis,
     ) -> Option<Self> {
@@ -64,26 +86,21 @@ impl Source {
         }
         let stored = db.stored(&entry);
         let expiry = entry.expiry;
-        if schema.is_json {
+        if wanted.is_json {
             return Some(Self {
                 content: Content::Json(value_as::<Json>(stored).ok()?.clone()),
                 expiry,
                 field_expiry: None,
+                has_field_ttls: false,
             });
         }
         let view = stored.hash()?;
         let now = fields_now as u64;
         let copy = |entry: ochre_types::packed::Entry<'_>| Box::from(entry.text(&mut [0; 20]));
-        let fields = match extra {
-            Extra::All => view.iter(now).map(|it| (copy(it.name), copy(it.value))).collect(),
-            Extra::These(more) => {
-                let names = schema.selectors().chain(more).map(|selector| &selector.name[..]);
-                // Many selectors may name one field.
-                BTreeSet::from_iter(names)
-                    .into_iter()
-                    .filter_map(|name| Some((name.into(), copy(view.value(name, now)?))))
-                    .collect()
-            }
+        let named = |name: &&[u8]| Some((Box::from(*name), copy(view.value(name, now)?)));
+        let fields = match &wanted.names {
+            None => view.iter(now).map(|it| (copy(it.name), copy(it.value))).collect(),
+            Some(names) => names.iter().filter_map(named).collect(),
         };
         let field_expiry = match view.earliest_expiry() {
             // That field has expired and is not in the copy, so the next one counts.
@@ -95,6 +112,7 @@ impl Source {
             content: Content::Hash(fields),
             expiry,
             field_expiry,
+            has_field_ttls: view.earliest_expiry().is_some(),
         })
     }
 
@@ -153,22 +171,19 @@ impl Source {
         Ok(values)
     }
 
-    /// The value that a query gets for a selector. From dialect 3 on, a path gives an array of
-    /// all matches.
+    /// The value that a query gets for a selector: the first match of a path. From dialect 3 on, a
+    /// reply shows the array of all matches instead.
     pub(crate) fn value(&self, key: &[u8], selector: &Selector, dialect: u8) -> Value {
         if selector.name == KEY {
             return Value::text(key);
         }
         let values = self.raw(selector);
-        match values.first() {
-            None => Value::Missing,
+        let first = match values.first() {
+            None => return Value::Missing,
             Some(Raw::Field(text)) if selector.is_numeric => {
-                parse_f64(text).map_or_else(|| Value::text(text), Value::Number)
+                return parse_f64(text).map_or_else(|| Value::text(text), Value::Number);
             }
-            Some(Raw::Field(text)) => Value::text(text),
-            Some(Raw::Node(_)) if dialect >= 3 => {
-                Value::text(print::array_text(&Vec::from_iter(values.iter().filter_map(Raw::node))))
-            }
+            Some(Raw::Field(text)) => return Value::text(text),
             Some(Raw::Node(node)) => match node.kind() {
                 Kind::Null => Value::Null,
                 Kind::Bool(is_true) => Value::Number(f64::from(u8::from(is_true))),
@@ -176,7 +191,17 @@ impl Source {
                 Kind::String(text) => Value::text(text),
                 Kind::Array(_) | Kind::Object(_) => Value::text(print::text(*node)),
             },
+        };
+        if dialect < 3 {
+            return first;
         }
+        let shown = print::array_text(&Vec::from_iter(values.iter().filter_map(Raw::node)));
+        Value::Matches(Arc::new(Matches { first, shown }))
+    }
+
+    /// The language that the document names for itself, if that is a known one.
+    pub(crate) fn language(&self, schema: &Schema) -> Option<Language> {
+        Language::named(self.raw(schema.language_field.as_ref()?).first()?.text()?)
     }
 
     /// All content: a hash's fields but the special ones, or a document under the name `$`.

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use ochre_base::memory::occupied;
 use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
 
-use crate::text::{Distance, lower};
+use crate::fuzzy::Distance;
+use crate::text::lower;
 
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: "trietype0",
@@ -83,25 +84,28 @@ impl Suggestions {
         Some(entry)
     }
 
+    /// The entries in order, from the first whose text in lower case is not less than `start`.
+    fn from<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = (&'a Name, &'a Entry)> + use<'a> {
+        self.entries.range((start.into(), Box::default())..)
+    }
+
     /// The best texts for a prefix. A score falls with the text's extra length, and with each typing
-    /// error. O(texts with the prefix), or O(all) if `is_fuzzy`.
+    /// error. O(texts that fit).
     pub(crate) fn best(&self, prefix: &[u8], is_fuzzy: bool, count: usize) -> Vec<Suggestion<'_>> {
         let folded = lower(prefix);
-        let mut distance = Distance::new(&lower(prefix), 1);
-        let head = if is_fuzzy { &[][..] } else { &folded };
-        let range = self.entries.range((head.into(), Box::default())..);
+        let exact =
+            self.from(&folded).take_while(|((candidate, _), _)| candidate.starts_with(&folded));
+        let mut fitting = Vec::from_iter(exact.map(|found| (found, 0)));
+        if is_fuzzy {
+            let from =
+                |start: &[u8]| self.from(start).map(|found @ ((text, _), _)| (&**text, found));
+            let near = Distance::new(&folded, 1).search(|edits| edits.prefix, from);
+            fitting.extend(near.filter(|(((text, _), _), _)| !text.starts_with(&folded)));
+            fitting.sort_by_key(|((name, _), _)| *name);
+        }
         let characters = |text| String::from_utf8_lossy(text).chars().count();
         let mut all = Vec::new();
-        for ((candidate, text), entry) in range {
-            if !candidate.starts_with(head) {
-                break;
-            }
-            let errors = if candidate.starts_with(&folded) {
-                Some(0)
-            } else {
-                distance.to(candidate).prefix
-            };
-            let Some(errors) = errors else { continue };
+        for (((_, text), entry), errors) in fitting {
             let score = if **text == *prefix { EXACT_SCORE } else { entry.score };
             let extra = characters(text).abs_diff(characters(prefix));
             let score = (f64::from(score) * (-2.0 * errors as f64).exp()) as f32;

@@ -7,7 +7,8 @@
 use std::ops::Range;
 
 use ochre_command::args::is;
-use rust_stemmers::{Algorithm, Stemmer};
+
+use crate::chinese;
 
 pub(crate) const STEM: u8 = b'+';
 pub(crate) const SOUND: u8 = b'<';
@@ -24,39 +25,52 @@ const ANALYSED_MAX: usize = 128;
 pub(crate) const STOP_WORDS: &str = "a is the an and are as at be but by for if in into it no not of \
     on or such that their then there these they this to was will with";
 
+/// A Snowball stemmer.
+#[derive(Clone, Copy)]
+enum Stemmer {
+    /// An algorithm in the version that RediSearch has. Later versions give other stems.
+    Classic(rust_stemmers::Algorithm),
+    /// An algorithm that the library of the classic versions lacks.
+    Later(frostem::Algorithm),
+}
+
 /// The languages in the order of their numbers in RediSearch's files, with their stemmers.
-const LANGUAGES: [(&str, Option<Algorithm>); 29] = {
-    use Algorithm::*;
+const LANGUAGES: [(&str, Stemmer); 29] = {
+    use Stemmer::{Classic, Later};
+    use frostem::Algorithm::{
+        Armenian, Basque, Catalan, Hindi, Indonesian, Irish, Lithuanian, Nepali, Serbian, Yiddish,
+    };
+    use rust_stemmers::Algorithm::*;
     [
-        ("english", Some(English)),
-        ("arabic", Some(Arabic)),
-        ("basque", None),
-        ("catalan", None),
-        ("chinese", Some(English)),
-        ("danish", Some(Danish)),
-        ("dutch", Some(Dutch)),
-        ("finnish", Some(Finnish)),
-        ("french", Some(French)),
-        ("german", Some(German)),
-        ("greek", Some(Greek)),
-        ("hindi", None),
-        ("hungarian", Some(Hungarian)),
-        ("italian", Some(Italian)),
-        ("indonesian", None),
-        ("irish", None),
-        ("lithuanian", None),
-        ("nepali", None),
-        ("norwegian", Some(Norwegian)),
-        ("portuguese", Some(Portuguese)),
-        ("romanian", Some(Romanian)),
-        ("russian", Some(Russian)),
-        ("spanish", Some(Spanish)),
-        ("swedish", Some(Swedish)),
-        ("tamil", Some(Tamil)),
-        ("turkish", Some(Turkish)),
-        ("armenian", None),
-        ("serbian", None),
-        ("yiddish", None),
+        ("english", Classic(English)),
+        ("arabic", Classic(Arabic)),
+        ("basque", Later(Basque)),
+        ("catalan", Later(Catalan)),
+        ("chinese", Classic(English)),
+        ("danish", Classic(Danish)),
+        ("dutch", Classic(Dutch)),
+        ("finnish", Classic(Finnish)),
+        ("french", Classic(French)),
+        ("german", Classic(German)),
+        ("greek", Classic(Greek)),
+        ("hindi", Later(Hindi)),
+        ("hungarian", Classic(Hungarian)),
+        ("italian", Classic(Italian)),
+        ("indonesian", Later(Indonesian)),
+        ("irish", Later(Irish)),
+        ("lithuanian", Later(Lithuanian)),
+        ("nepali", Later(Nepali)),
+        ("norwegian", Classic(Norwegian)),
+        ("portuguese", Classic(Portuguese)),
+        ("romanian", Classic(Romanian)),
+        ("russian", Classic(Russian)),
+        ("spanish", Classic(Spanish)),
+        ("swedish", Classic(Swedish)),
+        ("tamil", Classic(Tamil)),
+        ("turkish", Classic(Turkish)),
+        ("armenian", Later(Armenian)),
+        ("serbian", Later(Serbian)),
+        ("yiddish", Later(Yiddish)),
     ]
 };
 
@@ -65,12 +79,10 @@ const LANGUAGES: [(&str, Option<Algorithm>); 29] = {
 pub(crate) struct Language(usize);
 
 impl Language {
-    const CHINESE: Self = Self(4);
+    pub(crate) const CHINESE: Self = Self(4);
 
-    /// The language of this name. Chinese needs the cargo feature `chinese`.
     pub(crate) fn named(name: &[u8]) -> Option<Self> {
-        let found = LANGUAGES.iter().position(|(known, _)| is(name, known)).map(Self);
-        found.filter(|found| cfg!(feature = "chinese") || *found != Self::CHINESE)
+        LANGUAGES.iter().position(|(known, _)| is(name, known)).map(Self)
     }
 
     pub(crate) fn numbered(number: u64) -> Option<Self> {
@@ -81,10 +93,20 @@ impl Language {
         LANGUAGES[self.0].0
     }
 
-    /// The stem of a word in lower case; `None` if the language has no stemmer.
+    /// The stem of a word in lower case; `None` if the word is too long or no UTF-8.
     pub(crate) fn stem(self, word: &[u8]) -> Option<Vec<u8>> {
         let word = std::str::from_utf8(word).ok().filter(|word| word.len() <= ANALYSED_MAX)?;
-        Some(Stemmer::create(LANGUAGES[self.0].1?).stem(word).into_owned().into_bytes())
+        let stem = match LANGUAGES[self.0].1 {
+            Stemmer::Classic(algorithm) => rust_stemmers::Stemmer::create(algorithm).stem(word),
+            Stemmer::Later(algorithm) => frostem::Stemmer::new(algorithm).stem(word),
+        };
+        Some(stem.into_owned().into_bytes())
+    }
+
+    /// Whether a word that begins with an ASCII letter always shares that letter with its stem.
+    /// Only the English stemmer is known to.
+    pub(crate) fn keeps_first_letter(self) -> bool {
+        matches!(LANGUAGES[self.0].1, Stemmer::Classic(rust_stemmers::Algorithm::English))
     }
 
     /// Passes the range of each word of `text` to `emit`. A part of a Chinese word comes before that
@@ -92,41 +114,31 @@ impl Language {
     pub(crate) fn split(self, text: &[u8], mut emit: impl FnMut(Range<usize>, bool)) {
         let mut at = 0;
         while at < text.len() {
-            let word = at..at + word_len(&text[at..]);
-            at = word.end + 1;
-            #[cfg(feature = "chinese")]
-            if self == Self::CHINESE && split_chinese(text, &word, &mut emit) {
-                continue;
-            }
-            if !word.is_empty() {
-                emit(word, false);
+            let start = at;
+            let word = &text[start..start + word_len(&text[start..])];
+            at += word.len() + 1;
+            // In Chinese, a backslash joins no words.
+            let is_plain = || word.is_ascii() && !word.contains(&b'\\');
+            if self == Self::CHINESE
+                && !is_plain()
+                && let Ok(run) = std::str::from_utf8(word)
+            {
+                chinese::split(run, |it, is_part| emit(start + it.start..start + it.end, is_part));
+            } else if !word.is_empty() {
+                emit(start..start + word.len(), false);
             }
         }
     }
-}
 
-/// Splits a run of characters by the dictionary. Returns false if it is not for the dictionary.
-#[cfg(feature = "chinese")]
-fn split_chinese(
-    text: &[u8],
-    run: &Range<usize>,
-    emit: &mut impl FnMut(Range<usize>, bool),
-) -> bool {
-    /// The dictionary is constant, and takes 50 MB. So it is loaded once, when it is first needed.
-    static DICTIONARY: std::sync::LazyLock<jieba_rs::Jieba> =
-        std::sync::LazyLock::new(jieba_rs::Jieba::new);
-    let characters = std::str::from_utf8(&text[run.clone()]).ok().filter(|it| !it.is_ascii());
-    let Some(characters) = characters else { return false };
-    let tokens = DICTIONARY.cut_for_search(characters, true);
-    let wholes = DICTIONARY.cut(characters, true);
-    let mut wholes = wholes.iter().map(|token| (token.byte_start, token.byte_end)).peekable();
-    for token in tokens {
-        let is_part = wholes.next_if_eq(&(token.byte_start, token.byte_end)).is_none();
-        if token.word.chars().any(char::is_alphanumeric) {
-            emit(run.start + token.byte_start..run.start + token.byte_end, is_part);
-        }
+    /// The form in which an unescaped word is compared.
+    pub(crate) fn fold(self, word: &[u8]) -> Vec<u8> {
+        if self == Self::CHINESE { chinese::fold(lower(word)) } else { lower(word) }
     }
-    true
+
+    /// The term for a word as it stands in a document or a query.
+    pub(crate) fn term(self, word: &[u8]) -> Vec<u8> {
+        if word.contains(&b'\\') { self.fold(&unescape(word)) } else { self.fold(word) }
+    }
 }
 
 /// Whether a byte ends a word.
@@ -164,11 +176,6 @@ pub(crate) fn lower(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The term for a word as it stands in a document or a query.
-pub(crate) fn term(word: &[u8]) -> Vec<u8> {
-    if word.contains(&b'\\') { lower(&unescape(word)) } else { lower(word) }
-}
-
 /// Prefixes a term with the byte that marks its kind.
 pub(crate) fn marked(mark: u8, term: &[u8]) -> Vec<u8> {
     [&[mark], term].concat()
@@ -191,58 +198,6 @@ pub(crate) fn sound(word: &[u8]) -> Option<Vec<u8>> {
     (!code.is_empty()).then(|| marked(SOUND, code.as_bytes()))
 }
 
-/// Measures the Levenshtein distance from one word to others, in characters.
-pub(crate) struct Distance {
-    word: Vec<char>,
-    max: usize,
-    row: Vec<usize>,
-}
-
-/// The edit distances from a word to a text. Each is `None` above the maximum.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Edits {
-    /// The distance to the whole text.
-    pub(crate) whole: Option<usize>,
-    /// The least distance to a prefix of the text.
-    pub(crate) prefix: Option<usize>,
-}
-
-impl Distance {
-    pub(crate) fn new(word: &[u8], max: usize) -> Self {
-        Self { word: String::from_utf8_lossy(word).chars().collect(), max, row: Vec::new() }
-    }
-
-    /// Measures the distances to `other`.
-    pub(crate) fn to(&mut self, other: &[u8]) -> Edits {
-        let Self { word, max, row } = self;
-        if word.len() > (other.len() + *max).min(ANALYSED_MAX) {
-            return Edits { whole: None, prefix: None };
-        }
-        // `row[n]` is the distance from the first n characters of the word to the text read so
-        // far.
-        row.clear();
-        row.extend(0..=word.len());
-        let within = |distance: usize| (distance <= *max).then_some(distance);
-        let mut least = word.len();
-        for next in String::from_utf8_lossy(other).chars() {
-            let mut diagonal = row[0];
-            row[0] += 1;
-            for (at, own) in word.iter().enumerate() {
-                let substituted = diagonal + usize::from(*own != next);
-                let inserted_or_deleted = row[at].min(row[at + 1]) + 1;
-                diagonal = row[at + 1];
-                row[at + 1] = substituted.min(inserted_or_deleted);
-            }
-            least = least.min(row[word.len()]);
-            // The minimum of a row never falls, so no later row can be within the maximum.
-            if row.iter().all(|distance| distance > max) {
-                break;
-            }
-        }
-        Edits { whole: within(row[word.len()]), prefix: within(least) }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -251,15 +206,8 @@ mod tests {
     fn words_end_at_punctuation_unless_it_is_escaped() {
         let text = "The e\\-mail,\nÄrger x_y\\".as_bytes();
         let mut terms = Vec::new();
-        Language::default().split(text, |range, _| terms.push(term(&text[range])));
+        let english = Language::default();
+        english.split(text, |range, _| terms.push(english.term(&text[range])));
         assert_eq!(terms.join(&b' '), "the e-mail ärger x_y".as_bytes());
-    }
-
-    #[test]
-    fn distances_count_characters() {
-        let mut distance = Distance::new("häus".as_bytes(), 1);
-        assert_eq!(distance.to(b"haus"), Edits { whole: Some(1), prefix: Some(1) });
-        assert_eq!(distance.to("häuser".as_bytes()), Edits { whole: None, prefix: Some(0) });
-        assert_eq!(distance.to(b"maus"), Edits { whole: None, prefix: None });
     }
 }

@@ -16,6 +16,16 @@ pub(crate) enum Value {
     Number(f64),
     Text(Arc<[u8]>),
     Array(Arc<[Value]>),
+    Matches(Arc<Matches>),
+}
+
+/// The matches of a JSON path, from dialect 3 on.
+#[derive(Debug)]
+pub(crate) struct Matches {
+    /// The value to compute with.
+    pub(crate) first: Value,
+    /// The value in a reply: a JSON array of all matches.
+    pub(crate) shown: Vec<u8>,
 }
 
 impl Value {
@@ -23,13 +33,19 @@ impl Value {
         Self::Text(bytes.as_ref().into())
     }
 
+    /// The value to compute with.
+    #[inline]
+    pub(crate) fn plain(&self) -> &Self {
+        if let Self::Matches(matches) = self { &matches.first } else { self }
+    }
+
     pub(crate) fn is_absent(&self) -> bool {
-        matches!(self, Self::Missing | Self::Null)
+        matches!(self.plain(), Self::Missing | Self::Null)
     }
 
     /// The value as a number. Numeric text is parsed.
     pub(crate) fn number(&self) -> Option<f64> {
-        match self {
+        match self.plain() {
             Self::Number(x) => Some(*x),
             Self::Text(text) => parse_f64(text),
             _ => None,
@@ -38,7 +54,7 @@ impl Value {
 
     /// The value as text. A number is formatted.
     pub(crate) fn to_text(&self) -> Option<Arc<[u8]>> {
-        match self {
+        match self.plain() {
             Self::Text(text) => Some(Arc::clone(text)),
             Self::Number(x) => Some(number_text(*x).as_bytes().into()),
             _ => None,
@@ -51,6 +67,7 @@ impl Value {
             Self::Number(x) => *x != 0.0,
             Self::Text(text) => !text.is_empty(),
             Self::Array(items) => !items.is_empty(),
+            Self::Matches(matches) => matches.first.is_true(),
         }
     }
 
@@ -60,6 +77,7 @@ impl Value {
             + match self {
                 Self::Text(text) => text.len(),
                 Self::Array(items) => items.iter().map(Self::weight).sum(),
+                Self::Matches(matches) => matches.first.weight() + matches.shown.len(),
                 _ => 0,
             }
     }
@@ -76,6 +94,7 @@ impl Value {
             Self::Missing | Self::Null => reply.null(),
             Self::Number(x) => reply.bulk(number_text(*x)),
             Self::Text(text) => reply.bulk(text),
+            Self::Matches(matches) => reply.bulk(&matches.shown),
             Self::Array(items) => {
                 reply.array(items.len());
                 for item in items.iter() {
@@ -91,11 +110,12 @@ impl Value {
             Self::Number(_) => 1,
             Self::Text(_) => 2,
             Self::Array(_) => 3,
+            Self::Matches(_) => 4,
         }
     }
 }
 
-/// A total order: absent values, numbers, texts, arrays.
+/// A total order: absent values, numbers, texts, arrays, the matches of paths.
 impl Ord for Value {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
@@ -104,6 +124,7 @@ impl Ord for Value {
             (Self::Number(a), Self::Number(b)) => (a + 0.0).total_cmp(&(b + 0.0)),
             (Self::Text(a), Self::Text(b)) => a.cmp(b),
             (Self::Array(a), Self::Array(b)) => a.cmp(b),
+            (Self::Matches(a), Self::Matches(b)) => (&a.first, &a.shown).cmp(&(&b.first, &b.shown)),
             _ => self.rank().cmp(&other.rank()),
         }
     }

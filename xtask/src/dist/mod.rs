@@ -25,7 +25,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 3] = ["ochre-server", "ochre-cli", "ochre-benchmark"];
 const SERVER_NAMES: [&str; 3] = ["ochre-sentinel", "ochre-check-rdb", "ochre-check-aof"];
 /// The optional features that a release has.
-const FEATURES: &str = "ochre-server/object-stores,ochre-server/chinese,ochre-server/shapes";
+const FEATURES: &str = "ochre-server/object-stores,ochre-server/shapes";
 
 fn host() -> String {
     format!("{}-unknown-linux-gnu", std::env::consts::ARCH)

@@ -50,7 +50,7 @@ pub(super) const ROWS: &[Directive] = &[
         "unknown-module-data",
         Kind::Choice(&[("refuse", 0), ("skip", 1)]),
         "refuse",
-        "Whether a snapshot with keys of unknown module types is refused, or loaded without them.",
+        "Whether a snapshot with keys of unknown module types, or with indexes that cannot be loaded, is refused, or loaded without them.",
     ),
     row(
         "aof-load-corrupt-tail-max-size",

@@ -43,6 +43,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             || match section.shown {
                 Shown::Default => all || default,
                 Shown::All => all,
+                Shown::Modules => names("everything") || names("modules"),
                 Shown::ByName => false,
             }
     };

@@ -66,9 +66,8 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         });
         if db == 0 {
             debug_assert!(locked.holds(Key::new(&name).hash), "`expect_removal` needs the shard");
-            let shard = engine.shards.of(Key::new(&name).hash);
             for service in engine.services.all() {
-                service.expect_removal(shard, &name);
+                service.expect_removal(&name);
             }
         }
         commit(engine, worker, &mut locked, db);

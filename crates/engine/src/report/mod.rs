@@ -60,6 +60,8 @@ pub enum Shown {
     Default,
     /// INFO shows the section with `all`, or by name.
     All,
+    /// INFO shows the section with `everything` or `modules`, or by name, as Redis shows a module's.
+    Modules,
     /// INFO shows the section only by name, because Redis and Valkey do not have it.
     ByName,
 }
@@ -97,6 +99,7 @@ const SECTIONS: &[Section] = &[
     Section::new("Latencystats", Shown::All,     COMMANDS,     activity::latencystats),
     Section::new("Cluster",      Shown::Default, KEYS,         activity::cluster),
     Section::new("Keyspace",     Shown::Default, KEYS,         activity::keyspace),
+    Section::new("Search",       Shown::Modules, 0,            process::search),
     Section::new("Health",       Shown::ByName,  FACTS,        health::section),
 ];
 

@@ -194,3 +194,9 @@ pub(super) fn modules(_: &Observed, out: &mut Report) {
         fields!(out, MODULE: module);
     }
 }
+
+pub(super) fn search(server: &Observed, out: &mut Report) {
+    for (name, figure) in server.engine.services.all().iter().flat_map(|it| it.figures()) {
+        out.add_row(Table::SEARCH, name, figure.into());
+    }
+}

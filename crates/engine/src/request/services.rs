@@ -35,7 +35,11 @@ const THREADS_MAX: usize = 8;
 /// Whether [`admit`] must see this command.
 #[inline(always)]
 pub(crate) fn has_say(cx: &Context<'_>, row: &Row) -> bool {
-    row.spec.flags.contains(Flags::QUERY) || cx.engine.services.is_behind.load(Relaxed)
+    let services = &cx.engine.services;
+    let flags = row.spec.flags;
+    let may_query = flags.intersects(Flags::QUERY | Flags::RUNS_QUEUE | Flags::RUNS_SCRIPT);
+    services.is_behind.load(Relaxed)
+        || may_query && (flags.contains(Flags::QUERY) || services.is_building())
 }
 
 /// The decision of the services about a command.
@@ -49,38 +53,67 @@ pub(crate) enum Verdict {
 }
 
 /// Applies back-pressure: a query waits while too many are running, and a write waits while a
-/// service lags.
+/// service lags. A query, or a transaction or script with one, also waits for the data that it needs.
 #[cold]
 pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict {
-    let services = &cx.engine.services;
-    let flags = row.spec.flags;
-    let waker = || admit::waker(cx.engine, cx.session);
-    let has_followed = |row: &Row, args: &[&[u8]]| {
-        let is_followed = |key: &Key<'_>| services.all().iter().any(|it| it.follows(key.name));
-        row.spec.flags.intersects(Flags::WRITE | Flags::RUNS_SCRIPT)
-            && handler::keys_of(row, args).iter().any(is_followed)
-    };
-    let adds_work = || match &cx.session.multi {
-        Some(multi) if flags.contains(Flags::RUNS_QUEUE) => multi.queue.iter().any(|queued| {
-            let args = Vec::from_iter(queued.args.iter().map(Vec::as_slice));
-            has_followed(cx.engine.registry.row(queued.row), &args)
-        }),
-        _ => has_followed(row, args),
-    };
     if cx.worker.must_obey() {
         return Verdict::Run;
-    } else if flags.contains(Flags::QUERY) {
-        start_threads(cx.engine);
-        if let Some(permit) = services.permit(|it| it.is_ready(&row.spec, args), waker) {
+    }
+    let engine = cx.engine;
+    let services = &engine.services;
+    let waker = || admit::waker(engine, cx.session);
+    let is_unready = || any_command(cx, row, args, |row, args| !is_ready(engine, row, args));
+    let adds_work = || any_command(cx, row, args, |row, args| adds_work(engine, row, args));
+    start_threads(engine);
+    if row.spec.flags.contains(Flags::QUERY) {
+        if let Some(permit) = services.permit(|| is_ready(engine, row, args), waker) {
             return Verdict::RunQuery(permit);
         }
-    } else if !adds_work() || !services.hold_writer(waker) {
+    } else if !services.hold(|| services.is_building() && is_unready(), waker)
+        && !services.hold(|| services.is_behind.load(SeqCst) && adds_work(), waker)
+    {
         return Verdict::Run;
     }
     // A ticket would hold others back meanwhile.
     admit::end_wait(cx);
     cx.session.wait = Some(Wait::Turn);
     Verdict::Wait
+}
+
+/// Whether a command passes a test, or for EXEC one of the queued commands.
+fn any_command(
+    cx: &Context<'_>,
+    row: &Row,
+    args: &[&[u8]],
+    test: impl Fn(&Row, &[&[u8]]) -> bool,
+) -> bool {
+    match &cx.session.multi {
+        Some(multi) if row.spec.flags.contains(Flags::RUNS_QUEUE) => {
+            multi.queue.iter().any(|queued| {
+                let args = Vec::from_iter(queued.args.iter().map(Vec::as_slice));
+                test(cx.engine.registry.row(queued.row), &args)
+            })
+        }
+        _ => test(row, args),
+    }
+}
+
+/// Whether a command can run without a long wait for a service.
+fn is_ready(engine: &Engine, row: &Row, args: &[&[u8]]) -> bool {
+    let services = engine.services.all();
+    if row.spec.flags.contains(Flags::QUERY) {
+        return services.iter().all(|it| it.is_ready(&row.spec, args));
+    }
+    let [_, script, rest @ ..] = args else { return true };
+    let are_ready = |source: &[u8]| services.iter().all(|it| it.is_ready_for_script(source, rest));
+    engine.scripts.with_source(row, script, are_ready).unwrap_or(true)
+}
+
+/// Whether a command may write a key for which a service lags.
+fn adds_work(engine: &Engine, row: &Row, args: &[&[u8]]) -> bool {
+    let lags = |key: &Key<'_>| engine.services.all().iter().any(|it| it.is_behind_for(key.name));
+    row.spec.flags.intersects(Flags::WRITE | Flags::RUNS_SCRIPT)
+        && handler::keys_of(row, args).iter().any(lags)
 }
 
 /// Starts the background threads if a service needs them. Call it a few times a second.
@@ -106,18 +139,22 @@ pub fn start_threads(engine: &'static Engine) {
 fn work(engine: &'static Engine) {
     let services = &engine.services;
     let mut woken_ns = 0;
+    let mut was_busy = false;
     let mut worker = Worker::new(engine, 0, LazyFree::inline(), 0);
     while !engine.is_stopping() {
         let budget = Budget::begin(engine.command_budget(&worker.runtime.settings));
         let working = Working::begin();
-        let work = services.all().iter().map(|service| service.work(&engine.shards)).max();
+        let work = services.all().iter().map(|service| service.work(&engine.shards, engine)).max();
         drop(working);
         drop(budget);
         let is_behind = services.all().iter().any(|service| service.is_behind());
         let was_behind = services.is_behind.swap(is_behind, SeqCst);
         let now_ns = engine.host.ticks_ns();
-        let is_due = now_ns.saturating_sub(woken_ns) > IDLE.as_nanos() as u64;
-        if work != Some(Work::Done) || is_due || (was_behind && !is_behind) {
+        let is_due = now_ns.saturating_sub(woken_ns) >= IDLE.as_nanos() as u64;
+        // A woken client that still must wait wakes this thread. So an idle thread keeps its interval.
+        let has_caught_up = was_busy && work != Some(Work::Done) || was_behind && !is_behind;
+        was_busy = work == Some(Work::Done);
+        if has_caught_up || is_due {
             services.wake_clients();
             woken_ns = now_ns;
             maintain(engine, &mut worker);

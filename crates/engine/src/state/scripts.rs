@@ -247,13 +247,33 @@ impl ScriptEngine {
     pub(crate) fn flags(&self, row: &Row, script: &[u8]) -> Option<shebang::Flags> {
         match row.spec.script.filter(|_| !row.spec.flags.contains(Flags::READONLY))? {
             ScriptArgument::Source => shebang::script(script).ok().and_then(|(flags, _)| flags),
-            ScriptArgument::Sha => {
-                let mut sha: [u8; 40] = script.try_into().ok()?;
-                sha.make_ascii_lowercase();
-                self.scripts().find(&sha)?.flags
-            }
+            ScriptArgument::Sha => self.by_sha(script)?.flags,
             ScriptArgument::Function => self.libraries().function(script).map(|it| it.flags),
         }
+    }
+
+    /// Passes the source of the script or library that a command would run to `read`. Returns
+    /// `None` if the command runs no known code.
+    pub(crate) fn with_source<R>(
+        &self,
+        row: &Row,
+        script: &[u8],
+        read: impl FnOnce(&[u8]) -> R,
+    ) -> Option<R> {
+        Some(match row.spec.script? {
+            ScriptArgument::Source => read(script),
+            ScriptArgument::Sha => read(&self.by_sha(script)?.source),
+            ScriptArgument::Function => {
+                let library = self.libraries().library_of(script)?;
+                read(&library.code)
+            }
+        })
+    }
+
+    fn by_sha(&self, sha: &[u8]) -> Option<Arc<ochre_script::store::Script>> {
+        let mut sha: [u8; 40] = sha.try_into().ok()?;
+        sha.make_ascii_lowercase();
+        self.scripts().find(&sha)
     }
 
     pub(crate) fn note_memory(&self, event_loop: u16, bytes: usize) {

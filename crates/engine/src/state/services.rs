@@ -4,11 +4,12 @@
 //!
 //! - `QUERIES_MAX` queries are running. A slow query occupies a spare thread, and the other
 //!   commands must find one too.
-//! - Its query needs an index that is still being built.
+//! - Its query needs an index that is still being built, or for which another query waits. The query
+//!   may be part of a transaction or script.
 //! - It would add to the work of a service that is behind.
 //!
-//! Only the services' own locks are taken under the state's mutex. A client tests its condition under
-//! that mutex, and the thread that ends the condition takes it afterwards. So no waker is lost.
+//! No waker is lost. A query tests the number of queries under the state's mutex. For the other
+//! conditions, the background threads wake all clients at short intervals, and once more when they end.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -90,33 +91,46 @@ impl Services {
         }
     }
 
+    /// Whether the derived data of any service may be incomplete.
+    pub(crate) fn is_building(&self) -> bool {
+        self.all.iter().any(|service| service.is_building())
+    }
+
     /// Admits a query if a permit is free and `is_ready` is true. Otherwise registers the waker.
     pub(crate) fn permit(
         &self,
-        is_ready: impl Fn(&dyn Service) -> bool,
-        waker: impl FnOnce() -> Waker,
+        is_ready: impl FnOnce() -> bool,
+        waker: impl Fn() -> Waker,
     ) -> Option<Permit<'_>> {
+        if self.hold(|| !is_ready(), &waker) {
+            return None;
+        }
         let mut state = self.state.lock();
-        // Without a background thread, the query does the work itself.
-        let is_helped = self.threads.load(Ordering::SeqCst) > 0;
-        if state.queries < QUERIES_MAX && (!is_helped || self.all.iter().all(|it| is_ready(&**it)))
-        {
+        if state.queries < QUERIES_MAX {
             state.queries += 1;
             return Some(Permit(self));
         }
         state.waiting.push(waker());
-        self.news.notify_all();
         None
     }
 
-    /// Makes a writer wait if a service still lags. Returns whether the waker was registered.
-    pub(crate) fn hold_writer(&self, waker: impl FnOnce() -> Waker) -> bool {
-        let mut state = self.state.lock();
-        let is_behind = self.is_behind.load(Ordering::SeqCst);
-        if is_behind {
-            state.waiting.push(waker());
+    /// Makes a client wait for the background threads if `must_wait` is true. Returns whether the
+    /// waker was registered. Without a background thread, the command does the work itself.
+    pub(crate) fn hold(
+        &self,
+        must_wait: impl FnOnce() -> bool,
+        waker: impl FnOnce() -> Waker,
+    ) -> bool {
+        if !must_wait() {
+            return false;
         }
-        is_behind
+        let mut state = self.state.lock();
+        let is_helped = self.threads.load(Ordering::SeqCst) > 0;
+        if is_helped {
+            state.waiting.push(waker());
+            self.news.notify_all();
+        }
+        is_helped
     }
 
     /// Lets all waiting clients try again.

@@ -43,6 +43,7 @@ names! {
         LISTENER = "listener",
         LOOP = "loop",
         MASTER = "master",
+        SEARCH = "search_",
         SLAVE = "slave",
         SYNC_NODE = "sync_node",
     }

@@ -106,7 +106,7 @@ impl Expression {
                         // Short circuit: the right operand is not evaluated, so it cannot fail.
                         Operator::Or if left.is_true() => truth(true),
                         Operator::And if !left.is_true() => truth(false),
-                        _ => operator.apply(&left, &right.evaluate(row)?)?,
+                        _ => operator.apply(left.plain(), right.evaluate(row)?.plain())?,
                     };
                 }
                 Ok(left)

@@ -99,9 +99,9 @@ impl Function {
             }
             Self::Any(function) => {
                 let mut values = Vec::with_capacity(arguments.len());
-                values.push(first);
+                values.push(first.plain().clone());
                 for argument in &arguments[1..] {
-                    values.push(argument.evaluate(row)?);
+                    values.push(argument.evaluate(row)?.plain().clone());
                 }
                 function(&values)
             }

@@ -1,7 +1,9 @@
 //! FT.AGGREGATE: a query's results pass as rows through steps that compute, filter, group and sort.
 //!
-//! Rows are pushed through the steps in chunks, so only sorting and grouping hold many. A pipeline can
-//! stop between two chunks, and a cursor is such a pipeline. No lock is held while steps run.
+//! Rows are pushed through the steps one by one, so only sorting and grouping hold many. If the index
+//! has all their values, they enter as the query finds them. Otherwise the documents are read in
+//! chunks, without the index's lock. A pipeline can stop between two chunks, and a cursor is such a
+//! pipeline.
 //!
 //! The command's budget limits the rows and groups. The query's time limit applies once more to the
 //! steps. A cursor that reaches it returns a short page and goes on; any other pipeline ends there.
@@ -13,21 +15,25 @@ pub(crate) mod parse;
 mod reduce;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 
 use ochre_base::token::{self, Deadline};
 use ochre_command::outcome::Result;
-use ochre_command::{Data, Reply};
+use ochre_command::{Ctx, Data, Reply};
 
 use self::expression::Expression;
 use self::reduce::{Reducer, State};
-use crate::commands::options::allow_timeout;
+use crate::commands::options::{self, allow_timeout};
 use crate::commands::results;
 use crate::hits::{CHUNK, Request};
-use crate::query::run::TIMED_OUT;
-use crate::query::run::{Found, Hit};
+use crate::query::profile::Profile;
+use crate::query::run::{Found, Hit, Matched, Page, TIMED_OUT};
 use crate::schema::Selector;
-use crate::source::{Extra, Source};
+use crate::source::Source;
 use crate::value::Value;
+
+/// Results beyond a LIMIT that replace documents which change before they are read.
+const SPARE_RESULTS: usize = 16;
 
 /// Values by column.
 #[derive(Debug, Default)]
@@ -38,8 +44,11 @@ struct Row {
 }
 
 impl Row {
+    #[inline]
     fn set(&mut self, column: usize, value: Value) {
-        self.values.resize(self.values.len().max(column + 1), Value::Missing);
+        if column >= self.values.len() {
+            self.values.resize(column + 1, Value::Missing);
+        }
         self.values[column] = value;
     }
 
@@ -104,7 +113,21 @@ impl Arrange {
 impl Group {
     /// Adds a row to its group. If a grouping value is an array, the row joins one group per
     /// element.
-    fn add(&mut self, row: &Row, key: &mut Vec<Value>) -> Result {
+    fn add(&mut self, row: &Row) -> Result {
+        // Most rows have one plain value to group by, and their group exists.
+        if let [column] = self.keys[..]
+            && let Some(states) = self.groups.get_mut(std::slice::from_ref(row.get(column)))
+            && !matches!(row.get(column), Value::Array(_))
+        {
+            token::spend(self.reducers.len())?;
+            self.reducers.iter().zip(states).for_each(|(reducer, state)| reducer.add(state, row));
+            return Ok(());
+        }
+        self.add_below(row, &mut Vec::new())
+    }
+
+    /// Adds a row to the groups whose keys begin with `key`.
+    fn add_below(&mut self, row: &Row, key: &mut Vec<Value>) -> Result {
         // Several arrays multiply the work.
         token::spend(10 + self.reducers.len())?;
         // Each level of the recursion adds one column to `key`.
@@ -116,7 +139,7 @@ impl Group {
             };
             for choice in choices {
                 key.push(choice.clone());
-                self.add(row, key)?;
+                self.add_below(row, key)?;
                 key.pop();
             }
             return Ok(());
@@ -136,6 +159,61 @@ impl Group {
     }
 }
 
+/// The steps of a pipeline, with the rows that have passed them.
+#[derive(Debug, Default)]
+struct Flow {
+    steps: Vec<Step>,
+    output: VecDeque<Row>,
+    /// Number of the results, or of the last step's groups, that a FILTER has dropped.
+    dropped: usize,
+}
+
+impl Flow {
+    /// The SORTBY or LIMIT that only APPLY steps precede, if there is one.
+    fn first_selecting(&self) -> Option<&Arrange> {
+        match self.steps.iter().find(|step| !matches!(step, Step::Apply(..)))? {
+            Step::Arrange(page) => Some(page),
+            _ => None,
+        }
+    }
+
+    /// Passes a row through the steps from `first` on, until one keeps or drops it. A row that
+    /// is kept leaves an empty one in its place.
+    fn push(&mut self, first: usize, row: &mut Row) -> Result {
+        for step in &mut self.steps[first..] {
+            token::spend(10)?;
+            match step {
+                Step::Apply(expression, column) => {
+                    row.set(*column, expression.evaluate(&row.values)?);
+                }
+                Step::Filter(expression) if expression.evaluate(&row.values)?.is_true() => {}
+                Step::Filter(_) => {
+                    self.dropped += 1;
+                    return Ok(());
+                }
+                Step::Arrange(page) if page.keys.is_empty() => {
+                    page.seen += 1;
+                    if page.seen <= page.skipped || page.seen > page.end() {
+                        return Ok(());
+                    }
+                }
+                Step::Arrange(sort) => {
+                    sort.rows.push(std::mem::take(row));
+                    // Trimming at twice the page bounds the memory without a sort for each row.
+                    if sort.rows.len() >= sort.end().saturating_mul(2).max(CHUNK) {
+                        sort.trim();
+                    }
+                    return Ok(());
+                }
+                Step::Group(group) => return group.add(row),
+            }
+        }
+        token::check()?;
+        self.output.push_back(std::mem::take(row));
+        Ok(())
+    }
+}
+
 /// A running FT.AGGREGATE.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
@@ -145,18 +223,81 @@ pub(crate) struct Pipeline {
     inputs: Vec<(usize, Input)>,
     loaded: Vec<Selector>,
     loads_all: bool,
-    steps: Vec<Step>,
+    flow: Flow,
     /// The column names of the pipeline's output rows.
     names: Vec<Vec<u8>>,
     /// The results that have not entered the steps; `None` once the steps have ended.
     hits: Option<std::vec::IntoIter<Hit>>,
-    output: VecDeque<Row>,
     /// The number of results, or of the last step's groups.
     total: usize,
     pub(crate) warning: Option<&'static str>,
 }
 
 impl Pipeline {
+    fn reads_documents(&self) -> bool {
+        self.loads_all || !self.loaded.is_empty()
+    }
+
+    /// Runs the query. With `counts`, the total includes the results behind a LIMIT. A pipeline that
+    /// `is_paged` has a time limit for each page, so none of its steps runs yet.
+    pub(crate) fn find(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        profile: &mut Option<Profile>,
+        counts: bool,
+        is_paged: bool,
+    ) -> Result {
+        self.request.wanted.counts = counts;
+        // While a cursor is open, any number of the results may lose their documents.
+        if !(is_paged && self.reads_documents()) {
+            self.narrow_query();
+        }
+        let takes_rows = !is_paged && !self.reads_documents();
+        let Self { request, inputs, flow, .. } = self;
+        let mut row = Row::default();
+        let mut outcome = Ok(());
+        let mut push = |result: Matched<'_>| {
+            for (column, input) in &*inputs {
+                let value = match input {
+                    Input::Stored(at) => result.value(request.wanted.values[*at]),
+                    Input::Key => Value::Text(result.key().clone()),
+                    Input::Loaded(_) => Value::Missing,
+                };
+                row.set(*column, value);
+            }
+            outcome = flow.push(0, &mut row);
+            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let found = options::find_into(ctx, request, profile, takes_rows.then_some(&mut push))?;
+        // The time limit ends a step with an error.
+        if found.warning != Some(TIMED_OUT) {
+            outcome?;
+        }
+        self.begin(found);
+        Ok(())
+    }
+
+    /// Lets the query leave out the results that the first SORTBY or LIMIT would drop.
+    fn narrow_query(&mut self) {
+        let spare = if self.reads_documents() { SPARE_RESULTS } else { 0 };
+        let wanted = &mut self.request.wanted;
+        let steps = &self.flow.steps;
+        let page = match (steps.first(), self.flow.first_selecting()) {
+            (_, Some(page)) if page.keys.is_empty() => page,
+            (Some(Step::Arrange(page)), _) => {
+                let [(column, is_descending)] = page.keys[..] else { return };
+                let input = self.inputs.iter().find(|(known, _)| *known == column);
+                let Some((_, Input::Stored(at))) = input else { return };
+                wanted.order = Some((wanted.values[*at], is_descending));
+                page
+            }
+            _ => return,
+        };
+        wanted.page = Page::first(page.end().saturating_add(spare));
+        // A count is all that LIMIT 0 0 asks for.
+        wanted.counts |= page.end() == 0;
+    }
+
     /// Takes over the query's results.
     pub(crate) fn begin(&mut self, found: Found) {
         self.total = found.total;
@@ -166,7 +307,7 @@ impl Pipeline {
 
     /// Whether all rows have been written.
     pub(crate) fn is_done(&self) -> bool {
-        self.hits.is_none() && self.output.is_empty()
+        self.hits.is_none() && self.flow.output.is_empty()
     }
 
     /// Runs the pipeline to its end or timeout. Only the rows that are ready by then are kept.
@@ -180,7 +321,7 @@ impl Pipeline {
         if !is_late {
             return outcome;
         }
-        allow_timeout(data)?;
+        allow_timeout(data, self.warning)?;
         self.warning = Some(TIMED_OUT);
         self.hits = None;
         Ok(())
@@ -189,13 +330,15 @@ impl Pipeline {
     /// Runs the pipeline until more than `count` rows are ready, or to its end or timeout.
     pub(crate) fn advance(&mut self, data: &mut Data<'_>, count: usize) -> Result {
         let began_ns = data.env.server.ticks_ns();
-        while self.output.len() <= count && self.hits.is_some() {
+        while self.flow.output.len() <= count && self.hits.is_some() {
             self.step(data)?;
             let elapsed_ms = (data.env.server.ticks_ns() - began_ns) / 1_000_000;
             let timeout_ms = self.request.timeout_ms;
             let is_late = timeout_ms != 0 && elapsed_ms > timeout_ms;
             if is_late && self.hits.is_some() {
-                return allow_timeout(data);
+                // A short page loses no row, so it counts only as an error.
+                let fails = data.env.limits.modules.fails_on_timeout;
+                return if fails { allow_timeout(data, None) } else { Ok(()) };
             }
         }
         Ok(())
@@ -203,24 +346,21 @@ impl Pipeline {
 
     /// Passes the next chunk of results through the steps. After the last one, ends the steps.
     fn step(&mut self, data: &mut Data<'_>) -> Result {
-        // If only APPLY precedes a LIMIT, no document beyond that limit needs to be read.
-        let first_selecting = self.steps.iter().find(|step| !matches!(step, Step::Apply(..)));
-        let room = match first_selecting {
-            Some(Step::Arrange(it)) if it.keys.is_empty() => it.end().saturating_sub(it.seen),
-            _ => CHUNK,
-        };
+        // No document beyond a LIMIT needs to be read.
+        let limit = self.flow.first_selecting().filter(|page| page.keys.is_empty());
+        let room = limit.map_or(CHUNK, |page| page.end().saturating_sub(page.seen));
         let hits = Vec::from_iter(self.hits.iter_mut().flatten().take(room.min(CHUNK)));
         if hits.is_empty() {
             self.hits = None;
             self.finish()?;
-        } else if self.loaded.is_empty() && !self.loads_all {
-            for hit in hits {
-                self.push(0, self.row(hit, None)?)?;
+        } else if self.reads_documents() {
+            let selectors = (!self.loads_all).then_some(&self.loaded[..]);
+            for (hit, source) in self.request.read(data, hits, selectors) {
+                self.flow.push(0, &mut self.row(hit, Some(&source))?)?;
             }
         } else {
-            let extra = if self.loads_all { Extra::All } else { Extra::These(&self.loaded) };
-            for (hit, source) in self.request.read(data, hits, extra) {
-                self.push(0, self.row(hit, Some(&source))?)?;
+            for hit in hits {
+                self.flow.push(0, &mut self.row(hit, None)?)?;
             }
         }
         Ok(token::check()?)
@@ -241,57 +381,23 @@ impl Pipeline {
         if self.loads_all
             && let Some(source) = source
         {
-            row.rest = source.everything(&self.request.index.schema, self.dialect);
+            row.rest = source.everything(&self.request.definition.schema, self.dialect);
         }
         Ok(row)
     }
 
-    /// Passes a row through the steps from `first` on, until one keeps or drops it.
-    fn push(&mut self, first: usize, mut row: Row) -> Result {
-        for step in &mut self.steps[first..] {
-            token::spend(10)?;
-            match step {
-                Step::Apply(expression, column) => {
-                    row.set(*column, expression.evaluate(&row.values)?);
-                }
-                Step::Filter(expression) if expression.evaluate(&row.values)?.is_true() => {}
-                Step::Filter(_) => {
-                    self.total = self.total.saturating_sub(1);
-                    return Ok(());
-                }
-                Step::Arrange(page) if page.keys.is_empty() => {
-                    page.seen += 1;
-                    if page.seen <= page.skipped || page.seen > page.end() {
-                        return Ok(());
-                    }
-                }
-                Step::Arrange(sort) => {
-                    sort.rows.push(row);
-                    // Trimming at twice the page bounds the memory without a sort for each row.
-                    if sort.rows.len() >= sort.end().saturating_mul(2).max(CHUNK) {
-                        sort.trim();
-                    }
-                    return Ok(());
-                }
-                Step::Group(group) => return group.add(&row, &mut Vec::new()),
-            }
-        }
-        token::check()?;
-        self.output.push_back(row);
-        Ok(())
-    }
-
     /// Flushes each step's buffered rows into the following steps.
     fn finish(&mut self) -> Result {
-        for at in 0..self.steps.len() {
+        for at in 0..self.flow.steps.len() {
             let mut rows = Vec::new();
-            match &mut self.steps[at] {
+            match &mut self.flow.steps[at] {
                 Step::Arrange(sort) => {
                     sort.trim();
                     rows.extend(std::mem::take(&mut sort.rows).into_iter().skip(sort.skipped));
                 }
                 Step::Group(Group { reducers, groups, .. }) => {
                     self.total = groups.len();
+                    self.flow.dropped = 0;
                     for (mut values, states) in std::mem::take(groups) {
                         token::spend(10 * reducers.len())?;
                         values.extend(
@@ -302,8 +408,8 @@ impl Pipeline {
                 }
                 Step::Apply(..) | Step::Filter(_) => {}
             }
-            for row in rows {
-                self.push(at + 1, row)?;
+            for mut row in rows {
+                self.flow.push(at + 1, &mut row)?;
             }
         }
         Ok(())
@@ -311,8 +417,9 @@ impl Pipeline {
 
     /// Replies with up to `count` of the rows that are ready. `more` adds pairs to the RESP3 map.
     pub(crate) fn write(&mut self, reply: &mut Reply<'_>, count: usize, more: usize) {
-        let count = count.min(self.output.len());
-        results::begin(reply, self.total, count, 1, more);
+        let (total, ready) = self.counts();
+        let count = count.min(ready);
+        results::begin(reply, total, count, 1, more);
         self.take_rows(count, |pairs| {
             if reply.is_resp3() {
                 reply.map(2);
@@ -324,12 +431,12 @@ impl Pipeline {
 
     /// The number of all results, and of the rows that are ready.
     pub(crate) fn counts(&self) -> (usize, usize) {
-        (self.total, self.output.len())
+        (self.total.saturating_sub(self.flow.dropped), self.flow.output.len())
     }
 
     /// Passes on the names and values of the next `count` rows, which must be ready.
     pub(crate) fn take_rows(&mut self, count: usize, mut each: impl FnMut(&[(&Vec<u8>, &Value)])) {
-        for row in self.output.drain(..count) {
+        for row in self.flow.output.drain(..count) {
             let named =
                 self.names.iter().zip(&row.values).filter(|(_, it)| !matches!(it, Value::Missing));
             let rest = row.rest.iter().filter(|(name, _)| !self.names.contains(name));

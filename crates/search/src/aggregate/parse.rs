@@ -10,9 +10,9 @@ use ochre_command::outcome::Result;
 
 use super::expression::Expression;
 use super::reduce::Reducer;
-use super::{Arrange, Group, Input, Pipeline, Step};
-use crate::catalog::Index;
+use super::{Arrange, Flow, Group, Input, Pipeline, Step};
 use crate::commands::options::QueryOptions;
+use crate::index::Index;
 use crate::query::Query;
 use crate::query::run::Stored;
 use crate::schema::{Flag, KEY, Kind, Schema, Selector};
@@ -108,7 +108,10 @@ impl<'a> Steps<'a> {
         options: &QueryOptions<'_>,
     ) -> Result<Pipeline> {
         let loads_all = self.loads_all;
-        let mut builder = Builder { schema: &index.schema, loads_all, columns: Columns::default() };
+        let schema = &index.schema();
+        let complete_fields = index.complete_fields();
+        let mut builder =
+            Builder { schema, complete_fields, loads_all, columns: Columns::default() };
         for (name, stored) in computed {
             builder.load(name, name, Some(*stored))?;
         }
@@ -131,10 +134,9 @@ impl<'a> Steps<'a> {
             inputs,
             loaded,
             loads_all,
-            steps,
+            flow: Flow { steps, ..Flow::default() },
             names,
             hits: None,
-            output: Default::default(),
             total: 0,
             warning: None,
         })
@@ -207,6 +209,8 @@ impl Columns {
 
 struct Builder<'a> {
     schema: &'a Schema,
+    /// See [`Index::complete_fields`].
+    complete_fields: usize,
     loads_all: bool,
     columns: Columns,
 }
@@ -267,7 +271,8 @@ impl Builder<'_> {
                     // The index serves only values that it has not normalized.
                     let is_exact = |at: &usize| {
                         let field = &self.schema.fields[*at];
-                        field.has(Flag::Unf) && field.kind != Kind::Geo && !self.schema.is_json
+                        let is_plain = field.has(Flag::Unf) && field.kind != Kind::Geo;
+                        is_plain && !self.schema.is_json && *at < self.complete_fields
                     };
                     let stored = match self.schema.position(name) {
                         None => (name == SCORE).then_some(Stored::Score),

@@ -7,7 +7,7 @@ use ochre_command::outcome::Result;
 use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Cursor};
 
-use super::options::{self, QueryOptions};
+use super::options::QueryOptions;
 use super::{SINCE, UNKNOWN, find, index_read_spec, queried, query_spec, service};
 use crate::aggregate::Pipeline;
 use crate::aggregate::cursors::Waiting;
@@ -51,7 +51,7 @@ fn begin(
     let distances =
         Vec::from_iter(yields.iter().map(Vec::as_slice).zip((0..).map(Stored::Distance)));
     let mut pipeline = steps.build(&index, query, &distances, &options)?;
-    pipeline.begin(options::find(ctx, &pipeline.request, profile)?);
+    pipeline.find(ctx, profile, options.counts.unwrap_or(false), paging.is_some())?;
     Ok((pipeline, paging))
 }
 
@@ -69,7 +69,11 @@ fn aggregate(ctx: &mut Ctx<'_>) -> Result {
 /// Runs FT.AGGREGATE for FT.PROFILE, with the query in argument `at`.
 pub(super) fn profiled(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
     match begin(ctx, at, profile)? {
-        (mut pipeline, None) => write_all(ctx, &mut pipeline, super::profile::added_pairs(ctx)),
+        (mut pipeline, None) => {
+            write_all(ctx, &mut pipeline, super::profile::added_pairs(ctx))?;
+            profile.iter_mut().for_each(|profile| profile.warning = pipeline.warning);
+            Ok(())
+        }
         (_, Some(_)) => Err(error!("FT.PROFILE does not support cursor")),
     }
 }

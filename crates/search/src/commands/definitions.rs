@@ -14,7 +14,7 @@ use super::{
     NO_RIGHT, SINCE, UNKNOWN, catalog_read_spec, catalog_write_spec, changed, check_rights, find,
     peek, service,
 };
-use crate::catalog::Index;
+use crate::index::Index;
 use crate::schema::{Schema, SchemaError};
 use crate::text;
 use crate::words::error;
@@ -118,6 +118,8 @@ const fn drop_spec(name: &'static str, run: ochre_command::spec::Handler) -> Com
 }
 
 const INDEXES_MAX: usize = 1000;
+/// With at most so many keys, a scan is over at once. All queries then wait for it, and see the change.
+const AWAITED_KEYS_MAX: usize = 1000;
 
 /// The outcome of a command whose change has already been made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,18 +143,11 @@ fn log_and_reply(ctx: &mut Ctx<'_>, logged: &str, args: &[&[u8]]) -> Result {
     Ok(())
 }
 
-/// Installs an empty index, replacing any of the same name. A shard counts as scanned at once if it
-/// has nothing to index, or with `skips_scan`.
-fn install(ctx: &mut Ctx<'_>, index: &Arc<Index>, skips_scan: bool) -> Result {
-    let search = service(ctx)?;
-    search.change(|catalog| catalog.indexes.insert(index.name.clone(), Arc::clone(index)));
-    let catalog = search.catalog();
-    for (id, shard) in (0..).zip(ctx.data.locked.each_mut()) {
-        search.follow(&catalog, id, shard);
-        if skips_scan || shard.db(0).is_empty() {
-            index.advance(id, 0);
-        }
-    }
+/// Indexes all keys again, by a definition that the caller then changes. Queries go on meanwhile.
+fn scan_again(ctx: &mut Ctx<'_>, index: &Index) -> Result {
+    let keys: usize = ctx.data.locked.each().map(|shard| shard.db(0).len()).sum();
+    index.prepare_scan(keys <= AWAITED_KEYS_MAX);
+    service(ctx)?.begin_scan(&mut ctx.data, index, false);
     Ok(())
 }
 
@@ -175,20 +170,16 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
         check_deletion(ctx, &schema)?;
     }
     let skips_scan = schema.skips_scan;
-    if skips_scan {
-        service(ctx)?.settle(&mut ctx.data, None, || false);
-    }
-    install(
-        ctx,
-        &Index::new(name, schema.into(), Arc::default(), ctx.data.env.shards.count()),
-        skips_scan,
-    )?;
+    let index = Index::new(name, schema.into(), Arc::default(), ctx.data.env.shards.count());
+    let search = service(ctx)?;
+    search.change(|catalog| catalog.indexes.insert(name.to_vec(), Arc::clone(&index)));
+    search.begin_scan(&mut ctx.data, &index, skips_scan);
     log_and_reply(ctx, "FT._CREATEIFNX", &ctx.args[1..])
 }
 
-/// FT.ALTER. The index is built anew, with or without SKIPINITIALSCAN.
+/// FT.ALTER. All keys are indexed again, with or without SKIPINITIALSCAN.
 fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
-    let old = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
+    let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let mut args = Cursor::new(ctx.args, 2);
     args.take("skipinitialscan");
     if !args.take("schema") {
@@ -198,16 +189,16 @@ fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     } else if args.left() == 0 {
         return Err(error!("No fields provided"));
     }
-    let words = old.schema.words.iter().map(Vec::as_slice).chain(args.rest().iter().copied());
+    let old = index.schema();
+    let separator = crate::schema::field_separator(args.rest()[0]);
+    let words =
+        old.words.iter().map(Vec::as_slice).chain(separator).chain(args.rest().iter().copied());
     let schema = match Schema::parse(&Vec::from_iter(words)) {
         Err(error @ SchemaError::DuplicateField(_)) => return repeated.reply(ctx, error.into()),
         schema => schema?,
     };
-    install(
-        ctx,
-        &Index::new(&old.name, schema.into(), old.synonyms(), ctx.data.env.shards.count()),
-        false,
-    )?;
+    scan_again(ctx, &index)?;
+    index.extend(schema);
     log_and_reply(ctx, "FT._ALTERIFNX", &ctx.args[1..])
 }
 
@@ -224,10 +215,10 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     {
         return Err(error!("Unknown argument"));
     }
-    let is_temporary = index.schema.owns_documents();
+    let is_temporary = index.schema().owns_documents();
     let deletes = is(option, deletes) || is_temporary && !is(option, "_forcekeepdocs");
     if deletes {
-        check_deletion(ctx, &index.schema)?;
+        check_deletion(ctx, &index.schema())?;
     }
     search.drop_index(&mut ctx.data, &index, deletes);
     ctx.reply.ok();
@@ -277,18 +268,19 @@ fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
     let mut args = Cursor::new(ctx.args, 3);
     let skips_scan = args.take("skipinitialscan");
     if skips_scan {
-        service(ctx)?.settle(&mut ctx.data, None, || false);
+        // The earlier writes must not get the new synonyms, however late they are indexed.
+        service(ctx)?.settle_writes(&mut ctx.data, &index);
+    } else {
+        scan_again(ctx, &index)?;
     }
-    for term in args.rest() {
-        let mut synonyms = index.synonyms.lock();
-        let groups = Arc::make_mut(&mut synonyms).entry(text::lower(term)).or_default();
-        if groups.iter().all(|known| known != group) {
-            groups.push(group.to_vec());
+    index.change_synonyms(|synonyms| {
+        for term in args.rest() {
+            let groups = synonyms.entry(text::lower(term)).or_default();
+            if groups.iter().all(|known| known != group) {
+                groups.push(group.to_vec());
+            }
         }
-    }
-    if !skips_scan {
-        install(ctx, &index.empty_copy(), false)?;
-    }
+    });
     log_and_reply(ctx, "FT.SYNUPDATE", &ctx.args[1..])
 }
 

@@ -7,7 +7,7 @@ use ochre_command::{Ctx, Key};
 
 use super::{SINCE, UNKNOWN, catalog_read_spec, find};
 use crate::schema::Schema;
-use crate::source::{Extra, Source};
+use crate::source::{Fields, Source};
 
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 
@@ -36,7 +36,7 @@ fn write(ctx: &mut Ctx<'_>, schema: &Schema, key: Key<'_>) {
         return ctx.reply.null();
     }
     let now = ctx.expiry_now();
-    let source = Source::copy(ctx.data.db_of(key), key, schema, Extra::All, now, now);
+    let source = Source::copy(ctx.data.db_of(key), key, &Fields::all(schema), now, now);
     let Some(source) = source else { return ctx.reply.null() };
     let fields = source.everything(schema, 1);
     ctx.reply.array(2 * fields.len());
@@ -48,7 +48,7 @@ fn write(ctx: &mut Ctx<'_>, schema: &Schema, key: Key<'_>) {
 
 fn get(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
-    write(ctx, &index.schema, ctx.key(2));
+    write(ctx, &index.schema(), ctx.key(2));
     Ok(())
 }
 
@@ -56,7 +56,7 @@ fn mget(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     ctx.reply.array(ctx.args.len() - 2);
     for name in &ctx.args[2..] {
-        write(ctx, &index.schema, Key::new(name));
+        write(ctx, &index.schema(), Key::new(name));
     }
     Ok(())
 }

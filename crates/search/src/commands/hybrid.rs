@@ -24,7 +24,7 @@ use super::options::{self, QueryOptions};
 use super::{queried, query_spec, results};
 use crate::aggregate::Pipeline;
 use crate::aggregate::parse::Steps;
-use crate::catalog::Index;
+use crate::index::Index;
 use crate::query::run::{Found, Hit, Page, Stored};
 use crate::query::score::Scorer;
 use crate::query::{Clause, Node, Query};
@@ -148,7 +148,8 @@ impl<'a> Similar<'a> {
 
     /// The vector query, and its field's metric.
     fn query(&self, index: &Index, options: &QueryOptions<'_>) -> Result<(Query, Metric)> {
-        let kind = index.schema.position(self.field).map(|at| index.schema.fields[at].kind);
+        let schema = index.schema();
+        let kind = schema.position(self.field).map(|at| schema.fields[at].kind);
         let Some(Kind::Vector(vector)) = kind else {
             return Err(error!("Expected a VECTOR field `{}`", shown(self.field)));
         };
@@ -310,6 +311,7 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     for (list, mut request) in [by_text, by_vector].into_iter().enumerate() {
         request.wanted.order = Some(orders[list]);
         request.wanted.page = Page::first(fusion.window);
+        request.wanted.counts = false;
         let found = options::find(ctx, &request, &mut None)?;
         warnings.extend(found.warning.map(|text| format!("{text} ({})", LISTS[list])));
         lists[list] = found.hits;

@@ -1,4 +1,7 @@
-//! FT.INFO. It has those fields of RediSearch that mean something here.
+//! FT.INFO. It has the fields of RediSearch 2.10 in their order, because some clients read by position.
+//! Ochre's own field comes last.
+
+use std::sync::atomic::Ordering::SeqCst;
 
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
@@ -8,16 +11,17 @@ use super::item::Item::{self, Bulk, Count, List, Map, Real};
 use super::item::{Pairs, word};
 use super::{SINCE, UNKNOWN, find, index_read_spec, service};
 use crate::aggregate::cursors::CURSORS_MAX;
-use crate::catalog::{Failures, Index};
-use crate::contents::{Cell, Contents, Doc, DocId};
-use crate::postings::Postings;
+use crate::column::Column;
+use crate::contents::Contents;
+use crate::index::{Failures, Index, Statistics};
+use crate::postings::Totals;
 use crate::schema::{Field, Kind, Schema, Vector};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[index_read_spec("ft.info", 2, info).docs(
     SINCE,
     "Describes an index, and reports its size and progress.",
-    "O(N) in the number of terms",
+    "O(N) in the number of fields",
     "index",
 )];
 
@@ -30,23 +34,19 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let server = ctx.data.env.server;
     let deadline = server.ticks_ns() + SCAN_NS;
-    search.settle(&mut ctx.data, Some(&index), || server.ticks_ns() < deadline);
+    search.continue_scan(&mut ctx.data, &index, &|| server.ticks_ns() < deadline);
+    search.settle_writes(&mut ctx.data, &index);
     // The progress is read first, so that a complete index never shows too few documents.
-    let schema = &*index.schema;
+    let schema = &*index.schema();
     let is_scanning = index.is_scanning();
-    let progress = index.progress();
+    let progress = if is_scanning { index.scan.progress().min(0.99) } else { 1.0 };
     let mut pairs = vec![
         ("index_name", word(&index.name)),
         ("index_options", List(schema.options.iter().map(word).collect())),
         ("index_definition", definition(schema)),
         ("attributes", List(schema.fields.iter().map(attribute).collect())),
     ];
-    pairs.extend(sizes(&index.contents.read()));
-    pairs.extend([("indexing", Count(is_scanning.into())), ("percent_indexed", Real(progress))]);
-    pairs.push((
-        "unlinked_vectors",
-        Count(index.unlinked.load(std::sync::atomic::Ordering::SeqCst)),
-    ));
+    pairs.extend(sizes(schema, &index.read()));
     let (all, own) = search.cursors.counts(&index.name);
     let cursors = [
         ("global_idle", all),
@@ -54,11 +54,15 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         ("index_capacity", CURSORS_MAX),
         ("index_total", own),
     ];
+    let statistics = index.statistics.lock();
+    pairs.extend(activity(&index, &statistics, is_scanning, progress));
     pairs.push(("cursor_stats", Map(cursors.map(|(name, count)| (name, Count(count))).into())));
     if schema.has_own_stop_words {
         pairs.push(("stopwords_list", List(schema.stop_words.iter().cloned().map(Bulk).collect())));
     }
-    pairs.extend(statistics(&index));
+    pairs.extend(errors(schema, &statistics));
+    drop(statistics);
+    pairs.push(("unlinked_vectors", Count(index.gauges.unlinked.load(SeqCst))));
     Map(pairs).write(&mut ctx.reply);
     Ok(())
 }
@@ -118,44 +122,73 @@ fn attribute(field: &Field) -> Item {
     Item::Field(pairs.collect(), field.flags.iter().map(|flag| word(flag.name())).collect())
 }
 
-fn sizes(contents: &Contents) -> Pairs {
+fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
     let megabytes = |bytes: usize| Real(bytes as f64 / f64::from(1 << 20));
     let ratio = |a: usize, b: usize| Real(a as f64 / b.max(1) as f64);
-    let columns = || contents.columns.iter();
-    let lists = || contents.terms.iter().chain(columns().flat_map(|column| &column.tags));
-    let sum = |measure: fn(&Postings) -> usize| lists().map(|(_, it)| measure(it)).sum::<usize>();
-    let numbers = columns().map(|column| column.numbers.len()).sum::<usize>();
-    let docs = contents.ids.len();
-    let records = sum(Postings::len) + numbers;
-    let offsets = sum(Postings::position_bytes);
-    let inverted = sum(Postings::bytes)
-        + lists().map(|(term, _)| term.len()).sum::<usize>()
-        + numbers * size_of::<(u64, DocId)>();
-    let vectors = columns().filter_map(|column| Some(column.vectors.as_ref()?.heap_bytes())).sum();
-    let table = contents.docs.capacity() * size_of::<Option<Doc>>();
-    let cells = columns().map(|column| column.cells.capacity() * size_of::<Cell>()).sum();
-    let keys = contents.key_bytes + contents.ids.capacity() * size_of::<(&[u8], DocId)>();
+    let postings = |figure: fn(Totals) -> usize| -> usize {
+        contents.dictionaries().map(|it| figure(it.totals())).sum()
+    };
+    let columns =
+        |figure: fn(&Column) -> usize| -> usize { contents.columns.iter().map(figure).sum() };
+    let docs = contents.len();
+    let records = postings(|it| it.postings) + columns(Column::number_count);
+    let inverted = postings(|it| it.bytes) + columns(Column::number_bytes);
+    let positions = postings(|it| it.positions);
+    let position_bytes = postings(|it| it.position_bytes);
+    let tags = contents.dictionaries().skip(1).map(|it| it.term_bytes()).sum();
+    let fields = schema.fields.iter().zip(&contents.columns);
+    let shapes = fields.filter(|(field, _)| matches!(field.kind, Kind::Shape { .. }));
+    let shapes = shapes.map(|(_, column)| column.cell_bytes()).sum();
     vec![
         ("num_docs", Count(docs)),
-        ("max_doc_id", Count(contents.docs.len() - 1)),
-        ("num_terms", Count(contents.terms.len())),
+        ("max_doc_id", Count(docs)),
+        ("num_terms", Count(contents.words.len())),
         ("num_records", Count(records)),
         ("inverted_sz_mb", megabytes(inverted)),
-        ("vector_index_sz_mb", megabytes(vectors)),
-        ("offset_vectors_sz_mb", megabytes(offsets)),
-        ("doc_table_size_mb", megabytes(table)),
-        ("sortable_values_size_mb", megabytes(cells)),
-        ("key_table_size_mb", megabytes(keys)),
-        ("total_index_memory_sz_mb", megabytes(inverted + vectors + table + cells + keys)),
+        ("vector_index_sz_mb", megabytes(contents.vectors().map(|it| it.heap_bytes()).sum())),
+        ("total_inverted_index_blocks", Count(postings(|it| it.blocks))),
+        ("offset_vectors_sz_mb", megabytes(position_bytes)),
+        ("doc_table_size_mb", megabytes(contents.doc_bytes())),
+        ("sortable_values_size_mb", megabytes(columns(Column::cell_bytes) - shapes)),
+        ("key_table_size_mb", megabytes(contents.key_bytes())),
+        ("tag_overhead_sz_mb", megabytes(tags)),
+        ("text_overhead_sz_mb", megabytes(contents.words.term_bytes())),
+        ("total_index_memory_sz_mb", megabytes(contents.bytes())),
+        ("geoshapes_sz_mb", megabytes(shapes)),
         ("records_per_doc_avg", ratio(records, docs)),
         ("bytes_per_record_avg", ratio(inverted, records)),
-        ("offsets_per_term_avg", ratio(sum(Postings::positions), records)),
-        ("offset_bits_per_record_avg", ratio(8 * offsets, sum(Postings::positions))),
+        ("offsets_per_term_avg", ratio(positions, records)),
+        ("offset_bits_per_record_avg", ratio(8 * position_bytes, positions)),
     ]
 }
 
-fn statistics(index: &Index) -> Pairs {
-    let statistics = index.statistics.lock();
+fn failed(statistics: &Statistics) -> u64 {
+    statistics.failures.values().map(|failures| failures.count).sum()
+}
+
+fn activity(index: &Index, statistics: &Statistics, is_scanning: bool, progress: f64) -> Pairs {
+    // A change frees its memory at once, so no collector ever runs.
+    let collector = [
+        "bytes_collected",
+        "total_ms_run",
+        "total_cycles",
+        "average_cycle_time_ms",
+        "last_run_time_ms",
+        "gc_numeric_trees_missed",
+        "gc_blocks_denied",
+    ];
+    vec![
+        ("hash_indexing_failures", Count(failed(statistics) as usize)),
+        ("total_indexing_time", Real(index.gauges.indexing_ns.load(SeqCst) as f64 / 1e6)),
+        ("indexing", Count(is_scanning.into())),
+        ("percent_indexed", Real(progress)),
+        ("number_of_uses", Count(statistics.queries.iter().sum::<u64>() as usize)),
+        ("cleaning", Count(0)),
+        ("gc_stats", Map(collector.map(|name| (name, Real(0.0))).into())),
+    ]
+}
+
+fn errors(schema: &Schema, statistics: &Statistics) -> Pairs {
     let errors = |count: u64, last: Option<&Failures>| {
         Map(vec![
             ("indexing failures", Count(count as usize)),
@@ -166,23 +199,23 @@ fn statistics(index: &Index) -> Pairs {
             ),
         ])
     };
-    let fields = index.schema.fields.iter().enumerate().map(|(at, field)| {
+    let fields = schema.fields.iter().enumerate().map(|(at, field)| {
         let mut pairs = names(field);
         let own = statistics.failures.get(&at);
         pairs.push(("Index Errors", errors(own.map_or(0, |own| own.count), own)));
         Map(pairs)
     });
-    let failed: u64 = statistics.failures.values().map(|failures| failures.count).sum();
     let dialects =
         ["dialect_1", "dialect_2", "dialect_3", "dialect_4"].into_iter().zip(statistics.queries);
     vec![
-        ("hash_indexing_failures", Count(failed as usize)),
-        ("number_of_uses", Count(statistics.queries.iter().sum::<u64>() as usize)),
         (
             "dialect_stats",
             Map(dialects.map(|(name, count)| (name, Count((count > 0).into()))).collect()),
         ),
-        ("Index Errors", errors(failed, statistics.failures.get(&statistics.last_failed))),
+        (
+            "Index Errors",
+            errors(failed(statistics), statistics.failures.get(&statistics.last_failed)),
+        ),
         ("field statistics", List(fields.collect())),
     ]
 }

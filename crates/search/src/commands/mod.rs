@@ -22,7 +22,7 @@ use ochre_command::Ctx;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, Handler};
 
-use crate::catalog::Index;
+use crate::index::Index;
 use crate::schema::Schema;
 use crate::service::Search;
 use crate::words::{error, shown};
@@ -94,7 +94,7 @@ fn find(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
 fn peek(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
     let index = service(ctx)?.catalog().find(name).filter(|_| ctx.db() == 0).cloned();
     if let Some(index) = &index {
-        check_rights(ctx, &index.schema)?;
+        check_rights(ctx, &index.schema())?;
     }
     Ok(index)
 }

@@ -1,6 +1,7 @@
 //! The options that FT.SEARCH, FT.AGGREGATE and the other queries share.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ochre_base::compat::Compat;
 use ochre_base::module_settings::ModuleSettings;
@@ -10,13 +11,14 @@ use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::{Ctx, Cursor};
 
 use super::service;
-use crate::catalog::Index;
 use crate::hits::Request;
+use crate::index::{Definition, Index};
 use crate::query::profile::Profile;
-use crate::query::run::{Found, Limits, Page, Stored, TIMED_OUT, Wanted};
+use crate::query::run::{Found, Limits, Page, Sink, Stored, TIMED_OUT, Wanted};
 use crate::query::score::Scorer;
 use crate::query::{self, Clause, Grammar, Query, Window};
 use crate::schema::FieldMask;
+use crate::service::Search;
 use crate::text::Language;
 use crate::words::{Words, error, keyword, shown};
 
@@ -36,6 +38,8 @@ pub(crate) struct QueryOptions<'a> {
     window: Window,
     pub(crate) scorer: Scorer,
     payload: &'a [u8],
+    /// WITHCOUNT gives true, and WITHOUTCOUNT false.
+    pub(crate) counts: Option<bool>,
 }
 
 impl<'a> QueryOptions<'a> {
@@ -58,6 +62,7 @@ impl<'a> QueryOptions<'a> {
                 Scorer::TfIdf
             },
             payload: &[],
+            counts: None,
         }
     }
 
@@ -91,9 +96,10 @@ impl<'a> QueryOptions<'a> {
             "INKEYS" => self.keys = Some(args.list("INKEYS")?),
             "TIMEOUT" => self.settings.query_timeout_ms = args.count("TIMEOUT")? as u64,
             "PAYLOAD" => self.payload = args.word("PAYLOAD")?,
-            // There is one expander, and the count is always exact.
+            "WITHCOUNT" => self.counts = Some(true),
+            "WITHOUTCOUNT" => self.counts = Some(false),
+            // There is one expander.
             "EXPANDER" => drop(args.word("EXPANDER")?),
-            "WITHCOUNT" | "WITHOUTCOUNT" => {}
             _ => {
                 let at = args.position() - first;
                 return Err(error!(
@@ -107,12 +113,12 @@ impl<'a> QueryOptions<'a> {
 
     /// Parses a query under these options.
     pub(crate) fn query(&self, index: &Index, text: &[u8]) -> Result<Query> {
-        let schema = &*index.schema;
+        let Definition { schema, synonyms, .. } = &index.definition();
         let bit = |name: &&[u8]| schema.position(name).map_or(0, |at| schema.fields[at].bit());
         let named = self.fields.filter(|names| !names.is_empty());
         let grammar = Grammar {
             schema,
-            synonyms: &index.synonyms(),
+            synonyms,
             dialect: self.dialect,
             parameters: self.parameters,
             language: (!self.is_verbatim).then(|| self.language.unwrap_or(schema.language)),
@@ -128,7 +134,7 @@ impl<'a> QueryOptions<'a> {
         Ok(query)
     }
 
-    /// A request for all results of a query, in the order of their writes.
+    /// A request for all results of a query, in no particular order.
     pub(crate) fn request(
         &self,
         index: &Arc<Index>,
@@ -147,28 +153,48 @@ impl<'a> QueryOptions<'a> {
             values,
             order: None,
             page: Page::first(usize::MAX),
+            counts: true,
         };
-        Request { index: Arc::clone(index), query, wanted, timeout_ms }
+        Request {
+            index: Arc::clone(index),
+            definition: index.definition(),
+            query,
+            wanted,
+            timeout_ms,
+        }
     }
 }
 
-/// Runs a request. Fails on a timeout if the server is configured to treat that as an error.
+/// Runs a request, and returns its hits. Fails on a timeout if the server is configured to.
 pub(super) fn find(
     ctx: &mut Ctx<'_>,
     request: &Request,
     profile: &mut Option<Profile>,
 ) -> Result<Found> {
-    let found = request.find(service(ctx)?, &mut ctx.data, profile.as_mut());
+    find_into(ctx, request, profile, None)
+}
+
+/// Like [`find`]. With a sink, that gets the results instead.
+pub(crate) fn find_into(
+    ctx: &mut Ctx<'_>,
+    request: &Request,
+    profile: &mut Option<Profile>,
+    sink: Option<Sink<'_>>,
+) -> Result<Found> {
+    let found = request.find(service(ctx)?, &mut ctx.data, &ctx.args[2..], profile.as_mut(), sink);
     token::check()?;
     if found.warning == Some(TIMED_OUT) {
-        allow_timeout(&ctx.data)?;
+        allow_timeout(&ctx.data, None)?;
     }
     Ok(found)
 }
 
-/// Fails if the server is configured to answer a timed-out query with an error instead of partial
-/// results.
-pub(crate) fn allow_timeout(data: &Data<'_>) -> Result {
+/// Counts a query that its time limit cuts short, unless the `earlier` warning shows that it is
+/// counted. Fails if the server is configured to answer with an error instead of partial results.
+pub(crate) fn allow_timeout(data: &Data<'_>, earlier: Option<&str>) -> Result {
+    if let Some(search) = data.service::<Search>().filter(|_| earlier != Some(TIMED_OUT)) {
+        search.timeouts.fetch_add(1, Ordering::Relaxed);
+    }
     if data.env.limits.modules.fails_on_timeout {
         Err(ReplyError::fixed(TIMED_OUT))
     } else {

@@ -48,7 +48,7 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         "AGGREGATE" => aggregate::profiled(ctx, at, &mut profile)?,
         _ => return Err(error!("No `SEARCH` or `AGGREGATE` provided")),
     }
-    let Profile { parsed_ns, settled_ns, root } = profile.unwrap_or_default();
+    let Profile { parsed_ns, settled_ns, root, warning } = profile.unwrap_or_default();
     let ended_ns = ctx.data.env.server.ticks_ns();
     let rest_ns =
         (ended_ns - settled_ns).saturating_sub(root.as_ref().map_or(0, |root| root.time_ns));
@@ -59,6 +59,7 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         ("Pipeline creation time", time(settled_ns - parsed_ns)),
         ("Result processing time", time(rest_ns)),
     ];
+    pairs.extend(warning.map(|text| ("Warning", word(text))));
     results::label(&mut ctx.reply, if has_shards { "Profile" } else { "profile" });
     let item = if has_shards {
         pairs.extend(roots.into_iter().map(|root| ("Iterators profile", root)));

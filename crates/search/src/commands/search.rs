@@ -1,6 +1,6 @@
 //! FT.SEARCH and FT.EXPLAIN.
 
-use std::sync::Arc;
+use std::cmp::Ordering;
 
 use ochre_base::token::{self, Deadline};
 use ochre_command::outcome::Result;
@@ -9,15 +9,16 @@ use ochre_command::{Ctx, Cursor, Reply};
 
 use super::options::{self, QueryOptions};
 use super::{SINCE, catalog_read_spec, queried, query_spec, results};
-use crate::catalog::Index;
 use crate::highlight::{self, Highlighter};
 use crate::hits::{CHUNK, Request};
+use crate::index::Index;
 use crate::query::explain::explain;
 use crate::query::profile::Profile;
 use crate::query::run::{Found, Hit, Page, Stored, TIMED_OUT};
 use crate::query::{self, Clause, Query};
 use crate::schema::{Kind, Schema, Selector};
-use crate::source::{Extra, Source};
+use crate::source::Source;
+use crate::text::Language;
 use crate::value::{Value, significant};
 use crate::words::{Words, bare, error, keyword, shown};
 
@@ -28,7 +29,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Finds the documents that match a query.",
         "O(N) in the number of matches",
         "index query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field [field ...]] [SCORER scorer] \
-         [SORTBY field [ASC | DESC]] [LIMIT offset num] [TIMEOUT timeout] \
+         [SORTBY field [ASC | DESC]] [LIMIT offset num] [WITHOUTCOUNT] [TIMEOUT timeout] \
          [PARAMS count name value [name value ...]] [DIALECT dialect]",
     ),
     catalog_read_spec("ft.explain", -3, |ctx| plan(ctx).map(|plan| ctx.reply.bulk(plan))).docs(
@@ -78,8 +79,8 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
     let mut args = Cursor::new(ctx.args, at + 1);
     let mut conditions = Vec::new();
     let mut has_no_content = false;
-    let field =
-        |name, kind| index.schema.position(name).filter(|at| index.schema.fields[*at].kind == kind);
+    let schema = index.schema();
+    let field = |name, kind| schema.position(name).filter(|at| schema.fields[*at].kind == kind);
     while let Some(word) = args.take_next() {
         match &*keyword(word) {
             "NOCONTENT" => has_no_content = true,
@@ -130,7 +131,7 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
     } else if own.explains && !own.with_scores {
         return Err(error!("EXPLAINSCORE must be accompanied with WITHSCORES"));
     } else if own.highlight.is_on()
-        && ["NOHL", "NOOFFSETS"].iter().any(|it| index.schema.options.contains(it))
+        && ["NOHL", "NOOFFSETS"].iter().any(|it| schema.options.contains(it))
     {
         return Err(error!(
             "Cannot use highlight/summarize because NOOFSETS was specified at index level"
@@ -189,6 +190,8 @@ struct Projection<'a> {
     selectors: Vec<Selector>,
     shows_all: bool,
     highlighter: Option<Highlighter<'a>>,
+    /// The language of the texts whose document names none.
+    language: Language,
 }
 
 impl Projection<'_> {
@@ -210,7 +213,8 @@ impl Projection<'_> {
             if let (Some(highlighter), Value::Text(text)) = (&self.highlighter, &*value)
                 && self.schema.any_text(crate::schema::FieldMask::MAX, has_name)
             {
-                *value = Value::text(highlighter.apply(name, text));
+                let language = source.language(self.schema).unwrap_or(self.language);
+                *value = Value::text(highlighter.apply(name, text, language));
             }
         }
         Ok(fields)
@@ -221,13 +225,17 @@ impl Projection<'_> {
 pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
     let index = queried(ctx)?;
     let Arguments { query, common, options } = parse(ctx, &index, at)?;
-    let schema = &*index.schema;
+    let schema = &*index.schema();
     let synonyms = index.synonyms();
     // The hits have the distances, and then the sort key.
     let values = Vec::from_iter((0..query.yields.len()).map(Stored::Distance));
-    let is_scored = options.page.count > 0 && (options.with_scores || options.sort.is_none());
+    // Without a count, the first matches of a query without words are as good as any.
+    let counts = common.counts.unwrap_or(true);
+    let is_ranked = options.sort.is_none() && (counts || query.has_words());
+    let is_scored = options.page.count > 0 && (options.with_scores || is_ranked);
     let mut request = common.request(&index, query, is_scored, values);
     request.wanted.explains = options.explains;
+    request.wanted.counts = counts;
     let mut found = find(ctx, &mut request, &options, profile)?;
     let added_pairs = if profile.is_some() { super::profile::added_pairs(ctx) } else { 0 };
 
@@ -238,7 +246,6 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
     let returned = options.returned.clone().unwrap_or_else(|| defaults.collect());
     let distance = |name: &[u8]| yields.iter().position(|known| known == name);
     let loaded = returned.iter().filter(|(name, _)| distance(name).is_none());
-    let language = common.language.unwrap_or(schema.language);
     let projection = Projection {
         schema,
         dialect: common.dialect,
@@ -249,7 +256,8 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
         loaded: loaded.clone().map(|(_, alias)| *alias).collect(),
         selectors: loaded.map(|(name, _)| schema.selector(name)).collect(),
         shows_all: options.returned.is_none(),
-        highlighter: Highlighter::new(&options.highlight, &request.query, &synonyms, language),
+        highlighter: Highlighter::new(&options.highlight, &request.query, &synonyms),
+        language: common.language.unwrap_or(schema.language),
     };
     let has_content = projection.shows_all || !returned.is_empty();
     let mut shown =
@@ -263,7 +271,11 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
     }
     let extras = [options.with_scores, options.with_payloads, options.with_sort_keys, has_content];
     let elements = 1 + extras.iter().filter(|is_shown| **is_shown).count();
-    results::begin(&mut ctx.reply, found.total, shown.len(), elements, added_pairs);
+    let total = if counts { found.total } else { shown.len() };
+    if let Some(profile) = profile {
+        profile.warning = found.warning;
+    }
+    results::begin(&mut ctx.reply, total, shown.len(), elements, added_pairs);
     for one in &shown {
         if ctx.reply.is_resp3() {
             ctx.reply.map(elements + 1);
@@ -281,10 +293,9 @@ fn find(
     options: &Options<'_>,
     profile: &mut Option<Profile>,
 ) -> Result<Found> {
-    let schema = Arc::clone(&request.index.schema);
-    let Page { skipped, count } = options.page;
+    let schema = request.index.schema();
     let Some((name, is_descending)) = options.sort else {
-        request.wanted.order = Some((Stored::Score, true));
+        request.wanted.order = request.wanted.scorer.map(|_| (Stored::Score, true));
         request.wanted.page = options.page;
         return options::find(ctx, request, profile);
     };
@@ -303,27 +314,34 @@ fn find(
         return options::find(ctx, request, profile);
     }
     // The field is not sortable, so every match is read.
+    let end = options.page.end();
+    request.wanted.page = Page::first(if end == 0 { 0 } else { usize::MAX });
     let mut found = options::find(ctx, request, profile)?;
-    let selector = schema.selector(name);
+    let selectors = [schema.selector(name)];
     let mut rest = std::mem::take(&mut found.hits).into_iter();
-    while rest.len() > 0 && count > 0 {
+    while rest.len() > 0 {
         token::check()?;
-        for (mut hit, source) in
-            request.read(&mut ctx.data, rest.by_ref().take(CHUNK).collect(), Extra::These(&[]))
-        {
-            hit.values.push(source.value(&hit.key, &selector, 1));
+        let chunk = rest.by_ref().take(CHUNK).collect();
+        for (mut hit, source) in request.read(&mut ctx.data, chunk, Some(&selectors)) {
+            hit.values.push(source.value(&hit.key, &selectors[0], 1));
             found.hits.push(hit);
         }
-        let end = skipped.saturating_add(count);
-        // Trimming at twice the page bounds the memory without a sort for each chunk.
-        if found.hits.len() > end.saturating_mul(2) || rest.len() == 0 {
-            let key = |hit: &Hit| hit.values.last().cloned().unwrap_or_default();
-            found.hits.sort_by(|a, b| key(a).sort_order(&key(b), is_descending));
+        if found.hits.len() > end.saturating_mul(2) {
+            found.hits.select_nth_unstable_by(end, |a, b| by_sort_key(a, b, is_descending));
             found.hits.truncate(end);
         }
     }
-    found.hits.drain(..skipped.min(found.hits.len()));
+    found.hits.sort_unstable_by(|a, b| by_sort_key(a, b, is_descending));
+    found.hits.truncate(end);
+    found.hits.drain(..options.page.skipped.min(found.hits.len()));
     Ok(found)
+}
+
+/// Orders hits by their last values, then by their writes and their names.
+fn by_sort_key(a: &Hit, b: &Hit, is_descending: bool) -> Ordering {
+    let keys = a.values.last().zip(b.values.last());
+    let by_key = keys.map_or(Ordering::Equal, |(a, b)| a.sort_order(b, is_descending));
+    by_key.then_with(|| (a.write, &a.key).cmp(&(b.write, &b.key)))
 }
 
 /// Reads the documents of the results, if the reply needs them.
@@ -339,14 +357,17 @@ fn show(
     if !reads {
         return Ok(rest.map(plain).collect());
     }
-    let extra = if projection.shows_all { Extra::All } else { Extra::These(&projection.selectors) };
+    let Schema { payload_field, language_field, .. } = projection.schema;
+    let special = payload_field.iter().chain(language_field);
+    let selectors = Vec::from_iter(projection.selectors.iter().chain(special).cloned());
+    let selectors = (!projection.shows_all).then_some(&selectors[..]);
     let count = rest.len();
     let mut all = Vec::new();
     let deadline = Deadline::after_ms(request.timeout_ms);
     let mut read_all = || -> Result {
         while rest.len() > 0 {
             let hits = rest.by_ref().take(CHUNK).collect();
-            for (hit, source) in request.read(&mut ctx.data, hits, extra) {
+            for (hit, source) in request.read(&mut ctx.data, hits, selectors) {
                 let mut payloads =
                     projection.schema.payload_field.iter().flat_map(|it| source.raw(it));
                 let payload = payloads.next().and_then(|raw| raw.text()).map(<[u8]>::to_vec);
@@ -360,12 +381,12 @@ fn show(
     };
     let outcome = read_all();
     if deadline.end() {
-        options::allow_timeout(&ctx.data)?;
+        options::allow_timeout(&ctx.data, found.warning)?;
         found.warning = Some(TIMED_OUT);
     } else {
         outcome?;
         // Documents that are gone, or no longer match, do not count.
-        found.total -= count - all.len();
+        found.total = found.total.saturating_sub(count - all.len());
     }
     Ok(all)
 }
@@ -401,7 +422,7 @@ fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_conten
 
 fn plan(ctx: &Ctx<'_>) -> Result<String> {
     let index = queried(ctx)?;
-    Ok(explain(&parse(ctx, &index, 2)?.query, &index.schema))
+    Ok(explain(&parse(ctx, &index, 2)?.query, &index.schema()))
 }
 
 fn explain_in_lines(ctx: &mut Ctx<'_>) -> Result {

@@ -13,9 +13,11 @@ use super::{
     SINCE, UNKNOWN, catalog_read_spec, catalog_write_spec, changed, find, query_spec, service,
 };
 use crate::contents::Contents;
+use crate::dictionary::Term;
+use crate::fuzzy::Distance;
 use crate::query::Clause;
-use crate::schema::{FieldMask, Kind};
-use crate::text::{self, Distance};
+use crate::schema::FieldMask;
+use crate::text;
 use crate::words::{Words, error, keyword, shown};
 
 /// Specs of the commands in this file.
@@ -23,7 +25,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query_spec("ft.spellcheck", -3, check).docs(
         SINCE,
         "Suggests corrections for the words of a query that no document has.",
-        "O(N) in the number of terms",
+        "O(N) in the number of terms that begin like a word of the query",
         "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] [DIALECT dialect]",
     ),
     query_spec("ft.tagvals", 3, tags).docs(
@@ -51,7 +53,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// Maximum number of unknown words corrected per query. Each costs a scan of the terms.
+/// Maximum number of unknown words corrected per query.
 const CORRECTED_MAX: usize = 64;
 
 type Dictionary = BTreeSet<Vec<u8>>;
@@ -88,16 +90,12 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
 
 fn tags(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
-    let at = index.schema.position(ctx.arg(2)).ok_or_else(|| error!("No such field"))?;
-    if !matches!(index.schema.fields[at].kind, Kind::Tag { .. }) {
-        return Err(error!("Not a tag field"));
-    }
-    service(ctx)?.settle(&mut ctx.data, Some(&index), || true);
-    let contents = index.contents.read();
-    let tags =
-        Vec::from_iter(contents.columns[at].tags.iter().filter(|(_, it)| contents.count(it) > 0));
+    let at = index.schema().position(ctx.arg(2)).ok_or_else(|| error!("No such field"))?;
+    service(ctx)?.settle(&mut ctx.data, &index, &ctx.args[2..]);
+    let contents = index.read();
+    let tags = contents.columns[at].tags.as_ref().ok_or_else(|| error!("Not a tag field"))?;
     ctx.reply.set(tags.len());
-    for (tag, _) in tags {
+    for tag in tags.texts_from(&[]) {
         ctx.reply.bulk(tag);
     }
     Ok(())
@@ -143,10 +141,10 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
             words.push((&text[..], *fields));
         }
     });
-    search.settle(&mut ctx.data, Some(&index), || true);
-    let contents = index.contents.read();
+    search.settle(&mut ctx.data, &index, &ctx.args[2..]);
+    let contents = index.read();
     words.retain(|(word, fields)| {
-        token::goes_on(contents.ids.len() + excluded.len())
+        token::goes_on(10 + excluded.len())
             && share(&contents, word, *fields) == 0.0
             && !excluded.iter().any(|terms| terms.contains(*word))
     });
@@ -160,18 +158,17 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
     }
     for (word, fields) in words {
         token::check()?;
-        let goes_on = |term: &&[u8]| token::goes_on(word.len() + term.len());
-        let mut measure = Distance::new(word, distance);
-        let mut is_near = |term: &&[u8]| measure.to(term).whole.is_some();
-        let known = contents.terms.keys().map(|term| &**term).filter(|term| text::is_word(term));
-        let known = known
-            .take_while(goes_on)
-            .filter(&mut is_near)
-            .map(|term| (term, share(&contents, term, fields)));
+        let near_word = || Distance::new(word, distance);
+        let from = |start: &[u8]| contents.words.texts_from(start).map(|term| (term, term));
+        let known = near_word().search(|edits| edits.whole, from).map(|(term, _)| term);
+        let known = known.filter(|term| text::is_word(term));
+        let known = known.map(|term| (term, share(&contents, term, fields)));
         let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
-        let listed = included.iter().copied().flatten().map(Vec::as_slice);
-        for term in listed.take_while(goes_on).filter(is_near) {
-            near.entry(term).or_insert(0.0);
+        for terms in &included {
+            let from = |start: &[u8]| terms.range(start.to_vec()..).map(|term| (&term[..], term));
+            for (term, _) in near_word().search(|edits| edits.whole, from) {
+                near.entry(term).or_insert(0.0);
+            }
         }
         let mut near = Vec::from_iter(near);
         near.sort_by(|a, b| b.1.total_cmp(&a.1));
@@ -182,10 +179,14 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
 
 /// The share of the documents that have a term in one of these fields.
 fn share(contents: &Contents, term: &[u8], fields: FieldMask) -> f64 {
-    let postings = contents.terms.get(term).into_iter().flat_map(|postings| postings.iter());
-    let count =
-        postings.filter(|(id, it)| it.fields & fields != 0 && contents.doc(*id).is_some()).count();
-    count as f64 / contents.ids.len().max(1) as f64
+    let Some(Term { postings, .. }) = contents.words.get(term) else { return 0.0 };
+    let count = if contents.text_fields & !fields == 0 {
+        postings.len()
+    } else {
+        let all = postings.iter().take_while(|_| token::goes_on(1));
+        all.filter(|(_, posting)| posting.fields & fields != 0).count()
+    };
+    count as f64 / contents.len().max(1) as f64
 }
 
 fn write_corrections(reply: &mut Reply<'_>, word: &[u8], near: &[(&[u8], f64)]) {

@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     catalog_read_spec("ft.sugget", -3, get).keys(READS).extent(Extent::Whole).docs(
         SINCE,
         "Returns the best suggestions for a prefix.",
-        "O(N)",
+        "O(N) in the number of suggestions that fit",
         "key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX max]",
     ),
     catalog_read_spec("ft.suglen", 2, len).keys(READS).docs(

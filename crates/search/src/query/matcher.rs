@@ -1,16 +1,26 @@
 //! A tree of cursors that finds a query's documents in the order of their ids.
 //!
 //! Every node can seek: it moves to its first match at or after an id. An intersection lets its rarest
-//! child lead. Nodes may match dead ids; the caller leaves those out.
+//! child lead, and only probes the others. A large union keeps its children in a heap.
 //!
-//! Once the query has stopped ([`token`]), every seek returns [`END`], and the current match is not valid.
+//! Once the query has stopped ([`token`]), long seeks return [`END`], and the current match is not valid.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 use ochre_base::token;
+use smallvec::SmallVec;
 
 use super::Window;
 use crate::contents::{DocId, END};
 use crate::postings::Reader;
 use crate::schema::FieldMask;
+
+/// A union with at most this many children asks all of them at each step. A heap would cost more.
+const FEW_CHILDREN: usize = 8;
+
+/// Ascending word numbers.
+pub(super) type Positions = SmallVec<[u32; 12]>;
 
 /// The clock of FT.PROFILE.
 pub(crate) struct Timer<'a> {
@@ -41,7 +51,8 @@ pub(super) enum Kind<'a> {
     Term {
         text: &'a [u8],
         reader: Reader<'a>,
-        fields: FieldMask,
+        /// The fields in which the term counts; `None` for all.
+        fields: Option<FieldMask>,
         idf: f64,
     },
     /// Ascending ids. Each counts `frequency` for the score.
@@ -55,10 +66,55 @@ pub(super) enum Kind<'a> {
         end: DocId,
     },
     And(Vec<Matcher<'a>>, Window),
-    /// A union. With `true`, only the first child that matches counts for the score.
-    Or(Vec<Matcher<'a>>, bool),
+    Or(Union<'a>),
     Not(Box<Matcher<'a>>, DocId),
     Optional(Box<Matcher<'a>>, DocId),
+}
+
+pub(super) struct Union<'a> {
+    pub(super) children: Vec<Matcher<'a>>,
+    /// Only the first child that matches counts for the score.
+    counts_first: bool,
+    /// The ascending indexes of the children that each seek asks. All at the current match are among them.
+    awake: Vec<usize>,
+    /// The other children by their ids, which are behind the current match.
+    asleep: BinaryHeap<Reverse<(DocId, u32)>>,
+}
+
+impl<'a> Union<'a> {
+    pub(super) fn new(children: Vec<Matcher<'a>>, counts_first: bool) -> Self {
+        let awake = (0..children.len()).collect();
+        Self { children, counts_first, awake, asleep: BinaryHeap::new() }
+    }
+
+    #[inline]
+    fn seek(&mut self, target: DocId, timer: &Timer<'_>) -> DocId {
+        if self.children.len() <= FEW_CHILDREN {
+            return self
+                .children
+                .iter_mut()
+                .fold(END, |id, child| id.min(child.seek(target, timer)));
+        }
+        let Self { children, awake, asleep, .. } = self;
+        while let Some(at) = awake.pop().or_else(|| pop_before(asleep, target)) {
+            if !token::goes_on(2) {
+                return END;
+            }
+            let id = children[at].seek(target, timer);
+            if id != END {
+                asleep.push(Reverse((id, at as u32)));
+            }
+        }
+        let Some(&Reverse((id, _))) = asleep.peek() else { return END };
+        awake.extend(std::iter::from_fn(|| pop_before(asleep, id + 1)));
+        id
+    }
+}
+
+/// Takes the index of the heap's first child, if its id is less than `id`.
+fn pop_before(heap: &mut BinaryHeap<Reverse<(DocId, u32)>>, id: DocId) -> Option<usize> {
+    heap.peek().filter(|Reverse((first, _))| *first < id)?;
+    heap.pop().map(|Reverse((_, at))| at as usize)
 }
 
 impl<'a> Matcher<'a> {
@@ -66,35 +122,63 @@ impl<'a> Matcher<'a> {
         Self { kind, weight: 1.0, id: 0, estimate, name: "", matches: 0, time_ns: 0 }
     }
 
+    /// The number of matches, if the estimate is exact.
+    pub(super) fn exact_count(&self) -> Option<usize> {
+        matches!(self.kind, Kind::All(_) | Kind::Term { fields: None, .. } | Kind::Ids { .. })
+            .then_some(self.estimate)
+    }
+
     /// Moves to the first match at or after `target`, and returns it or [`END`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn seek(&mut self, target: DocId, timer: &Timer<'_>) -> DocId {
-        if self.id < target {
-            let began_ns = timer.measures.then(timer.clock);
-            self.id = if token::goes_on(1) { self.find(target, timer) } else { END };
-            self.matches += usize::from(self.id != END);
-            if let Some(began_ns) = began_ns {
-                self.time_ns += (timer.clock)() - began_ns;
-            }
+        if self.id >= target {
+            return self.id;
         }
+        self.id = match &mut self.kind {
+            _ if timer.measures => self.find_measured(target, timer),
+            // Most seeks are of this kind, and need no call.
+            Kind::Term { reader, fields: None, .. } => reader.seek(target),
+            _ => self.find(target, timer),
+        };
         self.id
     }
 
-    fn find(&mut self, mut target: DocId, timer: &Timer<'_>) -> DocId {
-        let first = |end: DocId, test: &mut dyn FnMut(DocId) -> bool| {
-            (target..end).take_while(|_| token::goes_on(1)).find(|id| test(*id)).unwrap_or(END)
+    /// Moves to `target` and returns it, if it matches. Otherwise returns a later id before which
+    /// nothing matches. Unlike a seek, it tests no other id one by one.
+    #[inline]
+    pub(super) fn probe(&mut self, target: DocId, timer: &Timer<'_>) -> DocId {
+        let is_match = match &mut self.kind {
+            _ if self.id >= target || timer.measures => return self.seek(target, timer),
+            Kind::Scan { end, .. } | Kind::Not(_, end) if target >= *end => return END,
+            Kind::Scan { test, .. } => test(target),
+            Kind::Not(child, _) => child.probe(target, timer) != target,
+            _ => return self.seek(target, timer),
         };
+        if is_match {
+            self.id = target;
+        }
+        target + DocId::from(!is_match)
+    }
+
+    #[cold]
+    fn find_measured(&mut self, target: DocId, timer: &Timer<'_>) -> DocId {
+        let began_ns = (timer.clock)();
+        let id = self.find(target, timer);
+        self.matches += usize::from(id != END);
+        self.time_ns += (timer.clock)() - began_ns;
+        id
+    }
+
+    fn find(&mut self, mut target: DocId, timer: &Timer<'_>) -> DocId {
+        fn first(ids: std::ops::Range<DocId>, mut test: impl FnMut(DocId) -> bool) -> DocId {
+            ids.take_while(|_| token::goes_on(1)).find(|id| test(*id)).unwrap_or(END)
+        }
         match &mut self.kind {
-            Kind::All(end) => {
-                if target < *end {
-                    target
-                } else {
-                    END
-                }
-            }
+            Kind::All(end) | Kind::Optional(_, end) if target >= *end => END,
+            Kind::All(_) => target,
             Kind::Term { reader, fields, .. } => loop {
                 target = reader.seek(target);
-                if target == END || reader.posting.fields & *fields != 0 {
+                if target == END || fields.is_none_or(|it| reader.posting().fields & it != 0) {
                     return target;
                 }
                 target += 1;
@@ -103,54 +187,66 @@ impl<'a> Matcher<'a> {
                 while ids.next_if(|id| *id < target).is_some() {}
                 ids.peek().copied().unwrap_or(END)
             }
-            Kind::Scan { test, end } => first(*end, &mut |id| test(id)),
-            Kind::Or(children, _) => {
-                children.iter_mut().map(|child| child.seek(target, timer)).min().unwrap_or(END)
-            }
-            Kind::Not(child, end) => first(*end, &mut |id| child.seek(id, timer) != id),
+            Kind::Scan { test, end } => first(target..*end, test),
+            Kind::Or(union) => union.seek(target, timer),
+            Kind::Not(child, end) => first(target..*end, |id| child.probe(id, timer) != id),
             // Every id matches. The child only has to keep up, for the score.
-            Kind::Optional(child, end) => first(*end, &mut |id| child.seek(id, timer) >= id),
+            Kind::Optional(child, _) => {
+                child.probe(target, timer);
+                target
+            }
             Kind::And(children, window) => loop {
+                if !token::goes_on(children.len()) {
+                    return END;
+                }
                 // The first child that skips the target sets the next one, until all agree.
-                let mut ids = children.iter_mut().map(|child| child.seek(target, timer));
+                let mut ids = children.iter_mut().map(|child| child.probe(target, timer));
                 match ids.find(|id| *id != target) {
                     Some(END) => return END,
                     Some(later) => target = later,
                     None if fits(children, *window) => return target,
-                    None if !token::goes_on(1) => return END,
                     None => target += 1,
                 }
             },
         }
     }
 
-    /// The children that count for the current match.
-    pub(super) fn matching(&self) -> impl Iterator<Item = &Self> + Clone {
-        let (children, count) = match &self.kind {
-            Kind::Or(children, true) => (&children[..], 1),
-            Kind::And(children, _) | Kind::Or(children, false) => (&children[..], usize::MAX),
-            Kind::Optional(child, _) => (std::slice::from_ref(&**child), 1),
-            _ => (&[][..], 0),
-        };
-        children.iter().filter(|child| child.id == self.id).take(count)
-    }
-
-    /// Appends the word numbers of the current match.
-    fn add_positions(&self, out: &mut Vec<u32>) {
+    /// Calls `visit` with each child at the current match, until it returns false.
+    #[inline]
+    fn each_at_match(&self, mut visit: impl FnMut(&Self) -> bool) {
+        let mut goes_on = |child: &Self| child.id != self.id || visit(child);
         match &self.kind {
-            Kind::Term { reader, .. } => out.extend(reader.posting.positions()),
-            Kind::Or(children, _) => {
-                for it in children.iter().filter(|it| it.id == self.id) {
-                    it.add_positions(out);
-                }
-            }
-            _ => self.matching().for_each(|child| child.add_positions(out)),
+            Kind::And(children, _) => _ = children.iter().all(goes_on),
+            Kind::Or(union) => _ = union.awake.iter().all(|at| goes_on(&union.children[*at])),
+            Kind::Optional(child, _) => _ = goes_on(child),
+            _ => {}
         }
     }
 
+    /// Calls `visit` with each child that counts for the score of the current match.
+    #[inline]
+    pub(super) fn each_matching(&self, mut visit: impl FnMut(&Self)) {
+        let counts_all = !matches!(self.kind, Kind::Or(Union { counts_first: true, .. }));
+        self.each_at_match(|child| {
+            visit(child);
+            counts_all
+        });
+    }
+
+    /// Appends the word numbers of the current match.
+    fn add_positions(&self, out: &mut Positions) {
+        if let Kind::Term { reader, .. } = &self.kind {
+            return reader.posting().positions().for_each(|position| out.push(position));
+        }
+        self.each_at_match(|child| {
+            child.add_positions(out);
+            true
+        });
+    }
+
     /// The word numbers of the current match in order; `None` if it is not a match of words.
-    pub(super) fn positions(&self) -> Option<Vec<u32>> {
-        let mut all = Vec::new();
+    pub(super) fn positions(&self) -> Option<Positions> {
+        let mut all = Positions::new();
         self.add_positions(&mut all);
         all.sort_unstable();
         (!all.is_empty()).then_some(all)
@@ -163,7 +259,7 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
         return true;
     }
     let lists = children.iter().filter_map(Matcher::positions);
-    let lists = Vec::from_iter(lists.take_while(|list| token::goes_on(list.len())));
+    let lists = SmallVec::<[_; 4]>::from_iter(lists.take_while(|list| token::goes_on(list.len())));
     let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
     let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
     if window.in_order {
@@ -199,7 +295,7 @@ fn next_after(list: &[u32], position: u32) -> Option<u32> {
 
 /// The end of the shortest window that begins at `start` in list `leader`, and has a word of
 /// each other list.
-fn window_end(lists: &[Vec<u32>], leader: usize, start: u32) -> Option<u32> {
+fn window_end(lists: &[Positions], leader: usize, start: u32) -> Option<u32> {
     let mut end = start;
     for (at, list) in lists.iter().enumerate() {
         if at != leader {

@@ -2,14 +2,17 @@
 //!
 //! `parse` builds the tree of this file, with fields and parameters resolved, and words expanded to
 //! their stems, sounds and synonyms. The tree does not depend on an index's data. `plan` turns it into
-//! a tree of cursors over one index (`matcher`), `score` rates each match, and `run` keeps the best.
+//! a tree of cursors over one index (`matcher`), `score` rates each match, and `run` passes on the
+//! wanted ones: the best (`rank`), or the nearest to a vector (`nearest`).
 
 pub(crate) mod explain;
 mod field;
 mod matcher;
+mod nearest;
 mod parse;
 mod plan;
 pub(crate) mod profile;
+mod rank;
 pub(crate) mod run;
 pub(crate) mod score;
 
@@ -21,9 +24,9 @@ use ochre_types::geohash::Position;
 pub(crate) use self::field::{circle, range_bound};
 pub(crate) use self::matcher::Timer;
 pub(crate) use self::parse::{Grammar, parse};
+use crate::fuzzy::Distance;
 use crate::schema::FieldMask;
 use crate::shapes::{Relation, Shape};
-use crate::text::Distance;
 
 /// A parsed query.
 #[derive(Debug)]
@@ -170,6 +173,15 @@ impl Node {
 }
 
 impl Query {
+    /// Whether the query has words, so that its results differ in relevance.
+    pub(crate) fn has_words(&self) -> bool {
+        let mut has_words = false;
+        self.root.each_wanted(&mut |clause| {
+            has_words |= matches!(clause, Clause::Term { .. } | Clause::Words(..));
+        });
+        has_words
+    }
+
     /// Adds a condition that all results must meet.
     pub(crate) fn restrict(&mut self, condition: Node) {
         match &mut self.root.clause {

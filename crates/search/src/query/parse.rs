@@ -18,6 +18,7 @@ use ochre_command::outcome::{ReplyError, Result};
 
 use super::{Clause, Node, Pattern, Query, Window};
 use crate::analysis::Synonyms;
+use crate::chinese;
 use crate::schema::{FieldMask, Flag, Kind, Schema};
 use crate::text::{self, Language};
 use crate::words::{error, shown};
@@ -388,7 +389,10 @@ impl<'a> Parser<'a> {
             Some(value) => value,
             None => self.word()?,
         };
-        let word = if given.is_some() { text::lower(raw) } else { text::term(raw) };
+        let language = self.language();
+        let word = if given.is_some() { language.fold(raw) } else { language.term(raw) };
+        // A parameter is one word, but Chinese has no separators by which a client could split it.
+        let is_one_word = given.is_some() && (language != Language::CHINESE || raw.is_empty());
         for _ in 0..distance {
             self.need("%")?;
         }
@@ -400,7 +404,7 @@ impl<'a> Parser<'a> {
             (true, true) => Pattern::Infix(word),
             (true, false) => Pattern::Suffix(word),
             (false, true) => Pattern::Prefix(word),
-            (false, false) if given.is_some() => return self.term(word),
+            (false, false) if is_one_word => return self.term(word),
             (false, false) => return self.words(raw, self.grammar.window),
         };
         self.node(Clause::Words(pattern, fields))
@@ -427,20 +431,30 @@ impl<'a> Parser<'a> {
         self.words(text, Window { slop: Some(0), in_order: true, is_phrase: true })
     }
 
+    fn language(&self) -> Language {
+        self.grammar.language.unwrap_or(self.grammar.schema.language)
+    }
+
     /// The intersection of the words of a text. Only Chinese has several without a separator.
     fn words(&mut self, text: &[u8], window: Window) -> Parsed {
-        let mut ranges = Vec::new();
-        let language = self.grammar.language.unwrap_or(self.grammar.schema.language);
+        let language = self.language();
+        let mut words = Vec::new();
+        let mut parts = Vec::new();
         language.split(text, |range, is_part| {
-            if !is_part {
-                ranges.push(range);
+            if is_part {
+                parts.push(range);
+            } else {
+                words.push((range, std::mem::take(&mut parts)));
             }
         });
         let mut terms = Vec::new();
-        for range in ranges {
-            if let Some(term) = self.term(text::term(&text[range]))? {
-                terms.push(term);
-            }
+        for (word, parts) in words {
+            let whole = self.term(language.term(&text[word.clone()]))?;
+            // A document may have other words between the pieces of a long word.
+            let pieces = chinese::pieces(word, &parts).filter(|_| !window.is_phrase);
+            let pieces = pieces.into_iter().flatten().map(|it| self.term(language.term(&text[it])));
+            let pieces = pieces.collect::<Result<_>>()?;
+            terms.extend(union(vec![whole, self.intersection(pieces)]));
         }
         Ok(match terms.len() {
             0 => None,

@@ -1,4 +1,8 @@
 //! Turns a query into cursors over one index.
+//!
+//! A condition on numbers, places or missing fields has two plans. It lists its documents if they are
+//! few, and else tests the ids that it is asked for. In an intersection, "few" means no more than
+//! the words and tags beside it have.
 
 use std::collections::HashMap;
 use std::ops::Bound::{self, Included, Unbounded};
@@ -6,48 +10,52 @@ use std::ops::RangeBounds;
 
 use ochre_base::token;
 use ochre_types::geohash;
-use ochre_vector::index::NodeId;
 
-use super::matcher::{Kind, Matcher, Timer};
-use super::run::Limits;
-use super::score::Scorer;
-use super::{Clause, Near, Node, Pattern, profile};
-use crate::contents::{Cell, Contents, DocId, END, Terms, ordered};
-use crate::postings::Postings;
-use crate::schema::{self, FieldMask, Schema, Vector};
+use super::matcher::{Kind, Matcher, Union};
+use super::run::{IndexView, Wanted};
+use super::{Clause, Node, Pattern, Query, profile};
+use crate::column::{Cell, ordered};
+use crate::contents::DocId;
+use crate::dictionary::{Dictionary, Term};
+use crate::fuzzy::Distance;
+use crate::schema::FieldMask;
 use crate::text;
 
 /// A range that matches more than 1/`SCAN_SHARE` of the documents is found by a scan of its column.
 const SCAN_SHARE: usize = 16;
+/// So many documents are always listed.
+const LISTED_MIN: usize = 64;
 /// A little less than the length of one degree of latitude, in meters.
 const DEGREE: f64 = 111_000.0;
 /// Maximum number of terms and tags that one query reads.
 const READERS_MAX: usize = 100_000;
 
-pub(super) struct Planner<'a, 't> {
-    pub(super) schema: &'a Schema,
-    pub(super) contents: &'a Contents,
-    pub(super) scorer: Option<Scorer>,
-    pub(super) limits: Limits,
-    pub(super) timer: &'t Timer<'t>,
+pub(super) struct Planner<'a> {
+    index: IndexView<'a>,
+    wanted: &'a Wanted,
     /// For each name that the query yields, the distance of each document.
     pub(super) distances: Vec<HashMap<DocId, f64>>,
     /// A pattern fits more words than a query may use.
     pub(super) is_cut_short: bool,
-    pub(super) readers: usize,
+    readers: usize,
 }
 
-impl<'a> Planner<'a, '_> {
-    pub(super) fn plan(&mut self, node: &'a Node) -> Matcher<'a> {
-        let contents = self.contents;
-        let end = contents.docs.len() as DocId;
-        let count = contents.docs.len();
-        let cell = move |field: usize, id: DocId| &contents.columns[field].cells[id as usize];
+impl<'a> Planner<'a> {
+    pub(super) fn new(index: IndexView<'a>, query: &Query, wanted: &'a Wanted) -> Self {
+        let distances = vec![HashMap::new(); query.yields.len()];
+        Self { index, wanted, distances, is_cut_short: false, readers: 0 }
+    }
+
+    /// The cursors for a node. They will be asked about `probes` ids at most.
+    pub(super) fn plan(&mut self, node: &'a Node, probes: usize) -> Matcher<'a> {
+        let contents = self.index.contents;
+        let count = contents.len();
+        let end = count as DocId + 1;
         let mut matcher = match &node.clause {
             Clause::Nothing => ids(Vec::new(), 0),
             Clause::All => Matcher::new(Kind::All(end), count),
-            Clause::Term { text, fields, .. } => match contents.terms.get_key_value(&text[..]) {
-                Some((text, postings)) => self.term(text, postings, *fields),
+            Clause::Term { text, fields, .. } => match contents.words.get(text) {
+                Some(term) => self.term(term, *fields),
                 None => ids(Vec::new(), 0),
             },
             Clause::Words(pattern, fields) => {
@@ -58,23 +66,28 @@ impl<'a> Planner<'a, '_> {
                     }
                     _ => text::is_word,
                 };
-                any(self.expand(&contents.terms, pattern, *fields, accepts), true)
+                let mut found = Vec::new();
+                self.expand(&contents.words, pattern, *fields, accepts, &mut found);
+                any(found, true)
             }
             Clause::Tags(field, patterns) => {
-                let tags = &contents.columns[*field].tags;
-                let mut found = Vec::from_iter(
-                    patterns.iter().flat_map(|it| self.expand(tags, it, 1, |_| true)),
-                );
+                let mut found = Vec::new();
+                if let Some(tags) = &contents.columns[*field].tags {
+                    for pattern in patterns.iter().take_while(|_| token::goes_on(10)) {
+                        self.expand(tags, pattern, FieldMask::MAX, |_| true, &mut found);
+                    }
+                }
                 if found.len() == 1 { found.remove(0) } else { any(found, false) }
             }
             Clause::Or(children) => {
-                let mut children = Vec::from_iter(children.iter().map(|child| self.plan(child)));
+                let mut children =
+                    Vec::from_iter(children.iter().map(|it| self.plan(it, usize::MAX)));
                 children.retain(|child| child.estimate > 0);
                 if children.len() == 1 { children.remove(0) } else { any(children, false) }
             }
-            Clause::And(children, _) if children.len() == 1 => self.plan(&children[0]),
+            Clause::And(children, _) if children.len() == 1 => self.plan(&children[0], probes),
             Clause::And(children, window) => {
-                let mut children = Vec::from_iter(children.iter().map(|child| self.plan(child)));
+                let mut children = self.plan_all(children);
                 let estimate = children.iter().map(|child| child.estimate).min().unwrap_or(0);
                 // The rarest child leads, unless the words must keep their order.
                 if !window.in_order {
@@ -82,13 +95,17 @@ impl<'a> Planner<'a, '_> {
                 }
                 Matcher::new(Kind::And(children, *window), estimate)
             }
-            Clause::Not(child) => Matcher::new(Kind::Not(Box::new(self.plan(child)), end), count),
+            Clause::Not(child) => {
+                Matcher::new(Kind::Not(Box::new(self.plan(child, probes)), end), count)
+            }
             Clause::Optional(child) => {
-                Matcher::new(Kind::Optional(Box::new(self.plan(child)), end), count)
+                Matcher::new(Kind::Optional(Box::new(self.plan(child, probes)), end), count)
             }
             &Clause::Range(field, low, high) => {
-                let test = move |id| cell(field, id).numbers().any(|x| (low, high).contains(&x));
-                self.range(field, low, high, test)
+                let column = &contents.columns[field];
+                let test =
+                    move |id| column.cell(id).numbers().iter().any(|x| (low, high).contains(x));
+                self.list_or_test(self.between(field, low, high), probes, test)
             }
             &Clause::Circle { field, center, meters } => {
                 // Points are indexed by latitude, so the candidates are a band around the globe.
@@ -96,21 +113,31 @@ impl<'a> Planner<'a, '_> {
                 let north = Included(center.latitude + meters / DEGREE);
                 let is_near =
                     move |at: &geohash::Position| geohash::distance(center, *at) <= meters;
-                self.range(field, south, north, move |id| {
-                    cell(field, id).points().iter().any(is_near)
-                })
+                let column = &contents.columns[field];
+                let test = move |id| column.cell(id).points().iter().any(is_near);
+                self.list_or_test(self.between(field, south, north), probes, test)
             }
             Clause::Shape(field, relation, other) => {
-                let test = move |id| matches!(cell(*field, id), Cell::Shape(it) if it.is(*relation, other));
+                let column = &contents.columns[*field];
+                let test =
+                    move |id| matches!(column.cell(id), Cell::Shape(it) if it.is(*relation, other));
                 Matcher::new(Kind::Scan { test: Box::new(test), end }, count)
             }
             &Clause::Missing(field) => {
-                let test = move |id| matches!(cell(field, id), Cell::Missing);
-                Matcher::new(Kind::Scan { test: Box::new(test), end }, count)
+                let column = &contents.columns[field];
+                let test = move |id| matches!(column.cell(id), Cell::Missing);
+                self.list_or_test(column.missing.iter().flatten().copied(), probes, test)
             }
-            Clause::Within(radius, near) => ids(self.within(*radius, near), 0),
+            Clause::Within(radius, near) => {
+                let distances = self.index.within(*radius, near);
+                let found = distances.keys().copied().collect();
+                if let Some(at) = near.yields {
+                    self.distances[at] = distances;
+                }
+                ids(found, 0)
+            }
             Clause::Keys(keys) => {
-                ids(keys.iter().filter_map(|key| contents.ids.get(&key[..]).copied()).collect(), 0)
+                ids(keys.iter().filter_map(|key| contents.id_of(key)).collect(), 0)
             }
         };
         matcher.weight *= node.weight;
@@ -120,125 +147,133 @@ impl<'a> Planner<'a, '_> {
         matcher
     }
 
-    fn term(&self, text: &'a [u8], postings: &'a Postings, fields: FieldMask) -> Matcher<'a> {
-        let idf = self
-            .scorer
-            .map_or(0.0, |it| it.idf(self.contents.ids.len(), self.contents.count(postings)));
-        Matcher::new(Kind::Term { text, reader: postings.reader(), fields, idf }, postings.len())
+    /// The cursors for the children of an intersection, in their order. Those that know their size
+    /// are planned first.
+    fn plan_all(&mut self, children: &'a [Node]) -> Vec<Matcher<'a>> {
+        let mut order = Vec::from_iter(children.iter().enumerate());
+        order.sort_by_key(|(_, child)| !knows_size(child));
+        let mut probes = usize::MAX;
+        let mut planned = Vec::with_capacity(children.len());
+        for (at, child) in order {
+            let matcher = self.plan(child, probes);
+            probes = probes.min(matcher.estimate);
+            planned.push((at, matcher));
+        }
+        planned.sort_by_key(|(at, _)| *at);
+        planned.into_iter().map(|(_, matcher)| matcher).collect()
     }
 
-    /// The cursors of the terms that fit a pattern and pass the test `accepts`.
+    fn term(&self, term: &'a Term, fields: FieldMask) -> Matcher<'a> {
+        let contents = self.index.contents;
+        let count = term.postings.len();
+        let idf = self.wanted.scorer.map_or(0.0, |it| it.idf(contents.len(), count));
+        let fields = (contents.text_fields & !fields != 0 || fields == 0).then_some(fields);
+        Matcher::new(
+            Kind::Term { text: &term.text, reader: term.postings.reader(), fields, idf },
+            count,
+        )
+    }
+
+    /// Appends the cursors of the terms that fit a pattern and pass the test `accepts`.
     fn expand(
         &mut self,
-        terms: &'a Terms,
+        dictionary: &'a Dictionary,
         pattern: &Pattern,
         fields: FieldMask,
         accepts: fn(&[u8]) -> bool,
-    ) -> Vec<Matcher<'a>> {
-        let head = pattern.head();
-        let mut fits = pattern.tester();
-        let looked_at = match pattern {
-            Pattern::Exact(_) => 1,
-            Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
-                if it.len() < self.limits.prefix_min =>
-            {
-                0
-            }
-            _ => usize::MAX,
+        out: &mut Vec<Matcher<'a>>,
+    ) {
+        let limits = self.wanted.limits;
+        let room = limits.expansions_max.min(READERS_MAX - self.readers);
+        let mut keep = |texts: &mut dyn Iterator<Item = &[u8]>| {
+            let mut terms =
+                texts.filter(|text| accepts(text)).filter_map(|text| dictionary.get(text));
+            let before = out.len();
+            out.extend(terms.by_ref().take(room).map(|term| self.term(term, fields)));
+            self.readers += out.len() - before;
+            self.is_cut_short |= terms.next().is_some();
         };
-        let from = terms.range::<[u8], _>((Included(head), Unbounded)).take(looked_at);
-        let candidates =
-            from.take_while(|(term, _)| term.starts_with(head) && token::goes_on(1 + term.len()));
-        // Terms of dead documents do not count, so that the result does not depend on compaction.
-        let is_used =
-            |postings: &Postings| postings.iter().any(|(id, _)| self.contents.doc(id).is_some());
-        let mut found =
-            candidates.filter(|(term, postings)| accepts(term) && fits(term) && is_used(postings));
-        let room = self.limits.expansions_max.min(READERS_MAX - self.readers);
-        let kept =
-            Vec::from_iter(found.by_ref().take(room).map(|(term, it)| self.term(term, it, fields)));
-        self.is_cut_short |= found.next().is_some();
-        self.readers += kept.len();
-        kept
+        let mut fits = pattern.tester();
+        let around = match pattern {
+            Pattern::Exact(text) => return keep(&mut std::iter::once(&text[..])),
+            Pattern::Fuzzy(word, max) => {
+                let from = |start: &[u8]| dictionary.texts_from(start).map(|text| (text, text));
+                let near = Distance::new(word, *max).search(|edits| edits.whole, from);
+                return keep(&mut near.map(|(text, _)| text));
+            }
+            Pattern::Prefix(part) | Pattern::Suffix(part) | Pattern::Infix(part)
+                if part.len() < limits.prefix_min =>
+            {
+                return;
+            }
+            Pattern::Suffix(part) | Pattern::Infix(part) => dictionary.texts_around(part),
+            Pattern::Prefix(_) | Pattern::Wildcard(_) => None,
+        };
+        if let Some(candidates) = around {
+            return keep(&mut candidates.into_iter().filter(|text| fits(text)));
+        }
+        let head = pattern.head();
+        let is_candidate = |text: &&[u8]| text.starts_with(head) && token::goes_on(1 + text.len());
+        keep(&mut dictionary.texts_from(head).take_while(is_candidate).filter(|text| fits(text)));
     }
 
-    /// The documents that pass `test`. Each has a number within the bounds.
-    fn range(
+    /// The documents with a number or latitude within the bounds, or on them.
+    fn between(
         &self,
         field: usize,
         low: Bound<f64>,
         high: Bound<f64>,
-        test: impl Fn(DocId) -> bool + 'a,
-    ) -> Matcher<'a> {
-        let number = |bound, or| match bound {
+    ) -> impl Iterator<Item = DocId> + use<'a> {
+        let key = |bound, or| match bound {
             Bound::Included(x) | Bound::Excluded(x) => ordered(x),
             Unbounded => or,
         };
-        let low = number(low, 0);
-        let high = number(high, u64::MAX);
-        let count = self.contents.docs.len();
-        let numbers = self.contents.columns[field].numbers.range((low, 0)..);
-        let mut within = numbers.take_while(|(x, _)| (*x, 0) <= (high, END) && token::goes_on(1));
-        let mut found =
-            Vec::from_iter(within.by_ref().take(count / SCAN_SHARE + 64).map(|(_, id)| *id));
-        if within.next().is_some() {
-            return Matcher::new(Kind::Scan { test: Box::new(test), end: count as DocId }, count);
+        self.index.contents.columns[field]
+            .numbers(key(low, 0)..=key(high, u64::MAX))
+            .map(|(_, id)| id)
+    }
+
+    /// The documents that pass `test`. All of them are among the candidates.
+    fn list_or_test(
+        &self,
+        candidates: impl Iterator<Item = DocId>,
+        probes: usize,
+        test: impl Fn(DocId) -> bool + 'a,
+    ) -> Matcher<'a> {
+        let count = self.index.contents.len();
+        let mut candidates = candidates.take_while(|_| token::goes_on(1));
+        let few = probes.min(count / SCAN_SHARE) + LISTED_MIN;
+        let mut found = Vec::from_iter(candidates.by_ref().take(few));
+        if candidates.next().is_some() {
+            return Matcher::new(
+                Kind::Scan { test: Box::new(test), end: count as DocId + 1 },
+                count,
+            );
         }
-        // The tree was read with inclusive bounds, and for a circle by latitude only.
         found.retain(|id| test(*id));
         ids(found, 1)
     }
+}
 
-    /// The definition of a clause's field.
-    pub(super) fn vector(&self, near: &Near) -> Option<(usize, Vector)> {
-        match self.schema.fields[near.field?].kind {
-            schema::Kind::Vector(vector) => Some((near.field?, vector)),
-            _ => None,
-        }
-    }
-
-    /// The least distance of each document that owns one of these nodes.
-    pub(super) fn by_document(
-        &self,
-        field: usize,
-        nodes: Vec<(NodeId, f64)>,
-    ) -> HashMap<DocId, f64> {
-        let mut least = HashMap::new();
-        for (node, distance) in nodes {
-            let known =
-                least.entry(self.contents.columns[field].owners[node as usize]).or_insert(distance);
-            *known = distance.min(*known);
-        }
-        least
-    }
-
-    fn within(&mut self, radius: f64, near: &Near) -> Vec<DocId> {
-        let Some((field, vector)) = self.vector(near) else { return Vec::new() };
-        let Some(vectors) = &self.contents.columns[field].vectors else { return Vec::new() };
-        if token::look().is_err() {
-            return Vec::new();
-        }
-        let nodes = vectors.within(
-            &vectors.query(&near.blob),
-            radius,
-            near.epsilon.unwrap_or(vector.epsilon),
-        );
-        let distances = self.by_document(field, nodes);
-        let found = distances.keys().copied().collect();
-        if let Some(at) = near.yields {
-            self.distances[at] = distances;
-        }
-        found
+/// Whether the size of a node's result is known without reading any of it.
+fn knows_size(node: &Node) -> bool {
+    match &node.clause {
+        Clause::Nothing | Clause::Term { .. } | Clause::Words(..) | Clause::Tags(..) => true,
+        Clause::Keys(_) => true,
+        Clause::And(children, _) => children.iter().any(knows_size),
+        Clause::Or(children) => children.iter().all(knows_size),
+        _ => false,
     }
 }
 
 fn ids<'a>(mut ids: Vec<DocId>, frequency: u32) -> Matcher<'a> {
     ids.sort_unstable();
+    ids.dedup();
     let count = ids.len();
     Matcher::new(Kind::Ids { ids: ids.into_iter().peekable(), frequency }, count)
 }
 
 fn any(children: Vec<Matcher<'_>>, counts_first: bool) -> Matcher<'_> {
     let estimate = children.iter().map(|child| child.estimate).sum();
-    Matcher::new(Kind::Or(children, counts_first), estimate)
+    Matcher::new(Kind::Or(Union::new(children, counts_first)), estimate)
 }

@@ -10,6 +10,8 @@ pub(crate) struct Profile {
     pub(crate) parsed_ns: u64,
     pub(crate) settled_ns: u64,
     pub(crate) root: Option<Part>,
+    /// The reason why results may be missing.
+    pub(crate) warning: Option<&'static str>,
 }
 
 /// The profile of one query cursor.
@@ -35,14 +37,15 @@ impl Part {
         match &matcher.kind {
             Kind::Term { text, reader, .. } => {
                 // Only words have positions.
-                let is_tag = name.is_empty() && matches > 0 && reader.posting.positions.is_empty();
+                let is_tag =
+                    name.is_empty() && matches > 0 && reader.posting().positions.is_empty();
                 part.name = if is_tag { "TAG" } else { "TEXT" };
                 part.term = Some((text.to_vec(), matcher.estimate));
             }
-            Kind::Or(children, _) => {
+            Kind::Or(union) => {
                 part.name = "UNION";
                 part.union_of = Some(name);
-                part.children.extend(children.iter().map(Self::of));
+                part.children.extend(union.children.iter().map(Self::of));
             }
             Kind::And(children, _) => part.children.extend(children.iter().map(Self::of)),
             Kind::Not(child, _) | Kind::Optional(child, _) => part.children.push(Self::of(child)),

@@ -1,28 +1,31 @@
-//! Runs a query on an index, under its read lock: finds the matches, and keeps the best.
+//! Runs a query on an index, under its read lock, and passes the wanted results to a sink.
 //!
-//! The result names keys and has copies of values. So it stays valid after the lock is released.
-//! Equal results are in the order of their last writes, and then of their names.
+//! The work follows what the caller wants. A count may need no visit of the matches. The best k are
+//! kept without the others ([`super::rank`]). Results without an order go to the sink as they are
+//! found, and the search ends with the page.
 
-use std::cmp::Ordering;
 use std::collections::HashMap;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use ochre_base::clock::{Millis, has_expired};
 use ochre_base::token::{self, Deadline};
 
 use super::matcher::{Matcher, Timer};
+use super::nearest::Filter;
 use super::plan::Planner;
 use super::profile::{Part, Profile};
+use super::rank::{Best, Match, SortKey};
 use super::score::{Explanation, Rating, Scorer};
 use super::{Clause, Near, Query};
-use crate::contents::{Contents, Doc, DocId, END};
-use crate::schema::Schema;
+use crate::column::{Cell, ordered};
+use crate::contents::{Contents, DocId, END};
+use crate::queue::Place;
+use crate::schema::{Kind, Schema};
 use crate::value::Value;
 
-/// A KNN query computes all distances if its filter leaves at most this many documents, or at most
-/// one in [`EXACT_SHARE`]. A walk of the graph would pass more nodes than that.
-const EXACT_COUNT: usize = 1000;
-const EXACT_SHARE: usize = 20;
+/// Up to this many results without an order come in the order of their writes. More come by their ids.
+const ORDERED_MAX: usize = 1000;
 
 /// The limits on patterns.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +61,11 @@ impl Page {
     pub(crate) fn first(count: usize) -> Self {
         Self { skipped: 0, count }
     }
+
+    /// Number of the results up to the page's end; 0 if the page is empty.
+    pub(crate) fn end(self) -> usize {
+        if self.count == 0 { 0 } else { self.skipped.saturating_add(self.count) }
+    }
 }
 
 /// An index as one query sees it.
@@ -67,6 +75,15 @@ pub(crate) struct IndexView<'a> {
     pub(crate) contents: &'a Contents,
     /// Documents that have expired by this time are left out.
     pub(crate) now: Millis,
+    /// The index has all writes up to this goal.
+    pub(crate) as_of: Place,
+}
+
+impl IndexView<'_> {
+    #[inline]
+    pub(super) fn is_live(self, id: DocId) -> bool {
+        !self.contents.expiry(id).is_some_and(|at| has_expired(at, self.now))
+    }
 }
 
 /// The scores, values, order and page that the caller needs of a query's results.
@@ -81,13 +98,17 @@ pub(crate) struct Wanted {
     /// The value to sort by, with `true` for descending order.
     pub(crate) order: Option<(Stored, bool)>,
     pub(crate) page: Page,
+    /// The total must count all results, also those behind the page.
+    pub(crate) counts: bool,
 }
 
-/// One result.
+/// One result. It names its key and has copies of its values, so it outlives the index's lock.
 #[derive(Debug)]
 pub(crate) struct Hit {
     pub(crate) key: Arc<[u8]>,
     pub(crate) fingerprint: u64,
+    /// See [`IndexView::as_of`].
+    pub(crate) as_of: Place,
     /// The number of the document's last write.
     pub(crate) write: u64,
     pub(crate) score: f64,
@@ -96,24 +117,58 @@ pub(crate) struct Hit {
     pub(crate) explanation: Option<Box<Explanation>>,
 }
 
+/// One result, while the index is locked.
+pub(crate) struct Matched<'r> {
+    run: &'r Run<'r>,
+    found: Match<'r>,
+    explanation: Option<Box<Explanation>>,
+}
+
+impl Matched<'_> {
+    pub(crate) fn key(&self) -> &Arc<[u8]> {
+        &self.run.index.contents.details(self.found.id).key
+    }
+
+    #[inline]
+    pub(crate) fn value(&self, stored: Stored) -> Value {
+        let id = self.found.id;
+        match stored {
+            Stored::Field(at) => self.run.index.contents.columns[at].cell(id).value(),
+            Stored::Distance(at) => {
+                self.run.distances[at].get(&id).map_or(Value::Missing, |it| Value::Number(*it))
+            }
+            Stored::Score => Value::Number(self.found.score),
+            Stored::ListScore(_) => Value::Missing,
+        }
+    }
+
+    pub(crate) fn hit(self) -> Hit {
+        Hit {
+            key: Arc::clone(self.key()),
+            fingerprint: self.run.index.contents.details(self.found.id).fingerprint,
+            as_of: self.run.index.as_of,
+            write: self.found.write,
+            score: self.found.score,
+            values: self.run.wanted.values.iter().map(|stored| self.value(*stored)).collect(),
+            explanation: self.explanation,
+        }
+    }
+}
+
+/// The receiver of the results on the page, in their order. It may end the query.
+pub(crate) type Sink<'s> = &'s mut dyn FnMut(Matched<'_>) -> ControlFlow<()>;
+
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// Number of all results.
+    /// Number of all results. Without [`Wanted::counts`], it may end at the page.
     pub(crate) total: usize,
+    /// The results, if no other sink has taken them.
     pub(crate) hits: Vec<Hit>,
     /// The reason why results may be missing.
     pub(crate) warning: Option<&'static str>,
 }
 
 pub(crate) const TIMED_OUT: &str = "Timeout limit was reached";
-
-/// A match, with the value that it is sorted by.
-struct Match {
-    id: DocId,
-    write: u64,
-    score: f64,
-    order: Value,
-}
 
 /// Runs a query. The search for matches ends after `timeout_ms`, unless that is 0.
 pub(crate) fn run(
@@ -123,227 +178,257 @@ pub(crate) fn run(
     timeout_ms: u64,
     timer: &Timer<'_>,
     profile: Option<&mut Profile>,
+    sink: Sink<'_>,
 ) -> Found {
-    let IndexView { schema, contents, now } = index;
-    let scorer = wanted.scorer;
-    let limits = wanted.limits;
-    let distances = vec![HashMap::new(); query.yields.len()];
-    let planner = Planner {
-        schema,
-        contents,
-        scorer,
-        limits,
-        timer,
-        distances,
-        is_cut_short: false,
-        readers: 0,
-    };
-    let mut run = Run { planner, wanted, now, root: None };
-    let began_ns = (timer.clock)();
+    let began_ns = timer.measures.then(timer.clock);
     let deadline = (timeout_ms > 0).then(|| Deadline::after_ms(timeout_ms));
-    let mut matches = match &query.knn {
-        Some((count, near)) if matches!(query.root.clause, Clause::All) => {
-            run.nearest(*count, near, None)
-        }
-        Some((count, near)) => {
-            let all = run.matches(query);
-            run.nearest(*count, near, Some(all))
-        }
-        None => run.matches(query),
+    let mut planner = Planner::new(index, query, wanted);
+    let mut root = planner.plan(&query.root, usize::MAX);
+    let is_cut_short = planner.is_cut_short;
+    let mut run = Run { index, query, wanted, timer, distances: planner.distances };
+    let (total, ranked) = match &query.knn {
+        Some((count, near)) => run.nearest(&mut root, *count, near),
+        None => run.search(&mut root, sink),
     };
-    // The deadline ends here, so that the matches found so far are still ranked and returned.
+    // The deadline ends here, so that the matches found so far are still returned.
     let is_late = deadline.is_some_and(Deadline::end);
-    let total = matches.len();
-    if let Some(profile) = profile {
+    if let (Some(profile), Some(began_ns)) = (profile, began_ns) {
+        let filter = (root.id != 0 || query.knn.is_none()).then(|| Part::of(&root));
         let time_ns = (timer.clock)() - began_ns;
-        let filter = run.root.as_ref().map(Part::of);
         profile.root =
             if query.knn.is_some() { Some(Part::nearest(total, time_ns, filter)) } else { filter };
     }
-    run.rank(&mut matches);
-    let wanted_matches = matches.iter().take_while(|_| token::goes_on(1 + wanted.values.len()));
-    let mut hits = Vec::from_iter(wanted_matches.filter_map(|found| run.hit(found)));
-    if wanted.explains {
-        run.explain(query, &matches, &mut hits);
+
+    let page = ranked.get(wanted.page.skipped..).unwrap_or_default();
+    let mut explanations = if wanted.explains { run.explain(page) } else { HashMap::new() };
+    for found in page.iter().take_while(|_| token::goes_on(1 + wanted.values.len())) {
+        let explanation =
+            wanted.explains.then(|| explanations.remove(&found.id).unwrap_or_default());
+        if sink(Matched { run: &run, found: *found, explanation }).is_break() {
+            break;
+        }
     }
     let warning = if is_late {
         Some(TIMED_OUT)
-    } else if run.planner.is_cut_short {
-        Some("Max prefix expansions limit was reached")
     } else {
-        None
+        is_cut_short.then_some("Max prefix expansions limit was reached")
     };
-    Found { total, hits, warning }
+    Found { total, hits: Vec::new(), warning }
 }
 
-struct Run<'a, 't> {
-    planner: Planner<'a, 't>,
+struct Run<'a> {
+    index: IndexView<'a>,
+    query: &'a Query,
     wanted: &'a Wanted,
-    now: Millis,
-    /// The cursors that have found the matches.
-    root: Option<Matcher<'a>>,
+    timer: &'a Timer<'a>,
+    /// For each name that the query yields, the distance of each document.
+    distances: Vec<HashMap<DocId, f64>>,
 }
 
-impl<'a> Run<'a, '_> {
-    fn live(&self, id: DocId) -> Option<&'a Doc> {
-        let is_live = |doc: &&Doc| !doc.version.expiry.is_some_and(|at| has_expired(at, self.now));
-        self.planner.contents.doc(id).filter(is_live)
-    }
-
-    fn score(&self, root: &Matcher<'_>, doc: &Doc, note: Option<&mut Explanation>) -> f64 {
-        let Some(scorer) = self.wanted.scorer else { return 0.0 };
-        let contents = self.planner.contents;
-        let average_len = contents.total_len as f64 / contents.ids.len() as f64;
-        Rating { scorer, doc, average_len, payload: &self.wanted.payload }.score(root, note)
-    }
-
-    /// All matches, in the order of their ids.
-    fn matches(&mut self, query: &'a Query) -> Vec<Match> {
-        let mut root = self.planner.plan(&query.root);
-        let timer = self.planner.timer;
-        let mut all = Vec::new();
-        while root.seek(root.id + 1, timer) != END && token::goes_on(1) {
-            if let Some(doc) = self.live(root.id) {
-                let score = self.score(&root, doc, None);
-                all.push(Match {
-                    id: root.id,
-                    write: doc.version.write,
-                    score,
-                    order: Value::Missing,
-                });
-            }
+impl<'a> Run<'a> {
+    /// Finds the results of a query without KNN. Returns their number, and in order those up to the
+    /// page's end that the sink has not taken.
+    fn search(&self, root: &mut Matcher<'_>, sink: Sink<'_>) -> (usize, Vec<Match<'a>>) {
+        let Wanted { scorer, order, page, counts, explains, .. } = *self.wanted;
+        let known_total = self.known_total(root);
+        let may_stop = known_total.is_some() || !counts;
+        if may_stop && let Some(first) = self.first_by_number() {
+            return (known_total.unwrap_or(first.len()), first);
         }
-        if self.wanted.scorer == Some(Scorer::Bm25Norm) {
-            // The positive start avoids a division by zero.
-            let best = all.iter().map(|found| found.score).fold(f64::MIN_POSITIVE, f64::max);
-            for found in &mut all {
-                found.score /= best;
-            }
+        let is_large = root.estimate.min(self.index.contents.len()) > ORDERED_MAX;
+        let needs_all = order.is_some() || explains || scorer == Some(Scorer::Bm25Norm);
+        if page.end() > 0 && (needs_all || !is_large) {
+            return self.rank_all(root);
         }
-        self.root = Some(root);
-        all
-    }
-
-    /// The `count` documents that are nearest to a vector, among `matches` or among all.
-    fn nearest(&mut self, count: usize, near: &Near, matches: Option<Vec<Match>>) -> Vec<Match> {
-        let contents = self.planner.contents;
-        let Some((field, vector)) = self.planner.vector(near) else { return Vec::new() };
-        let column = &contents.columns[field];
-        let Some(vectors) = &column.vectors else { return Vec::new() };
-        let query = vectors.query(&near.blob);
-        let count = count.min(vectors.len());
-        let among = |all: &[Match], id| all.binary_search_by_key(&id, |found| found.id).ok();
-        let few = EXACT_COUNT.max(vectors.len() / EXACT_SHARE).max(count);
-        let mut found = Vec::new();
-        if let Some(all) = matches.as_ref().filter(|all| near.is_exact || all.len() <= few) {
-            for Match { id, .. } in all {
-                let distances = column.cells[*id as usize]
-                    .nodes()
-                    .iter()
-                    .map(|it| vectors.distance(&query, *it));
-                found.extend(distances.reduce(f64::min).map(|distance| (*id, distance)));
+        let rating = self.rating();
+        let mut total = 0;
+        self.each_match(root, |root| {
+            total += 1;
+            if (page.skipped + 1..=page.end()).contains(&total) {
+                let found = self.found(root.id, self.score(&rating, root));
+                sink(Matched { run: self, found, explanation: None })?;
             }
-        } else {
-            let accepts = |node| match (column.owners[node as usize], &matches) {
-                (id, Some(all)) => among(all, id).is_some(),
-                (id, None) => self.live(id).is_some(),
-            };
-            // A document may have several vectors.
-            let mut nodes_wanted = count;
-            let mut has_more = true;
-            while has_more && found.len() < count {
-                let ef = near.ef_runtime.unwrap_or(vector.ef_runtime).max(nodes_wanted);
-                let nodes = vectors.nearest(&query, nodes_wanted, ef, &accepts);
-                has_more = nodes.len() == nodes_wanted;
-                found = Vec::from_iter(self.planner.by_document(field, nodes));
-                nodes_wanted *= 2;
-            }
-        }
-        let age = |id| contents.doc(id).map(|doc| (doc.version.write, &doc.key));
-        keep_first(&mut found, count, |a, b| {
-            a.1.total_cmp(&b.1).then_with(|| age(a.0).cmp(&age(b.0)))
+            if may_stop && total >= page.end() { Break(()) } else { Continue(()) }
         });
-        let score =
-            |id| matches.as_ref().and_then(|all| Some(all[among(all, id)?].score)).unwrap_or(0.0);
-        let kept = found.iter().map(|(id, _)| Match {
-            id: *id,
-            write: age(*id).map_or(0, |age| age.0),
-            score: score(*id),
-            order: Value::Missing,
-        });
-        let kept = kept.collect();
-        if let Some(at) = near.yields {
-            self.planner.distances[at] = found.into_iter().collect();
-        }
-        kept
+        (known_total.unwrap_or(total), Vec::new())
     }
 
-    fn value(&self, stored: Stored, found: &Match) -> Value {
-        match stored {
-            Stored::Field(at) => self.planner.contents.columns[at].cells[found.id as usize].value(),
-            Stored::Distance(at) => self.planner.distances[at]
-                .get(&found.id)
-                .map_or(Value::Missing, |it| Value::Number(*it)),
-            Stored::Score => Value::Number(found.score),
-            Stored::ListScore(_) => Value::Missing,
+    /// The number of results, if no visit of them is needed for it. A profile shows that visit.
+    fn known_total(&self, root: &Matcher<'_>) -> Option<usize> {
+        let IndexView { contents, now, .. } = self.index;
+        match self.query.root.clause {
+            _ if self.timer.measures => None,
+            Clause::All => Some(contents.len() - contents.expired(now)),
+            _ => root.exact_count().filter(|_| !contents.has_expired(now)),
         }
     }
 
-    /// Sorts the matches, and keeps the wanted page.
-    fn rank(&self, matches: &mut Vec<Match>) {
-        let Page { skipped, count } = self.wanted.page;
-        let is_descending = self.wanted.order.is_some_and(|(_, is_descending)| is_descending);
-        if count > 0
-            && let Some((stored, _)) = self.wanted.order
-        {
-            for found in matches.iter_mut() {
-                found.order = self.value(stored, found);
+    /// Calls `visit` for each match in the order of the ids, until it breaks or the query stops.
+    #[inline]
+    fn each_match(
+        &self,
+        root: &mut Matcher<'_>,
+        mut visit: impl FnMut(&Matcher<'_>) -> ControlFlow<()>,
+    ) {
+        let has_expired = self.index.contents.has_expired(self.index.now);
+        while root.seek(root.id + 1, self.timer) != END && token::goes_on(1) {
+            if (!has_expired || self.index.is_live(root.id)) && visit(root).is_break() {
+                return;
             }
         }
-        let key = |found: &Match| self.planner.contents.doc(found.id).map(|doc| &doc.key);
-        let end = if count == 0 { 0 } else { skipped.saturating_add(count) };
-        keep_first(matches, end, |a, b| {
-            let order = a.order.sort_order(&b.order, is_descending);
-            order.then(a.write.cmp(&b.write)).then_with(|| key(a).cmp(&key(b)))
-        });
-        matches.drain(..skipped.min(matches.len()));
     }
 
-    fn hit(&self, found: &Match) -> Option<Hit> {
-        let doc = self.planner.contents.doc(found.id)?;
-        Some(Hit {
-            key: Arc::clone(&doc.key),
-            fingerprint: doc.version.fingerprint,
-            write: found.write,
-            score: found.score,
-            values: self.wanted.values.iter().map(|stored| self.value(*stored, found)).collect(),
-            explanation: None,
+    fn rating(&self) -> Option<Rating<'a>> {
+        let contents = self.index.contents;
+        let average_len = contents.average_len();
+        Some(Rating {
+            scorer: self.wanted.scorer?,
+            contents,
+            average_len,
+            payload: &self.wanted.payload,
         })
     }
 
-    /// Matches the results once more, to explain their scores.
-    fn explain(&mut self, query: &'a Query, matches: &[Match], hits: &mut [Hit]) {
-        let mut pairs = Vec::from_iter(matches.iter().map(|found| found.id).zip(hits));
-        // A matcher only moves forward.
-        pairs.sort_by_key(|(id, _)| *id);
-        self.planner.readers = 0;
-        let mut root = self.planner.plan(&query.root);
-        for (id, hit) in pairs {
-            let note = hit.explanation.insert(Box::default());
-            if let Some(doc) = self.live(id)
-                && root.seek(id, self.planner.timer) == id
-            {
-                self.score(&root, doc, Some(note));
+    #[inline]
+    fn score(&self, rating: &Option<Rating<'_>>, root: &Matcher<'_>) -> f64 {
+        rating.as_ref().map_or(0.0, |rating| rating.score(root, &mut ()))
+    }
+
+    /// A match with the value that it is sorted by.
+    #[inline]
+    fn found(&self, id: DocId, score: f64) -> Match<'a> {
+        let contents = self.index.contents;
+        let number = |x: Option<f64>| x.map_or(SortKey::Absent, SortKey::Number);
+        let key = match self.wanted.order {
+            None | Some((Stored::ListScore(_), _)) => SortKey::Absent,
+            Some((Stored::Score, _)) => SortKey::Number(score),
+            Some((Stored::Distance(at), _)) => number(self.distances[at].get(&id).copied()),
+            Some((Stored::Field(at), _)) => match contents.columns[at].cell(id) {
+                Cell::Text(Some(text)) => SortKey::Text(text),
+                cell => number(cell.sorted_number()),
+            },
+        };
+        Match { id, write: contents.doc(id).write, score, key }
+    }
+
+    fn best(&self) -> Best<'a> {
+        let is_descending = self.wanted.order.is_some_and(|(_, is_descending)| is_descending);
+        Best::new(self.index.contents, self.wanted.page.end(), is_descending)
+    }
+
+    /// Sorts the kept matches. BM25STD.NORM divides their scores by the highest of all matches.
+    fn sorted(&self, best: Best<'a>, score_max: f64) -> Vec<Match<'a>> {
+        let mut sorted = best.into_sorted();
+        if self.wanted.scorer == Some(Scorer::Bm25Norm) {
+            for found in &mut sorted {
+                // The positive minimum avoids a division by zero.
+                found.score /= score_max.max(f64::MIN_POSITIVE);
+            }
+        }
+        sorted
+    }
+
+    fn rank_all(&self, root: &mut Matcher<'_>) -> (usize, Vec<Match<'a>>) {
+        let rating = self.rating();
+        let mut best = self.best();
+        let mut total = 0;
+        let mut score_max = 0.0;
+        self.each_match(root, |root| {
+            let score = self.score(&rating, root);
+            score_max = score.max(score_max);
+            total += 1;
+            best.add(self.found(root.id, score));
+            Continue(())
+        });
+        (total, self.sorted(best, score_max))
+    }
+
+    /// The results up to the page's end, read from the tree of the NUMERIC field that they are sorted
+    /// by. `None` unless the query is `*`, and enough documents have that field.
+    fn first_by_number(&self) -> Option<Vec<Match<'a>>> {
+        let (Stored::Field(at), is_descending) = self.wanted.order? else { return None };
+        let is_plain =
+            matches!(self.query.root.clause, Clause::All) && self.wanted.scorer.is_none();
+        if !is_plain || self.timer.measures || self.index.schema.fields[at].kind != Kind::Numeric {
+            return None;
+        }
+        let column = &self.index.contents.columns[at];
+        let mut numbers = column.numbers(0..=u64::MAX);
+        let mut best = self.best();
+        let mut count = 0;
+        let mut previous = None;
+        loop {
+            let (key, id) = if is_descending { numbers.next_back() } else { numbers.next() }?;
+            // Equal numbers are ordered by their writes, so all of them are candidates.
+            if count >= self.wanted.page.end() && previous != Some(key) || !token::goes_on(5) {
+                return Some(best.into_sorted());
+            }
+            previous = Some(key);
+            // A document with several numbers sorts by its first.
+            if column.cell(id).sorted_number().map(ordered) == Some(key) && self.index.is_live(id) {
+                best.add(self.found(id, 0.0));
+                count += 1;
             }
         }
     }
-}
 
-/// Keeps the first `count` items, sorted. No two may be equal. O(n + count log count).
-fn keep_first<T>(items: &mut Vec<T>, count: usize, order: impl Fn(&T, &T) -> Ordering) {
-    if count < items.len() {
-        items.select_nth_unstable_by(count, &order);
-        items.truncate(count);
+    /// Finds the results of a KNN query. Returns their number, and those up to the page's end.
+    fn nearest(
+        &mut self,
+        root: &mut Matcher<'_>,
+        count: usize,
+        near: &Near,
+    ) -> (usize, Vec<Match<'a>>) {
+        let mut filter = None;
+        if !matches!(self.query.root.clause, Clause::All) {
+            let filter = filter.insert(Filter::default());
+            self.each_match(root, |root| {
+                filter.push(root.id);
+                Continue(())
+            });
+        }
+        let nearest = self.index.nearest(count, near, filter.as_ref());
+        let mut scores = HashMap::new();
+        if filter.is_some()
+            && let Some(rating) = self.rating()
+        {
+            // Only these few need a score.
+            let ids = nearest.iter().map(|(id, _)| *id).collect();
+            self.match_again(ids, |root| {
+                scores.insert(root.id, rating.score(root, &mut ()));
+            });
+        }
+        if let Some(at) = near.yields {
+            self.distances[at] = nearest.iter().copied().collect();
+        }
+        let mut best = self.best();
+        for (id, _) in &nearest {
+            best.add(self.found(*id, scores.get(id).copied().unwrap_or(0.0)));
+        }
+        (nearest.len(), self.sorted(best, scores.into_values().fold(0.0, f64::max)))
     }
-    items.sort_unstable_by(order);
+
+    /// The explanations of the scores of some results.
+    fn explain(&self, page: &[Match<'_>]) -> HashMap<DocId, Box<Explanation>> {
+        let mut all = HashMap::<DocId, Box<Explanation>>::new();
+        if let Some(rating) = self.rating() {
+            self.match_again(page.iter().map(|found| found.id).collect(), |root| {
+                rating.score(root, &mut **all.entry(root.id).or_default());
+            });
+        }
+        all
+    }
+
+    /// Calls `visit` with new cursors at each of some matches.
+    fn match_again(&self, mut ids: Vec<DocId>, mut visit: impl FnMut(&Matcher<'_>)) {
+        // A matcher only moves forward.
+        ids.sort_unstable();
+        let mut root =
+            Planner::new(self.index, self.query, self.wanted).plan(&self.query.root, ids.len());
+        for id in ids {
+            if root.probe(id, self.timer) == id {
+                visit(&root);
+            }
+        }
+    }
 }

@@ -14,8 +14,8 @@
 
 use ochre_command::Reply;
 
-use super::matcher::{Kind, Matcher};
-use crate::contents::Doc;
+use super::matcher::{Kind, Matcher, Positions};
+use crate::contents::{Contents, Doc};
 use crate::words::{keyword, shown};
 
 /// The k of BM25. RediSearch has it in single precision.
@@ -93,44 +93,72 @@ impl Scorer {
     }
 }
 
-/// The rating of one document.
+/// Rates the matches of one query.
 pub(super) struct Rating<'a> {
     pub(super) scorer: Scorer,
-    pub(super) doc: &'a Doc,
+    pub(super) contents: &'a Contents,
     pub(super) average_len: f64,
     /// The query's PAYLOAD.
     pub(super) payload: &'a [u8],
 }
 
+/// The receiver of an explanation. The type `()` wants none, so no code is left for one.
+pub(super) trait Note {
+    /// Sets the line's text.
+    fn set_text(&mut self, text: impl FnOnce() -> String);
+
+    /// Adds a line below this one.
+    fn child(&mut self) -> &mut Self;
+
+    /// Sets the line's text, and returns `score`.
+    fn noted(&mut self, score: f64, text: impl FnOnce() -> String) -> f64 {
+        self.set_text(text);
+        score
+    }
+}
+
+impl Note for () {
+    fn set_text(&mut self, _: impl FnOnce() -> String) {}
+
+    fn child(&mut self) -> &mut Self {
+        self
+    }
+}
+
+impl Note for Explanation {
+    fn set_text(&mut self, text: impl FnOnce() -> String) {
+        self.text = text();
+    }
+
+    fn child(&mut self) -> &mut Self {
+        self.children.push_mut(Self::default())
+    }
+}
+
 impl Rating<'_> {
-    /// The score of the matcher's current match. Fills in the explanation if there is one.
-    pub(super) fn score(&self, root: &Matcher<'_>, note: Option<&mut Explanation>) -> f64 {
-        let own = f64::from(self.doc.score);
-        let mut words = Explanation::default();
-        let sum = self.sum(root, note.is_some().then_some(&mut words));
+    /// The score of the matcher's current match.
+    #[inline]
+    pub(super) fn score(&self, root: &Matcher<'_>, note: &mut impl Note) -> f64 {
+        let doc = self.contents.doc(root.id);
+        let own = f64::from(doc.score);
         let (name, norm, slop) = match self.scorer {
-            Scorer::TfIdf => ("TFIDF", Some(self.doc.frequency_max), Some(slop(root))),
-            Scorer::DocNorm => ("TFIDF", Some(self.doc.len), Some(slop(root))),
+            Scorer::TfIdf => ("TFIDF", Some(doc.frequency_max), Some(slop(root))),
+            Scorer::DocNorm => ("TFIDF", Some(doc.len), Some(slop(root))),
             Scorer::Bm25 => ("BM25", None, Some(slop(root))),
             Scorer::Bm25Std | Scorer::Bm25Norm | Scorer::Bm25Tanh => ("BM25", None, None),
-            Scorer::DisMax => {
-                if let Some(note) = note {
-                    *note = words;
-                }
-                return sum;
-            }
-            Scorer::DocScore => {
-                return noted(note, own, || format!("Document's score is {own:.2}"));
-            }
+            Scorer::DisMax => return self.sum(root, doc, note),
+            Scorer::DocScore => return note.noted(own, || format!("Document's score is {own:.2}")),
             Scorer::Hamming => {
-                let own = self.doc.payload.as_deref().filter(|own| own.len() == self.payload.len());
+                let own = self.contents.details(root.id).payload.as_deref();
+                let own = own.filter(|own| own.len() == self.payload.len());
                 let bits =
                     own.map(|own| own.iter().zip(self.payload).map(|(a, b)| (a ^ b).count_ones()));
                 let score = bits.map_or(0.0, |bits| 1.0 / (1.0 + bits.map(f64::from).sum::<f64>()));
-                return noted(note, score, || format!("Hamming score is {score:.2}"));
+                return note.noted(score, || format!("Hamming score is {score:.2}"));
             }
         };
-        if let Some(note) = note {
+        let sum = self.sum(root, doc, note.child());
+        note.set_text(|| {
             let mut text =
                 format!("Final {name} : words {name} {sum:.2} * document score {own:.2}");
             if let Some(norm) = norm {
@@ -139,70 +167,73 @@ impl Rating<'_> {
             if let Some(slop) = slop {
                 text += &format!(" / slop {slop}");
             }
-            *note = Explanation { text, children: vec![words] };
-        }
+            text
+        });
         if norm == Some(0) {
             return 0.0;
         }
-        let score = own * sum / f64::from(norm.unwrap_or(1)) / f64::from(slop.unwrap_or(1));
+        let divided = |score, by: Option<u32>| by.map_or(score, |by| score / f64::from(by));
+        let score = divided(divided(own * sum, norm), slop);
         if self.scorer == Scorer::Bm25Tanh { (score / TANH_SCALE).tanh() } else { score }
     }
 
-    fn sum(&self, node: &Matcher<'_>, mut note: Option<&mut Explanation>) -> f64 {
+    #[inline]
+    fn sum(&self, node: &Matcher<'_>, doc: &Doc, note: &mut impl Note) -> f64 {
         let (term, frequency) = match &node.kind {
-            Kind::Term { text, reader, idf, .. } => (Some((*text, *idf)), reader.posting.frequency),
+            Kind::Term { text, reader, idf, .. } => {
+                (Some((*text, *idf)), reader.posting().frequency)
+            }
             Kind::All(_) => (self.scorer.is_standard().then_some((&b"*"[..], 1.0)), 1),
             Kind::Ids { frequency, .. } => (None, *frequency),
             Kind::Scan { .. } => (None, 1),
             Kind::Optional(child, _) if child.id == node.id => {
-                return node.weight * self.sum(child, note);
+                return node.weight * self.sum(child, doc, note);
             }
             Kind::Not(..) | Kind::Optional(..) => (None, 0),
-            Kind::And(..) | Kind::Or(..) => {
-                let scores = node.matching().map(|child| {
-                    let note =
-                        note.as_mut().map(|note| note.children.push_mut(Explanation::default()));
-                    self.sum(child, note)
-                });
-                let is_largest = self.scorer == Scorer::DisMax && matches!(node.kind, Kind::Or(..));
-                let sum: f64 = if is_largest { scores.fold(0.0, f64::max) } else { scores.sum() };
-                let weight = node.weight;
-                return noted(note, weight * sum, || match self.scorer {
-                    Scorer::DisMax => {
-                        format!(
-                            "{:.2} = Weight {weight:.2} * children DISMAX {sum:.2}",
-                            weight * sum
-                        )
-                    }
-                    Scorer::TfIdf | Scorer::DocNorm => {
-                        format!("(Weight {weight:.2} * total children TFIDF {sum:.2})")
-                    }
-                    _ => format!("(Weight {weight:.2} * children BM25 {sum:.2})"),
-                });
-            }
+            Kind::And(..) | Kind::Or(..) => return self.sum_of_children(node, doc, note),
         };
-        self.leaf(term, frequency, node.weight, note)
+        self.leaf(term, frequency, node.weight, doc.len, note)
     }
 
-    /// The score of a term with its text and rarity, or of another condition.
+    fn sum_of_children(&self, node: &Matcher<'_>, doc: &Doc, note: &mut impl Note) -> f64 {
+        let is_largest = self.scorer == Scorer::DisMax && matches!(node.kind, Kind::Or(..));
+        let mut sum = 0.0;
+        node.each_matching(|child| {
+            let score = self.sum(child, doc, note.child());
+            sum = if is_largest { score.max(sum) } else { sum + score };
+        });
+        let weight = node.weight;
+        note.noted(weight * sum, || match self.scorer {
+            Scorer::DisMax => {
+                format!("{:.2} = Weight {weight:.2} * children DISMAX {sum:.2}", weight * sum)
+            }
+            Scorer::TfIdf | Scorer::DocNorm => {
+                format!("(Weight {weight:.2} * total children TFIDF {sum:.2})")
+            }
+            _ => format!("(Weight {weight:.2} * children BM25 {sum:.2})"),
+        })
+    }
+
+    /// The score of a term with its text and rarity, or of another condition. `len` is the document's.
+    #[inline]
     fn leaf(
         &self,
         term: Option<(&[u8], f64)>,
         count: u32,
         weight: f64,
-        note: Option<&mut Explanation>,
+        len: u32,
+        note: &mut impl Note,
     ) -> f64 {
         let f = f64::from(count);
         let average = self.average_len;
-        let len = self.doc.len;
         let idf = term.map_or(1.0, |(_, idf)| idf);
         match (self.scorer, term) {
-            (Scorer::DisMax, _) => noted(note, weight * f, || {
+            (Scorer::DisMax, _) => note.noted(weight * f, || {
                 format!("DISMAX {:.2} = Weight {weight:.2} * Frequency {f}", weight * f)
             }),
             (Scorer::Bm25, _) => {
                 let score = weight * idf * f / (f + K * (1.0 - B + B * average));
-                noted(note, score, || {
+                note.noted(score, || {
                     format!(
                         "({score:.2} = IDF {idf:.2} * F {f} / (F {f} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {average:.2})))"
                     )
@@ -211,7 +242,7 @@ impl Rating<'_> {
             (scorer, Some((text, _))) if scorer.is_standard() => {
                 let ratio = if average > 0.0 { f64::from(len) / average } else { 0.0 };
                 let score = weight * idf * f * (K + 1.0) / (f + K * (1.0 - B + B * ratio));
-                noted(note, score, || {
+                note.noted(score, || {
                     format!(
                         "{}: ({score:.2} = IDF {idf:.2} * (F {f:.2} * (k1 1.2 + 1)) / (F {f:.2} + k1 1.2 * \
                          (1 - b 0.5 + b 0.5 * Doc Len {len} / Average Doc Len {average:.2})))",
@@ -220,36 +251,31 @@ impl Rating<'_> {
                 })
             }
             (scorer, _) if scorer.is_standard() => {
-                noted(note, 0.0, || "Irrelevant token -> score is 0".into())
+                note.noted(0.0, || "Irrelevant token -> score is 0".into())
             }
-            (_, Some(_)) => noted(note, weight * f * idf, || {
+            (_, Some(_)) => note.noted(weight * f * idf, || {
                 format!(
                     "(TFIDF {:.2} = Weight {weight:.2} * TF {f} * IDF {idf:.2})",
                     weight * f * idf
                 )
             }),
-            (_, None) => noted(note, weight * f, || {
+            (_, None) => note.noted(weight * f, || {
                 format!("(TFIDF {:.2} = Weight {weight:.2} * Frequency {f})", weight * f)
             }),
         }
     }
 }
 
-fn noted(note: Option<&mut Explanation>, score: f64, text: impl FnOnce() -> String) -> f64 {
-    if let Some(note) = note {
-        note.text = text();
-    }
-    score
-}
-
 /// Measures how far apart the matched words are. Takes the least distance between each two
 /// neighbouring clauses, and returns the root of the summed squares.
 fn slop(root: &Matcher<'_>) -> u32 {
-    let count = root.matching().count() as u32;
+    let mut count = 0;
+    root.each_matching(|_| count += 1);
     if count <= 1 {
         return 1;
     }
-    let lists = Vec::from_iter(root.matching().filter_map(Matcher::positions));
+    let mut lists = smallvec::SmallVec::<[Positions; 4]>::new();
+    root.each_matching(|child| lists.extend(child.positions()));
     let least = |a: &[u32], b: &[u32]| {
         let around =
             |at: u32| b.iter().skip(b.partition_point(|it| *it < at).saturating_sub(1)).take(2);

@@ -18,7 +18,7 @@
 
 use ochre_types::module::{Corrupt, Part};
 
-use super::{Flag, Vector};
+use super::{Flag, Vector, field_separator};
 use crate::catalog::{self, Record};
 use crate::text::Language;
 
@@ -157,7 +157,11 @@ impl Input<'_> {
 
     fn field(&mut self, words: &mut Record) -> Result<()> {
         let name = self.string()?;
-        if let Some(path) = self.optional()? {
+        let path = self.optional()?;
+        if !words.is_empty() {
+            words.extend(field_separator(path.as_ref().unwrap_or(&name)).map(Vec::from));
+        }
+        if let Some(path) = path {
             words.extend([path, b"AS".to_vec()]);
         }
         words.push(name);
@@ -212,6 +216,8 @@ impl Input<'_> {
             return Ok(format!("VECTOR FLAT 6 {space}"));
         }
         let [m, build, run] = self.integers()?;
+        // FT.INFO does not show this default for queries, so `--switch-check` could not warn of it.
+        let run = run.min(Vector::EF_MAX as u64);
         Ok(format!("VECTOR HNSW 12 {space} M {m} EF_CONSTRUCTION {build} EF_RUNTIME {run}"))
     }
 }

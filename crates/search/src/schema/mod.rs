@@ -16,6 +16,9 @@ use crate::aggregate::expression::Expression;
 use crate::text::Language;
 use crate::words::error;
 
+pub use parse::NEXT_FIELD;
+pub(crate) use parse::field_separator;
+
 /// A set of TEXT fields, one bit each.
 pub(crate) type FieldMask = u128;
 
@@ -134,7 +137,7 @@ pub(crate) enum Flag {
     Unf,
     NoStem,
     NoIndex,
-    /// Accepted without effect: suffixes are found by a scan of the terms.
+    /// Suffixes and infixes are found without a scan of the terms.
     WithSuffixTrie,
     IndexEmpty,
     IndexMissing,

@@ -33,6 +33,18 @@ impl Vector {
         [("L2", Metric::L2), ("IP", Metric::Ip), ("COSINE", Metric::Cosine)];
 }
 
+/// The word in a definition that ends a field. FT.ALTER can add a field named `weight`, which would
+/// otherwise be read as an option of the field before it.
+pub const NEXT_FIELD: &[u8] = b"\0next field";
+
+/// The word that must precede a field with this identifier in a definition, if any.
+pub(crate) fn field_separator(identifier: &[u8]) -> Option<&'static [u8]> {
+    const OPTIONS: &str = "WEIGHT PHONETIC SEPARATOR SPHERICAL FLAT SORTABLE UNF NOINDEX NOSTEM \
+        INDEXMISSING INDEXEMPTY CASESENSITIVE WITHSUFFIXTRIE";
+    let word = keyword(identifier);
+    OPTIONS.split(' ').any(|option| option == word).then_some(NEXT_FIELD)
+}
+
 impl Schema {
     /// Parses the arguments of FT.CREATE after the name.
     pub(crate) fn parse(words: &[&[u8]]) -> std::result::Result<Self, SchemaError> {
@@ -69,6 +81,9 @@ impl Schema {
             return Err(error!("Fields arguments are missing").into());
         }
         while let Some(identifier) = args.take_next() {
+            if identifier == NEXT_FIELD {
+                continue;
+            }
             let name = if args.take("as") { args.word("AS")? } else { identifier };
             if schema.position(name).is_some() {
                 return Err(SchemaError::DuplicateField(shown(name).into_owned()));

@@ -2,7 +2,9 @@
 
 mod array;
 mod frameworks;
+mod indexes;
 mod json;
+mod languages;
 mod search;
 mod settling;
 mod sketches;

@@ -87,6 +87,24 @@ fn commands_and_errors_match_redisearch() {
 }
 
 #[test]
+fn dialect_3_computes_with_the_first_match_of_a_path() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    pair.script(
+        r#"
+        FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC $.m[*] AS m NUMERIC $.t AS t TAG
+        JSON.SET a $ '{"n":1,"m":[1,2],"t":"a"}'
+        JSON.SET b $ '{"n":10,"m":[30,4],"t":"b"}'
+        FT.AGGREGATE j * LOAD 2 @n @m GROUPBY 0 REDUCE SUM 1 @n REDUCE SUM 1 @m REDUCE MAX 1 @m DIALECT 3
+        FT.AGGREGATE j * LOAD 2 @m @t APPLY @m*2 AS d APPLY upper(@t) AS u SORTBY 1 @d DIALECT 3
+        FT.AGGREGATE j * LOAD 1 @m FILTER @m>2 GROUPBY 0 REDUCE COUNT 0 DIALECT 3
+        FT.AGGREGATE j * LOAD 1 @n SORTBY 2 @n DESC DIALECT 3
+        FT.SEARCH j * SORTBY n DESC WITHOUTCOUNT NOCONTENT LIMIT 0 1
+        "#,
+    );
+    pair.finish();
+}
+
+#[test]
 fn basic_commands_give_the_expected_replies() {
     let documents = DOCUMENTS.lines().filter(|line| !line.trim().is_empty());
     let script = String::from_iter(documents.map(|line| format!("~any {}\n", line.trim())))

@@ -18,4 +18,4 @@ mod restart;
 pub(crate) mod save_format;
 mod snapshot;
 mod trial;
-mod undo;
+pub(crate) mod undo;

@@ -36,7 +36,7 @@ fn begin(client: &mut Client, verb: &str) {
     run(client, &format!("RECOVER {verb} {id}"));
 }
 
-pub(super) fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
+pub(crate) fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
     begin(client, verb);
     await_job(client)
 }

@@ -117,7 +117,7 @@ fn no_call_grows_faster_than_its_line_says() {
     let servers = SIZES.map(|_| debug_server(&["--busy-reply-threshold", "0"]));
     let mut clients = servers.each_ref().map(|server| server.client());
     for (client, size) in clients.iter_mut().zip(SIZES) {
-        client.line("FT.CREATE index PREFIX 1 doc: SCHEMA text TEXT tag TAG n NUMERIC SORTABLE");
+        client.line("FT.CREATE index PREFIX 1 doc: SCHEMA text TEXT WITHSUFFIXTRIE tag TAG n NUMERIC SORTABLE INDEXMISSING");
         for last in (1000..=size).step_by(1000) {
             let fill = ["EVAL", include_str!("growth/fill.lua"), "0", &last.to_string()];
             assert_eq!(client.cmd(&fill).error().map(String::from_utf8_lossy), None);

@@ -9,7 +9,8 @@
 //! database through SWAPDB.
 //!
 //! Output: one RESP array for each key: database, name, expiry or 0, and the payload of RESTORE. The
-//! payload of a kept key is empty. A key that has expired by now is left out. No file is changed.
+//! payload of a kept key is empty. A key that has expired by now is left out. A flush of database 0 adds
+//! an array for the definitions of each service: the name and the content of its aux field. No file is changed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufWriter, Seek, Write};
@@ -366,6 +367,13 @@ impl Extractor<'_> {
                         .iter()
                         .try_for_each(|value| print(origin, data, &data.entry_of(value)))
                 })?;
+            }
+        }
+        if victims.flushed.iter().any(|origin| db(*origin) == 0) {
+            for (name, saved) in self.engine.services.all().iter().filter_map(|it| it.save()) {
+                let mut line = Vec::new();
+                push_command(&mut line, &[name.as_bytes(), &saved]);
+                out.write_all(&line)?;
             }
         }
         Ok(())

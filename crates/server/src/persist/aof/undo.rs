@@ -9,6 +9,8 @@
 //! Then the AOF is written out, and the second process starts. It finds the older writes in the files,
 //! and RESTORE's option UNWRITTEN checks the newer ones under the key's lock. No write falls between.
 //!
+//! The definitions that a flush has dropped, such as search indexes, follow the keys as commands.
+//!
 //! Failure: an error about one key is counted. Any other error ends the job, and so do a flush and a
 //! lack of memory that would evict newer keys. Starting it again continues it.
 
@@ -214,10 +216,18 @@ struct Transfer {
     select: &'static [u8],
     names: Prefixes,
     batch: Vec<u8>,
-    /// For each command of the batch, its key; `None` for a SELECT.
-    sent: Vec<Option<Vec<u8>>>,
+    /// The commands of the batch.
+    sent: Vec<Sent>,
     /// The selected database.
     db: Vec<u8>,
+}
+
+/// A command whose reply has not been read.
+enum Sent {
+    Select,
+    /// The RESTORE of the key with this name.
+    Key(Vec<u8>),
+    Definition,
 }
 
 impl Transfer {
@@ -255,8 +265,10 @@ impl Transfer {
     /// Counts a key from the extraction process, and queues its RESTORE unless this is a preview.
     fn add(&mut self, key: &Value) -> Result<(), JobError> {
         let words = Vec::from_iter(key.items().unwrap_or_default().iter().filter_map(Value::bytes));
-        let [db, name, expiry, payload] = words[..] else {
-            return Err(JobError::BadOutput);
+        let [db, name, expiry, payload] = match words[..] {
+            [db, name, expiry, payload] => [db, name, expiry, payload],
+            [name, saved] => return self.add_definitions(name, saved),
+            _ => return Err(JobError::BadOutput),
         };
         if payload.is_empty() {
             self.job.kept += 1;
@@ -266,16 +278,10 @@ impl Transfer {
             self.names.add(name, "", 1);
             self.job.restored += 1;
         } else {
-            if self.db != db {
-                // A refused SELECT must end the job before any key goes to the wrong database.
-                self.db = db.to_vec();
-                push_command(&mut self.batch, &[self.select, db]);
-                self.sent.push(None);
-                self.flush()?;
-            }
+            self.select(db)?;
             let command = [self.restore, name, expiry, payload, b"ABSTTL", b"UNWRITTEN"];
             push_command(&mut self.batch, &command);
-            self.sent.push(Some(name.to_vec()));
+            self.sent.push(Sent::Key(name.to_vec()));
         }
         let counted = (self.job.restored + self.job.kept) as usize;
         let is_due = if self.job.is_preview {
@@ -284,6 +290,32 @@ impl Transfer {
             self.sent.len() >= BATCH_KEYS
         };
         if is_due || self.batch.len() >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn select(&mut self, db: &[u8]) -> Result<(), JobError> {
+        if self.db == db {
+            return Ok(());
+        }
+        self.db = db.to_vec();
+        push_command(&mut self.batch, &[self.select, db]);
+        self.sent.push(Sent::Select);
+        // A refused SELECT must end the job before any key goes to the wrong database.
+        self.flush()
+    }
+
+    /// Restores the definitions in a service's aux field, unless this is a preview.
+    fn add_definitions(&mut self, name: &[u8], saved: &[u8]) -> Result<(), JobError> {
+        if self.job.is_preview {
+            return Ok(());
+        }
+        self.select(b"0")?;
+        for service in self.engine.services.all() {
+            service.restoring_commands(name, saved, &mut |command| {
+                push_command(&mut self.batch, command);
+                self.sent.push(Sent::Definition);
+            });
+        }
+        self.flush()
     }
 
     fn refuse(&mut self, why: &str) {
@@ -298,7 +330,7 @@ impl Transfer {
         self.check_room()?;
         self.server.send(&std::mem::take(&mut self.batch)).map_err(JobError::Disconnected)?;
         let mut failure = None;
-        for key in std::mem::take(&mut self.sent) {
+        for command in std::mem::take(&mut self.sent) {
             let reply = loop {
                 self.check_running()?;
                 if let Some(reply) = self.server.reply(STEP).map_err(JobError::Disconnected)? {
@@ -306,16 +338,17 @@ impl Transfer {
                 }
             };
             let Some(error) = reply.error() else {
-                if let Some(name) = key {
+                if let Sent::Key(name) = command {
                     self.names.add(&name, "", 1);
                     self.job.restored += 1;
                 }
                 continue;
             };
             let error = String::from_utf8_lossy(error);
-            match Rejection::of(&error) {
-                Rejection::NewerValue => self.job.kept += 1,
-                Rejection::ThisKey if key.is_some() => self.refuse(&error),
+            match (command, Rejection::of(&error)) {
+                (Sent::Key(_), Rejection::NewerValue) => self.job.kept += 1,
+                (Sent::Key(_), Rejection::ThisKey) => self.refuse(&error),
+                (Sent::Definition, _) => self.refuse(&format!("a search definition: {error}")),
                 // The other replies are still read, because their keys may have been restored.
                 _ => failure = failure.or(Some(ReplyError::new(error))),
             }

@@ -33,6 +33,8 @@ pub(crate) enum RdbError {
          `unknown-module-data skip` loads the other keys"
     )]
     UnknownTypes(ForeignKeys),
+    #[error("definitions cannot be loaded: {0}. `unknown-module-data skip` loads all else")]
+    Definitions(String),
     /// FUNCTION LOAD has refused a library of the file.
     #[error("{0}")]
     Library(ReplyError),

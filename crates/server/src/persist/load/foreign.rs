@@ -1,12 +1,15 @@
-//! Keys of module types that this server lacks (`unknown-module-data`).
+//! Keys of module types that this server lacks, and definitions such as search indexes that it
+//! cannot load (`unknown-module-data`).
 //!
 //! The whole file is read before the verdict, so that one message says all that would be lost.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ochre_engine::engine::Engine;
 use ochre_keyspace::shard::DbIndex;
 use ochre_rdb::Foreign;
+use ochre_types::module::ModuleAux;
 
 use crate::process::log;
 
@@ -59,4 +62,31 @@ impl fmt::Display for ForeignKeys {
         }
         Ok(())
     }
+}
+
+/// Fails with a list of the definitions that no service can load, or logs the list if they may be
+/// skipped.
+pub(super) fn judge_definitions(
+    engine: &Engine,
+    definitions: &[ModuleAux],
+    may_skip: bool,
+) -> Result<(), String> {
+    let mut lost = Vec::new();
+    for service in engine.services.all() {
+        lost.extend(definitions.iter().flat_map(|aux| service.unloadable(aux)));
+    }
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let more =
+        if lost.len() > NAMED { format!("; {} more", lost.len() - NAMED) } else { "".into() };
+    lost.truncate(NAMED);
+    let list = lost.join("; ") + &more;
+    if !may_skip {
+        return Err(list);
+    }
+    log::warning(&format!(
+        "Skipped definitions that cannot be loaded: {list}. The next save lacks them."
+    ));
+    Ok(())
 }

@@ -299,9 +299,10 @@ where
             }
             Piece::Foreign(key) => foreign.note(batch.db, key),
             Piece::Item(Item::End) => {
-                foreign
-                    .judge(engine.runtime().0.settings.skips_unknown_modules)
-                    .map_err(RdbError::UnknownTypes)?;
+                let may_skip = engine.runtime().0.settings.skips_unknown_modules;
+                foreign.judge(may_skip).map_err(RdbError::UnknownTypes)?;
+                foreign::judge_definitions(engine, &definitions, may_skip)
+                    .map_err(RdbError::Definitions)?;
                 feeder.finish(batch)?;
                 succeed(engine, predecessor);
                 return Ok(definitions);
@@ -549,15 +550,11 @@ pub(crate) fn load_definitions(engine: &Engine, definitions: &[ModuleAux]) {
         service.rebuild();
     }
     for aux in definitions {
-        match services.iter().map(|service| service.load(aux)).find(|taken| *taken != Ok(false)) {
-            Some(Ok(_)) => {}
-            Some(Err(why)) => {
-                log::warning(&format!("Skipping RDB data of module {}: {why}", aux.name));
-            }
-            None => log::warning(&format!(
+        if !services.iter().any(|service| service.load(aux)) {
+            log::warning(&format!(
                 "Skipping RDB data of module {}: modules are not supported",
                 aux.name
-            )),
+            ));
         }
     }
 }

@@ -6,7 +6,7 @@ if last == 1000 then
   call('SADD', 'tiny', 'm1', 'm2', 'other')
   call('ZADD', 'ztiny', 1, 'm1', 2, 'other')
   call('XGROUP', 'CREATE', 'stream', 'group', '0', 'MKSTREAM')
-  call('JSON.SET', 'json', '$', '{"list":[],"n":1,"s":"a","b":true,"o":{"a":1},"few":[1,2]}')
+  call('JSON.SET', 'json', '$', '{"list":[],"n":1,"s":"a","b":true,"o":{"a":1},"few":[1,2],"members":{}}')
   call('BF.RESERVE', 'bloom', 0.01, 200000)
   call('CF.RESERVE', 'cuckoo', 400000)
   call('CMS.INITBYDIM', 'cms', 2000, 5)
@@ -35,6 +35,7 @@ for n = last - 999, last do
   call('ZADD', 'lex', 0, member)
   call('GEOADD', 'geo', 10 * math.random(), 10 * math.random(), member)
   call('XADD', 'stream', n, 'field', member)
+  call('JSON.SET', 'json', '$.members.' .. member, n)
   call('ARINSERT', 'array', n)
   call('TS.ADD', 'series', n, math.random())
   -- These are dear to build.
@@ -42,7 +43,7 @@ for n = last - 999, last do
     call('VADD', 'vectors', 'VALUES', 2, math.random(), math.random(), member, 'EF', 16)
     call('HSET', 'doc:' .. n, 'text', 'common ' .. member, 'tag', member, 'n', n)
     call('FT.SUGADD', 'suggestions', member, 1)
-    call('TS.CREATE', 'series:' .. n, 'LABELS', 'name', member)
+    call('TS.CREATE', 'series:' .. n, 'LABELS', 'name', member, 'kind', 'small')
   end
 end
 call('XREADGROUP', 'GROUP', 'group', 'reader', 'STREAMS', 'stream', '>')
