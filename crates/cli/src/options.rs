@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::print::{Format, Style};
 use crate::target::{self, Arguments, Target};
@@ -33,6 +33,8 @@ pub(crate) enum Mode {
     LatencyDistribution,
     IntrinsicLatency(Duration),
     LruTest(u64),
+    /// `--vset-recall`, with the key of the vector set.
+    Recall(Word),
     Pipe,
     Replica,
     Rdb {
@@ -89,7 +91,24 @@ pub(crate) struct Options {
     pub(crate) pipe_timeout: Duration,
     /// The argument of SCRIPT DEBUG.
     pub(crate) debugger: Option<&'static str>,
+    pub(crate) recall: Recall,
     pub(crate) cluster: ClusterOptions,
+}
+
+/// The options that begin with `--vset-recall-`.
+#[derive(Clone, Copy)]
+pub(crate) struct Recall {
+    /// Number of elements that a query vector mixes.
+    pub(crate) elements: u32,
+    /// Number of results of a query.
+    pub(crate) count: u32,
+    pub(crate) ef: u32,
+}
+
+impl Default for Recall {
+    fn default() -> Self {
+        Self { elements: 1, count: 100, ef: 500 }
+    }
 }
 
 /// The options that begin with `--cluster-`.
@@ -240,9 +259,9 @@ impl Options {
             "--pipe-timeout" => self.pipe_timeout = args.seconds()?,
             "--ldb" => self.debugger = Some("yes"),
             "--ldb-sync-mode" => self.debugger = Some("sync"),
-            _ if option.starts_with("--vset-recall") => {
-                bail!("{option} is not available: it needs vector sets")
-            }
+            "--vset-recall-ele" => self.recall.elements = args.parsed::<u32>()?.max(1),
+            "--vset-recall-count" => self.recall.count = args.parsed::<u32>()?.max(1),
+            "--vset-recall-ef" => self.recall.ef = args.parsed::<u32>()?.max(1),
             _ => self.mode = self.mode_of(option, args)?,
         }
         Ok(())
@@ -265,6 +284,7 @@ impl Options {
             "--latency-dist" => Mode::LatencyDistribution,
             "--intrinsic-latency" => Mode::IntrinsicLatency(args.seconds()?),
             "--lru-test" => Mode::LruTest(args.parsed()?),
+            "--vset-recall" => Mode::Recall(args.value()?),
             "--pipe" => Mode::Pipe,
             "--replica" | "--slave" => Mode::Replica,
             "--rdb" | "--functions-rdb" => {
@@ -375,7 +395,7 @@ mod tests {
         let code = sources.map(|source| source.split("#[cfg(test)]").next().unwrap()).concat();
         for option in code.split('"').filter(|word| word.starts_with('-') && !word.contains(' ')) {
             let is_hidden =
-                ["--test_", "--rdma", "--vset", "-samples"].iter().any(|it| option.starts_with(it));
+                ["--test_", "--rdma", "-samples"].iter().any(|it| option.starts_with(it));
             assert!(
                 is_hidden || option == "-" || named.contains(&option),
                 "{option} is not in the help"

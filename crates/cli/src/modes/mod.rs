@@ -2,6 +2,7 @@
 
 mod compare;
 mod contents;
+mod definition;
 mod doctor;
 mod eval;
 mod hand_over;
@@ -11,6 +12,7 @@ pub(crate) mod keyspace;
 mod latency;
 pub(crate) mod links;
 mod pipe;
+mod recall;
 mod recover;
 mod restart_group;
 mod stat;
@@ -39,6 +41,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             latency::intrinsic(*time);
             Ok(())
         }
+        Mode::Recall(key) => recall::run(options, key),
         Mode::Pipe => pipe::run(options),
         Mode::Replica => sync::follow(options),
         Mode::Rdb { path, functions_only } => {

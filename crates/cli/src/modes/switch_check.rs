@@ -1,6 +1,6 @@
 //! `--switch-check`: finds what a running Redis or Valkey uses that Ochre lacks. It only reads.
 //!
-//! The evidence is the server's own: its modules, directives, users, command counters and key types.
+//! The evidence is the server's own: its modules, directives, users, indexes, command counters and key types.
 //! A part that the server refuses to show is reported as unchecked, never as fine.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use ochre_base::num::parse_memory;
 
+use super::definition;
 use super::key_sizes::{measure_of, with_types};
 use super::keyspace::primaries;
 use crate::connection::{Connection, field, pairs, string};
@@ -53,9 +54,10 @@ struct Findings {
 
 type Check = fn(&mut Connection, &Target, &mut Findings) -> Result<()>;
 
-const CHECKS: [(&str, Check); 6] = [
+const CHECKS: [(&str, Check); 7] = [
     ("version", version),
     ("modules", modules),
+    ("search indexes", indexes),
     ("configuration", configuration),
     ("users", users),
     ("commands in use", commands),
@@ -125,11 +127,6 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     for module in connection.ask_line("MODULE LIST")?.items().unwrap_or_default() {
         let [name, path] =
             ["name", "path"].map(|name| field(module, name).map(string).unwrap_or_default());
-        if name == "search"
-            && connection.ask_line("FT._LIST")?.items().is_some_and(|it| !it.is_empty())
-        {
-            findings.notes.insert("Indexes are in use. After the copy, compare FT._LIST on both servers: docs/types/search.md".into());
-        }
         // The commands and keys of built-in modules are checked like all others.
         if let Some((_, prefix)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
             let words = field(module, "args").and_then(|it| it.items()).unwrap_or_default();
@@ -142,6 +139,24 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
             findings.problems.insert(format!(
                 "The module {name} is loaded. Ochre loads no modules: remove its loadmodule line"
             ));
+        }
+    }
+    Ok(())
+}
+
+/// Gives the definition of each index to the server's parser.
+fn indexes(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    let modules = connection.ask_line("MODULE LIST")?;
+    let is_search = |module| field(module, "name").is_some_and(|name| string(name) == "search");
+    if !modules.items().unwrap_or_default().iter().any(is_search) {
+        return Ok(());
+    }
+    for name in connection.ask_line("FT._LIST")?.items().unwrap_or_default() {
+        let info = connection.ask(&[b"FT.INFO", name.bytes().unwrap_or_default()])?;
+        let words = definition::arguments(&info);
+        let words = Vec::from_iter(words.iter().map(String::as_bytes));
+        if let Err(why) = ochre_search::check_definition(&words) {
+            findings.problems.insert(format!("The index {} cannot be loaded: {why}", string(name)));
         }
     }
     Ok(())

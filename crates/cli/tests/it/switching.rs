@@ -156,8 +156,18 @@ fn the_check_accepts_the_bundled_types() {
     for line in ["JSON.SET j $ 1", "TS.ADD t 1 1", "FT.CREATE i SCHEMA a TEXT", "FT.SUGADD s a 1"] {
         server.client().line(line);
     }
-    server.client().line("BF.ADD b 1");
+    let mut client = server.client();
+    client.line("BF.ADD b 1");
+    let rich = "FT.CREATE rich ON JSON PREFIX 2 a b FILTER @n>1 LANGUAGE chinese SCORE_FIELD $.s NOOFFSETS SCHEMA \
+        $.t AS t TEXT WEIGHT 2 NOSTEM $.g AS g TAG CASESENSITIVE $.h AS h TAG SEPARATOR ; $.n AS n NUMERIC SORTABLE \
+        $.v AS v VECTOR HNSW 6 TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2 INDEXMISSING";
+    assert_eq!(client.shown(rich), "OK");
     check().ends(0, &["Nothing was found"]);
+    client.line("FT.CREATE wide SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 40000 DISTANCE_METRIC L2");
+    check().ends(
+        1,
+        &["The index wide cannot be loaded: Bad arguments for vector similarity FLAT index DIM"],
+    );
 }
 
 #[test]
@@ -176,4 +186,14 @@ fn redis_and_valkey_pass_the_switch_check_with_their_defaults() {
         let proposed = run.output.lines().find_map(|line| line.split("set: compat ").nth(1));
         assert_eq!(proposed, *compat);
     }
+}
+
+#[test]
+fn the_recall_of_a_vector_set_is_measured() {
+    let server = Server::ochre(&[]);
+    let fill = "for n = 1, 300 do redis.call('VADD', 's', 'VALUES', 3, math.random(), math.random(), n % 7, n) end";
+    server.client().cmd(&["EVAL", fill, "0"]);
+    let options = "--vset-recall s --vset-recall-count 5 --vset-recall-ele 2 -r 20";
+    cli(&server, options).ends(0, &["Total queries:   20", "Max recall:      100.00%"]);
+    cli(&server, "--vset-recall none").ends(1, &["Cannot get dimension for key none"]);
 }

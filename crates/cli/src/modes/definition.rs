@@ -1,0 +1,69 @@
+//! Turns the reply to FT.INFO back into the arguments of FT.CREATE, for `--switch-check`.
+//!
+//! Source: the replies of RediSearch 2.10.5. A name that is not known here is passed on as it is, so
+//! that the parser refuses what Ochre lacks.
+
+use ochre_resp::parse::Value;
+
+use crate::connection::{field, pairs, string};
+
+/// The arguments of FT.CREATE after the index's name. `info` is a reply in RESP2.
+pub(super) fn arguments(info: &Value) -> Vec<String> {
+    let list = |name| field(info, name).and_then(Value::items).unwrap_or_default();
+    let mut words = Vec::from_iter(list("index_options").iter().map(string));
+    for (name, value) in field(info, "index_definition").map(pairs).unwrap_or_default() {
+        let option = match &*string(name) {
+            "prefixes" => {
+                words.extend(counted("PREFIX", value.items().unwrap_or_default()));
+                continue;
+            }
+            // Redis 8 always shows this option. Its default changes nothing.
+            "indexes_all" if string(value) == "false" => continue,
+            "key_type" => "ON".to_owned(),
+            name => name.trim_start_matches("default_").to_uppercase(),
+        };
+        words.extend([option, string(value)]);
+    }
+    words.push("SCHEMA".to_owned());
+    for attribute in list("attributes") {
+        words.push(String::from_utf8_lossy(ochre_search::NEXT_FIELD).into_owned());
+        words.extend(field_arguments(attribute.items().unwrap_or_default()));
+    }
+    words
+}
+
+fn counted(option: &str, values: &[Value]) -> impl Iterator<Item = String> {
+    [option.to_owned(), values.len().to_string()].into_iter().chain(values.iter().map(string))
+}
+
+/// The arguments for one field. Its description has pairs, and then flags without values.
+fn field_arguments(description: &[Value]) -> Vec<String> {
+    let mut rest = description.iter().map(string);
+    let mut words = Vec::new();
+    let mut vector = Vec::new();
+    let mut flags = Vec::new();
+    while let Some(name) = rest.next() {
+        match &*name {
+            "identifier" | "type" | "algorithm" | "coord_system" => words.extend(rest.next()),
+            "attribute" => words.extend(["AS".to_owned()].into_iter().chain(rest.next())),
+            // A JSON tag has no separator by default.
+            "WEIGHT" | "SEPARATOR" => {
+                words.extend(
+                    rest.next()
+                        .filter(|it| !it.is_empty())
+                        .into_iter()
+                        .flat_map(|it| [name.clone(), it]),
+                );
+            }
+            "data_type" => vector.extend(["TYPE".to_owned()].into_iter().chain(rest.next())),
+            _ if name == "M" || name.chars().any(char::is_lowercase) => {
+                vector.extend([name.to_uppercase()].into_iter().chain(rest.next()));
+            }
+            _ => flags.push(name),
+        }
+    }
+    if !vector.is_empty() {
+        words.push(vector.len().to_string());
+    }
+    [words, vector, flags].concat()
+}
