@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -21,6 +21,7 @@
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
 //! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]);
 //! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]);
+//! * `indexing`: a search index of a million documents under steady updates ([`indexing`]);
 //! * `worst`: scripts, real libraries, large values and INFO beside both peers, the worst first ([`worst`]).
 //!
 //! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
@@ -41,6 +42,7 @@ mod expiry;
 mod failover;
 mod floor;
 mod growth;
+mod indexing;
 mod libraries;
 mod listeners;
 mod load;
@@ -50,6 +52,7 @@ mod memory;
 mod modules;
 mod options;
 mod persistence;
+mod prose;
 mod replication;
 mod report;
 mod slow;
@@ -88,6 +91,7 @@ fn main() -> Result<()> {
             options::Part::Slow => slow::run(&options)?,
             options::Part::Cluster => cluster::run(&options)?,
             options::Part::Modules => modules::run(&options)?,
+            options::Part::Indexing => indexing::run(&options)?,
             options::Part::Worst => worst::run(&options)?,
         }
     }

@@ -10,6 +10,7 @@ use ochre_testkit::{Client, Program, Server, Value, line};
 use crate::chart::{self, Bar};
 use crate::load::scrambled;
 use crate::options::Options;
+use crate::prose::Prose;
 use crate::report::{self, Table};
 
 const DOCUMENTS: u64 = 50_000;
@@ -19,7 +20,7 @@ const DIMENSIONS: u64 = 256;
 const QUERIES: u64 = 200;
 
 const NOTES: &str = "B is Redis Stack 7.4, and Redis 8.8 for vector sets. One run of each, with one client and pipelines of \
-    100 commands. Times are CPU time, with background threads. There are 50,000 documents of 40 words, and 20,000 vectors of \
+    100 commands. Times are CPU time, with background threads. There are 50,000 documents of 400 bytes of real text, and 20,000 vectors of \
     256 dimensions. The vectors are synthetic: random points of 16 dimensions, projected.\n";
 
 type Command = Vec<Vec<u8>>;
@@ -171,65 +172,97 @@ fn json(run: &mut Run) -> Result<()> {
         let command = |i| words(format!("JSON.{name} e{} $.part3.{rest}", i % 20_000));
         run.time(&format!("JSON.{name} at a path"), 200_000, command)?;
     }
+    let users = Vec::from_iter((0..20_000).map(|i| format!(r#""u{i}":{{{}}}"#, members(i, 3))));
+    run.send(1, |_| {
+        set("large".into(), format!(r#"{{"log":[],"users":{{{}}}}}"#, users.join(",")))
+    })?;
+    let user = |i| format!("large $.users.u{}", scrambled(i) % 20_000);
+    run.time("JSON.GET of a member of 1.4 MB", 20_000, |i| words(format!("JSON.GET {}", user(i))))?;
+    run.time("JSON.SET in a member of 1.4 MB", 20_000, |i| {
+        words(format!("JSON.SET {}.name_1 '\"{}\"'", user(i), "x".repeat(i as usize % 40)))
+    })?;
+    run.time("JSON.ARRAPPEND in 1.4 MB", 20_000, |i| {
+        words(format!("JSON.ARRAPPEND large $.log {i}"))
+    })?;
     Ok(())
 }
 
 fn search(run: &mut Run) -> Result<()> {
-    // The frequency of a word falls with its number, as in real text.
-    let document = |prefix: &'static str| {
+    let prose = &Prose::collect()?;
+    let document = |prefix: &'static str, version: u64| {
         move |i: u64| {
-            let text = String::from_iter(
-                (0..40).map(|at| format!("w{}x ", 20_000f64.powf(unit(i * 40 + at)) as u64)),
-            );
-            words(format!(
-                "HSET {prefix}{i} text '{text}' n {} kind k{}",
-                scrambled(i) % 100_000,
-                i % 50
-            ))
+            let n = scrambled(i + version) % 100_000;
+            let mut command =
+                words(format!("HSET {prefix}{i} n {n} kind k{} id i{i} text", i % 50));
+            command.push(prose.description(i + version * DOCUMENTS).into());
+            command
         }
     };
-    run.fill("HSET without an index", DOCUMENTS, document("a:"))?;
-    run.once("FT.CREATE i PREFIX 1 d: SCHEMA text TEXT n NUMERIC SORTABLE kind TAG SORTABLE")?;
+    run.fill("HSET without an index", DOCUMENTS, document("a:", 0))?;
+    run.once(
+        "FT.CREATE i PREFIX 1 d: SCHEMA text TEXT n NUMERIC SORTABLE kind TAG SORTABLE id TAG",
+    )?;
     run.await_index();
-    run.time("HSET with another prefix", DOCUMENTS, document("b:"))?;
-    run.fill("HSET with indexing", DOCUMENTS, document("d:"))?;
-    for (label, query) in [
-        ("one word", "FT.SEARCH i w4x"),
-        ("two words", "FT.SEARCH i 'w4x w2x'"),
-        ("a phrase", "FT.SEARCH i '\"w4x w2x\"'"),
-        ("a range with half of the documents", "FT.SEARCH i '@n:[0 50000]'"),
-        ("the same, sorted", "FT.SEARCH i '@n:[0 50000]' SORTBY n"),
+    run.time("HSET with another prefix", DOCUMENTS, document("b:", 0))?;
+    run.fill("HSET with indexing", DOCUMENTS, document("d:", 0))?;
+
+    // `#` and `&` stand for two of the 200 most frequent words.
+    let frequent = &prose.words()[..200];
+    let tags = Vec::from_iter((0..10_000).map(|i| format!("i{}", 5 * i))).join("|");
+    for (label, count, query) in [
+        ("one word", 2000, "FT.SEARCH i #"),
+        ("two words", 2000, "FT.SEARCH i '# &'"),
+        ("either word", 2000, "FT.SEARCH i '#|&'"),
+        ("a phrase", 2000, "FT.SEARCH i '\"# &\"'"),
+        ("a prefix", 1000, "FT.SEARCH i #*"),
+        ("a fuzzy word", 1000, "FT.SEARCH i %#%"),
+        ("FT.SPELLCHECK", 1000, "FT.SPELLCHECK i #q"),
+        ("a word and a range", 1000, "FT.SEARCH i '# @n:[0 50000]'"),
+        ("HIGHLIGHT", 2000, "FT.SEARCH i '# &' HIGHLIGHT"),
+        ("SORTBY of an unsortable field", 400, "FT.SEARCH i # SORTBY id"),
+        ("a list of 10,000 tags", 20, &format!("FT.SEARCH i '@id:{{{tags}}}' TIMEOUT 0")),
+        ("a range with half of the documents", 200, "FT.SEARCH i '@n:[0 50000]'"),
+        ("the same, sorted", 200, "FT.SEARCH i '@n:[0 50000]' SORTBY n"),
+        ("FT.AGGREGATE * LIMIT 0 10", 2000, "FT.AGGREGATE i * LIMIT 0 10"),
         (
             "GROUPBY with COUNT and AVG",
+            100,
             "FT.AGGREGATE i * GROUPBY 1 @kind REDUCE COUNT 0 REDUCE AVG 1 @n",
         ),
+        ("FT.INFO", 2000, "FT.INFO i"),
     ] {
-        run.time(label, 100, |_| line::words(query))?;
+        let word = |seed: u64| frequent[scrambled(seed) as usize % frequent.len()];
+        run.time(label, count, |i| words(query.replace('#', word(i)).replace('&', word(!i))))?;
     }
-    Ok(())
+    run.time("HSET that replaces an indexed text", DOCUMENTS, document("d:", 1))?;
+    run.time("DEL of an indexed hash", DOCUMENTS, |i| words(format!("DEL d:{i}"))).map(drop)
 }
 
-/// Vectors of length 1. The last [`QUERIES`] are not stored.
-fn vectors() -> Vec<Vec<f32>> {
-    let vector = |i: u64| {
-        let coordinate = |at: u64| {
-            (0..16).map(|k| (unit(i * 16 + k) - 0.5) * (unit(!(at * 16 + k)) - 0.5)).sum::<f64>()
-        };
-        let all = Vec::from_iter((0..DIMENSIONS).map(coordinate));
-        let length = all.iter().map(|x| x * x).sum::<f64>().sqrt();
-        all.iter().map(|x| (x / length) as f32).collect()
+/// A vector of length 1.
+pub(crate) fn vector_of(seed: u64, dimensions: u64) -> Vec<f32> {
+    let coordinate = |at: u64| {
+        let factor =
+            |k: u64| (unit(seed.wrapping_mul(16) + k) - 0.5) * (unit(!(at * 16 + k)) - 0.5);
+        (0..16).map(factor).sum::<f64>()
     };
-    (0..VECTORS + QUERIES).map(vector).collect()
+    let all = Vec::from_iter((0..dimensions).map(coordinate));
+    let length = all.iter().map(|x| x * x).sum::<f64>().sqrt();
+    all.iter().map(|x| (x / length) as f32).collect()
 }
 
-/// Fills a graph and queries it. `%` in a command stands for the vector, and `#` for a number.
+/// A command in which `%` stands for a vector, and `#` for a number.
+fn with_vector(text: &str, number: u64, vector: &[f32]) -> Command {
+    let bytes = Vec::from_iter(vector.iter().flat_map(|x| x.to_le_bytes()));
+    let words = words(text.replace('#', &number.to_string())).into_iter();
+    words.map(|word| if word == b"%" { bytes.clone() } else { word }).collect()
+}
+
+/// Fills a graph and queries it. The commands are those of [`with_vector`].
 fn nearest(run: &mut Run, name: &str, add: &str, query: &str) -> Result<()> {
-    let all = vectors();
-    let command = |text: &str, number: u64, vector: u64| {
-        let bytes = Vec::from_iter(all[vector as usize].iter().flat_map(|x| x.to_le_bytes()));
-        let words = words(text.replace('#', &number.to_string())).into_iter();
-        words.map(|word| if word == b"%" { bytes.clone() } else { word }).collect()
-    };
+    // The last `QUERIES` vectors are not stored.
+    let all = Vec::from_iter((0..VECTORS + QUERIES).map(|i| vector_of(i, DIMENSIONS)));
+    let command =
+        |text: &str, number: u64, vector: u64| with_vector(text, number, &all[vector as usize]);
     run.fill(&format!("{name}: an insertion"), VECTORS, |i| command(add, i, i))?;
     let (stored, queries) = all.split_at(VECTORS as usize);
     let truth = Vec::from_iter(queries.iter().map(|query| {
@@ -256,10 +289,20 @@ fn nearest(run: &mut Run, name: &str, add: &str, query: &str) -> Result<()> {
 
 fn vector_fields(run: &mut Run) -> Result<()> {
     run.once(&format!(
-        "FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE"
+        "FT.CREATE i SCHEMA n NUMERIC v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE"
     ))?;
     let query = "FT.SEARCH i '*=>[KNN 10 @v $q EF_RUNTIME #]' NOCONTENT PARAMS 2 q % DIALECT 2";
-    nearest(run, "HNSW field", "HSET v# v %", query)
+    nearest(run, "HNSW field", "HSET v# n # v %", query)?;
+    for (label, query) in [
+        ("KNN behind a filter that passes 11 %", "@n:[0 2200]=>[KNN 10 @v $q]"),
+        ("VECTOR_RANGE", "@v:[VECTOR_RANGE 0.3 $q]"),
+    ] {
+        let query = format!("FT.SEARCH i '{query}' NOCONTENT PARAMS 2 q % DIALECT 2");
+        run.time(label, 5 * QUERIES, |i| {
+            with_vector(&query, 0, &vector_of(VECTORS + i, DIMENSIONS))
+        })?;
+    }
+    Ok(())
 }
 
 fn vector_sets(run: &mut Run) -> Result<()> {

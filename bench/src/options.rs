@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
+    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -28,11 +28,12 @@ pub(crate) enum Part {
     Slow,
     Cluster,
     Modules,
+    Indexing,
     Worst,
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 16] = [
+const PARTS: [(&str, Part); 17] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -48,6 +49,7 @@ const PARTS: [(&str, Part); 16] = [
     ("slow", Part::Slow),
     ("cluster", Part::Cluster),
     ("modules", Part::Modules),
+    ("indexing", Part::Indexing),
     ("worst", Part::Worst),
 ];
 
