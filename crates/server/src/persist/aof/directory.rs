@@ -144,14 +144,21 @@ impl Directory {
 
     /// Removes the files that a rewrite has replaced, unless they are to be kept. A failure is
     /// logged, and the next rewrite or start tries again.
-    pub(super) fn remove_history(&mut self, settings: &Settings) {
+    ///
+    /// Returns the files, still open. Closing them frees their blocks, which takes 100 ms for 400 MB.
+    /// So a caller for whom clients wait closes them later.
+    pub(super) fn remove_history(&mut self, settings: &Settings) -> Vec<File> {
         if settings.aof_keeps_history || self.manifest.history.is_empty() {
-            return;
+            return Vec::new();
         }
+        // A file that cannot be opened is only slower to remove.
+        let open = |entry: &Entry| File::open(&self.path.join(&entry.name)).ok();
+        let files = self.manifest.history.iter().filter_map(open).collect();
         if let Err(error) = self.try_remove_history() {
             let why = reason(&error);
             log::warning(&format!("Old append-only files could not be removed: {why}"));
         }
+        files
     }
 
     fn try_remove_history(&mut self) -> io::Result<()> {

@@ -118,7 +118,11 @@ impl Aof {
         })?;
         let mut state = self.state();
         check_wanted(engine)?;
-        state.install(base, settings)
+        let removed = state.install(base, settings)?;
+        // Clients wait for the state, but not for the freeing of the old files.
+        drop(state);
+        drop(removed);
+        Ok(())
     }
 
     /// Replaces an AOF that is off or lost by the data in memory.
@@ -149,7 +153,7 @@ impl Aof {
                 state.check_not_lost()?;
             }
             // After a failure the new manifest may be in place, and a later snapshot is newer.
-            state.install(base, settings).inspect_err(|_| set_left(engine, true))
+            state.install(base, settings).map(drop).inspect_err(|_| set_left(engine, true))
         });
         if result.is_err() {
             directory.remove_unlisted(&new_names);
@@ -208,14 +212,13 @@ impl State {
         self.writer = Some(next);
     }
 
-    /// Makes `base` and the last incremental file the whole AOF.
-    fn install(&mut self, base: Replacement, settings: &Settings) -> io::Result<()> {
+    /// Makes `base` and the last incremental file the whole AOF. Returns the removed files.
+    fn install(&mut self, base: Replacement, settings: &Settings) -> io::Result<Vec<disk::File>> {
         let bytes = disk::metadata(base.path())?.bytes;
         self.directory.replace_base(base, self.directory.manifest.last_increment())?;
         self.other_bytes = bytes;
         self.base_bytes = self.size();
-        self.directory.remove_history(settings);
-        Ok(())
+        Ok(self.directory.remove_history(settings))
     }
 }
 
