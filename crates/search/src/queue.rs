@@ -27,6 +27,8 @@ use crate::index::Change;
 /// Maximum number of keys that are copied and not applied, and their bytes.
 const COPIED_MAX: usize = 128;
 const COPIED_BYTES_MAX: usize = 1 << 20;
+/// While written keys wait, the scan gets one in so many turns of the background threads.
+const SCAN_TURN: u64 = 4;
 /// Number of the groups of keys whose last writes are recorded.
 const STRIPES: usize = 256;
 
@@ -99,8 +101,10 @@ struct State {
     waiting: BTreeMap<Place, Arc<[u8]>>,
     /// The notes of the waiting keys of the origin `Write`.
     notes: HashMap<Arc<[u8]>, Note>,
-    /// The place at which background threads look for their next key.
-    next: Place,
+    /// For each origin, the serial at which background threads look for their next key.
+    next: [u64; 2],
+    /// Number of keys that background threads have asked for.
+    turns: u64,
     copied: VecDeque<Slot>,
     copied_bytes: usize,
     /// Number of changes that have left `copied`.
@@ -120,6 +124,16 @@ impl State {
 
     fn first_waiting(&self, goal: Place) -> Option<(&Place, &Arc<[u8]>)> {
         self.waiting.range(Place { serial: 0, ..goal }..=goal).next()
+    }
+
+    /// The next waiting key of an origin, in a round.
+    fn next_of(&mut self, origin: Origin) -> Option<(Place, Arc<[u8]>)> {
+        let next = Place { origin, serial: self.next[origin as usize] };
+        let end = Place { origin, serial: u64::MAX };
+        let (place, name) = self.waiting.range(next..=end).next().or(self.first_waiting(end))?;
+        let found = (*place, Arc::clone(name));
+        self.next[origin as usize] = found.0.serial + 1;
+        Some(found)
     }
 
     fn has_reached(&self, goal: Place) -> bool {
@@ -249,16 +263,19 @@ impl Queue {
         self.state.lock().is_full()
     }
 
-    /// A key for a background thread to copy. Successive calls go round all waiting keys.
+    /// A key for a background thread to copy. Successive calls go round all waiting keys. Written
+    /// keys get most turns, because every query waits for them.
     pub(crate) fn next_waiting(&self) -> Option<(Place, Arc<[u8]>)> {
         let mut state = self.state.lock();
         if state.is_full() {
             return None;
         }
-        let mut candidates = state.waiting.range(state.next..).chain(&state.waiting);
-        let (place, name) = candidates.next().map(|(place, name)| (*place, Arc::clone(name)))?;
-        state.next = Place { serial: place.serial + 1, ..place };
-        Some((place, name))
+        state.turns += 1;
+        let mut origins = [Origin::Write, Origin::Scan];
+        if state.turns.is_multiple_of(SCAN_TURN) {
+            origins.reverse();
+        }
+        origins.into_iter().find_map(|origin| state.next_of(origin))
     }
 
     /// The next step towards a goal; `None` once it is reached. Waits while other threads analyse.
@@ -319,5 +336,23 @@ impl Queue {
             state.copied.shrink_to(4);
         }
         ready
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_scan_does_not_keep_the_background_threads_from_written_keys() {
+        let queue = Queue::new(Vec::new());
+        let mut scanned = 0;
+        for _ in 0..100 {
+            queue.note_found(b"found");
+            queue.note_write(b"written");
+            let (place, _) = queue.next_waiting().unwrap();
+            scanned += u64::from(place.origin == Origin::Scan);
+        }
+        assert_eq!(scanned, 100 / SCAN_TURN);
     }
 }
