@@ -17,6 +17,7 @@ mod reduce;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
+use ochre_base::compat::Compat;
 use ochre_base::token::{self, Deadline};
 use ochre_command::outcome::Result;
 use ochre_command::{Ctx, Data, Reply};
@@ -352,7 +353,7 @@ impl Pipeline {
         let hits = Vec::from_iter(self.hits.iter_mut().flatten().take(room.min(CHUNK)));
         if hits.is_empty() {
             self.hits = None;
-            self.finish()?;
+            self.finish(data.env.compat)?;
         } else if self.reads_documents() {
             let selectors = (!self.loads_all).then_some(&self.loaded[..]);
             for (hit, source) in self.request.read(data, hits, selectors) {
@@ -387,7 +388,7 @@ impl Pipeline {
     }
 
     /// Flushes each step's buffered rows into the following steps.
-    fn finish(&mut self) -> Result {
+    fn finish(&mut self, compat: Compat) -> Result {
         for at in 0..self.flow.steps.len() {
             let mut rows = Vec::new();
             match &mut self.flow.steps[at] {
@@ -401,7 +402,7 @@ impl Pipeline {
                     for (mut values, states) in std::mem::take(groups) {
                         token::spend(10 * reducers.len())?;
                         values.extend(
-                            reducers.iter().zip(states).map(|(it, state)| it.finish(state)),
+                            reducers.iter().zip(states).map(|(it, state)| it.finish(state, compat)),
                         );
                         rows.push(Row { values, rest: Vec::new() });
                     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_u64};
 use ochre_base::rng::Rng;
 use ochre_command::outcome::Result;
@@ -155,9 +156,14 @@ impl Reducer {
         }
     }
 
-    pub(super) fn finish(&self, mut state: State) -> Value {
+    pub(super) fn finish(&self, mut state: State, compat: Compat) -> Value {
         let count = state.count as f64;
+        // Without any number, earlier versions give 0.
+        let is_undefined = state.count == 0 && compat == Compat::Redis8;
         Value::Number(match self.kind {
+            Kind::Sum | Kind::Average | Kind::Quantile(_) if is_undefined => f64::NAN,
+            Kind::Min if is_undefined => f64::INFINITY,
+            Kind::Max if is_undefined => f64::NEG_INFINITY,
             Kind::Count => count,
             Kind::CountDistinct => state.values.len() as f64,
             Kind::Sum | Kind::Min | Kind::Max => state.number,

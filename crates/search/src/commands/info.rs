@@ -124,7 +124,8 @@ fn attribute(field: &Field) -> Item {
 
 fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
     let megabytes = |bytes: usize| Real(bytes as f64 / f64::from(1 << 20));
-    let ratio = |a: usize, b: usize| Real(a as f64 / b.max(1) as f64);
+    // An empty index has `nan`, as in RediSearch.
+    let ratio = |a: usize, b: usize| Real(if b == 0 { f64::NAN } else { a as f64 / b as f64 });
     let postings = |figure: fn(Totals) -> usize| -> usize {
         contents.dictionaries().map(|it| figure(it.totals())).sum()
     };
@@ -177,6 +178,7 @@ fn activity(index: &Index, statistics: &Statistics, is_scanning: bool, progress:
         "gc_numeric_trees_missed",
         "gc_blocks_denied",
     ];
+    let figure = |name: &str| Real(if name.starts_with("average") { f64::NAN } else { 0.0 });
     vec![
         ("hash_indexing_failures", Count(failed(statistics) as usize)),
         ("total_indexing_time", Real(index.gauges.indexing_ns.load(SeqCst) as f64 / 1e6)),
@@ -184,7 +186,7 @@ fn activity(index: &Index, statistics: &Statistics, is_scanning: bool, progress:
         ("percent_indexed", Real(progress)),
         ("number_of_uses", Count(statistics.queries.iter().sum::<u64>() as usize)),
         ("cleaning", Count(0)),
-        ("gc_stats", Map(collector.map(|name| (name, Real(0.0))).into())),
+        ("gc_stats", Map(collector.map(|name| (name, figure(name))).into())),
     ]
 }
 

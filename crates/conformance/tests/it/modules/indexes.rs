@@ -290,3 +290,16 @@ fn a_cursor_fills_its_limit_although_documents_are_deleted() {
     let rows = &rest.items().unwrap()[0].items().unwrap()[1..];
     assert_eq!(rows.len(), 1999);
 }
+
+#[test]
+fn a_reducer_without_numbers_answers_as_in_the_version_of_compat() {
+    for (compat, expected) in [("redis-8", "s nan lo inf hi -inf"), ("redis-7.2", "s 0 lo 0 hi 0")]
+    {
+        let server = Server::ochre(&["--compat", compat]);
+        let mut client = server.client();
+        run(&mut client, "FT.CREATE i SCHEMA t TEXT n NUMERIC;HSET d t x");
+        let reducers = "REDUCE SUM 1 @n AS s REDUCE MIN 1 @n AS lo REDUCE MAX 1 @n AS hi";
+        let reply = client.line(&format!("FT.AGGREGATE i * GROUPBY 0 {reducers}"));
+        assert_eq!(text_of(&reply.items().unwrap()[1]), expected);
+    }
+}
