@@ -56,6 +56,7 @@ const SECOND_TIER: &[Stage] = &[
     ),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
     stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
+    stage("clients", "the Java and Go clients through failovers, beside Redis 8.8", clients),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
@@ -204,10 +205,11 @@ fn server(tally: &mut Tally) -> Result<()> {
     count_tests(integration_tests()?.env("OCHRE_TIER", "first"), tally)
 }
 
-/// The bucket tests and the bad day have stages of their own.
+/// The bucket tests, the bad day and the Java and Go clients have stages of their own.
 fn peers(tally: &mut Tally) -> Result<()> {
     let mut tests = integration_tests()?;
-    count_tests(tests.args(["--skip", BUCKETS, "--skip", BAD_DAY]).env("OCHRE_TIER", "full"), tally)
+    tests.args(["--skip", BUCKETS, "--skip", BAD_DAY, "--skip", JAVA_AND_GO]);
+    count_tests(tests.env("OCHRE_TIER", "full"), tally)
 }
 
 /// Builds the server, and returns the command for all integration tests. They check the server's
@@ -316,7 +318,7 @@ const BUCKETS: &str = "persistence::buckets::";
 
 /// Builds a server with the features of the packages, and returns its path.
 fn packaged_server() -> Result<PathBuf> {
-    cargo::run("build -p ochre-server --features object-stores,chinese,shapes --quiet")?;
+    cargo::run("build -p ochre-server --features object-stores,shapes --quiet")?;
     // The next build of the usual server replaces this binary, so the tests get a copy.
     let server = cargo::target_dir().join("debug/ochre-server-packaged");
     std::fs::copy(server.with_file_name("ochre-server"), &server)?;
@@ -336,6 +338,16 @@ fn redis_py(tally: &mut Tally) -> Result<()> {
     let mut tests = conformance(&["frameworks::redis_py"])?;
     tests.args(["--ignored", "--show-output"]).env("OCHRE_SERVER", server);
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
+}
+
+/// The name of the modules with Java and Go clients, in the conformance tests and in the kit's.
+const JAVA_AND_GO: &str = "java_and_go::";
+
+/// Each test runs a JVM and up to six servers, so they run one at a time.
+fn clients(tally: &mut Tally) -> Result<()> {
+    cargo::build_server()?;
+    let mut tests = cargo::command("test --workspace --test * --no-fail-fast -- --test-threads=1");
+    count_tests(tests.args(["--show-output", JAVA_AND_GO]).env("OCHRE_TIER", "full"), tally)
 }
 
 const BAD_DAY: &str = "cluster::bad_day::";

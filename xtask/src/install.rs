@@ -37,6 +37,8 @@ const SECOND_TIER: &[(&str, &str)] = &[
     ("valgrind", "valgrind"),
     ("go", "golang-go"),
     ("ip", "iproute2"),
+    ("mvn", "maven"),
+    ("javac", "default-jdk-headless"),
 ];
 
 /// A peer's programs, without the `redis-` or `valkey-` prefix.
@@ -73,6 +75,8 @@ pub(crate) fn both_tiers() -> Result<()> {
         conda_package(&format!("{family}-server={version}"), links)?;
     }
     conda_program("cargo-deny", "cargo-deny")?;
+    // Debian's Go is too old for go-redis.
+    conda_package("go-nocgo=1.26", [("go126".to_owned(), "go".to_owned())])?;
     for (prefix, family, release) in DEBIAN_PEERS {
         debian_peer(prefix, family, release)?;
     }

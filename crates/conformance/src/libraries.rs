@@ -1,13 +1,16 @@
-//! Runs scripts with real client libraries, in Python and Node.js.
+//! Runs scripts with real client libraries, in Python, Node.js, Java and Go.
 //!
 //! The libraries are pinned in `clients/`, where relative paths of scripts lead, too. They are
 //! installed once under `target/clients` by pip and npm (and so is the S3 server that backups are
-//! tested against). A missing registry, Python or Node.js fails the test.
+//! tested against). Maven and Go keep their own caches. A missing registry or language fails the test.
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use ochre_testkit::server::{in_path, peer_binary};
+use ochre_testkit::skip::may_use;
 
 fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
@@ -34,8 +37,8 @@ fn install_once(dir: &Path, pinned: &Path, install: impl FnOnce()) {
     }
 }
 
-/// Runs a program and returns its standard output.
-fn run(command: &mut Command) -> String {
+/// Runs a program and returns its standard output. Panics if the program fails.
+pub fn run(command: &mut Command) -> String {
     let what = format!("{command:?}");
     match command.output() {
         Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into(),
@@ -121,4 +124,77 @@ pub fn node_command(script: &Path) -> Command {
     let mut node = Command::new("node");
     node.arg(copy);
     node
+}
+
+/// The command that runs a Python script that needs no library.
+pub fn python_script(script: &str) -> Command {
+    let mut python = Command::new("python3");
+    python.arg(scripts().join(script));
+    python
+}
+
+/// Whether this tier runs the Java and Go clients. If not, the check is recorded as skipped.
+pub fn has_java_and_go() -> bool {
+    may_use("Maven with Go", in_path("mvn").is_some() && peer_binary(GO).is_some())
+}
+
+/// The command that runs `java` with the pinned libraries and the classes of `clients/java`.
+pub fn java(arguments: &[&str]) -> Command {
+    let dir = installed("java");
+    let sources = scripts().join("java");
+    let pinned = sources.join("pom.xml");
+    let list = dir.join("libraries");
+    install_once(&dir, &pinned, || {
+        let mut maven = Command::new("mvn");
+        maven
+            .args(["--batch-mode", "--quiet", "dependency:build-classpath", "--file"])
+            .arg(&pinned);
+        run(maven.arg(format!("-Dmdep.outputFile={}", list.display())));
+    });
+    let class_path = format!("{}:{}", dir.display(), fs::read_to_string(list).unwrap());
+    static COMPILED: std::sync::Once = std::sync::Once::new();
+    COMPILED.call_once(|| {
+        let mut javac = Command::new("javac");
+        javac.args(["-proc:none", "-encoding", "UTF-8", "-cp", &class_path, "-sourcepath"]);
+        javac.arg(&sources).args(["-Xprefer:source", "-d"]).arg(&dir);
+        run(javac.arg(sources.join("Main.java")));
+    });
+    let mut java = Command::new("java");
+    // The optimizing compiler would take the processors from the servers.
+    java.args(["-XX:TieredStopAtLevel=1", "-cp", &class_path]).args(arguments);
+    java
+}
+
+/// Runs a Java source file against the given ports.
+pub fn java_with(file: &str, ports: &[u16]) {
+    run(java(&[file]).args(ports.iter().map(u16::to_string)));
+}
+
+/// The link to a Go that is as new as the clients demand.
+const GO: &str = "go126";
+
+/// The command that runs `go` in the module `clients/go`.
+fn go() -> Command {
+    let mut go = Command::new(peer_binary(GO).unwrap());
+    go.current_dir(scripts().join("go")).env("CGO_ENABLED", "0").env_remove("GOROOT");
+    go
+}
+
+/// Builds a Go file, or with "." the module's own program. Returns the command that runs it.
+pub fn go_program(source: &str) -> Command {
+    let program = installed("go").join(Path::new(source).file_stem().unwrap_or("main".as_ref()));
+    run(go().args(["build", "-buildvcs=false", "-o"]).arg(&program).arg(source));
+    Command::new(program)
+}
+
+/// Runs a Go source file against the given ports.
+pub fn go_with(file: &str, ports: &[u16]) {
+    run(go_program(file).args(ports.iter().map(u16::to_string)));
+}
+
+/// Builds the tests of a pinned Go module. Returns the paths of that program and of the module.
+pub fn go_module(name: &str) -> [PathBuf; 2] {
+    let tests = installed("go").join("tests");
+    run(go().args(["test", "-c", "-vet=off", "-o"]).arg(&tests).arg(name));
+    [tests, run(go().args(["list", "-m", "-f", "{{.Dir}}", name])).trim().into()]
 }

@@ -63,6 +63,26 @@ async fn javascript_shares_a_lock_a_limit_and_a_queue() {
     share_with(node_with, "shop.mjs").await;
 }
 
+mod java_and_go {
+    use ochre_conformance::libraries::{go_with, has_java_and_go, java_with};
+
+    use super::share_with;
+
+    #[tokio::test]
+    async fn java_shares_a_lock_a_limit_and_a_queue() {
+        if has_java_and_go() {
+            share_with(java_with, "Shop.java").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn go_shares_a_lock_a_limit_and_a_queue() {
+        if has_java_and_go() {
+            share_with(go_with, "shop.go").await;
+        }
+    }
+}
+
 #[tokio::test]
 async fn repeated_calls_count_once() {
     let (server, kit) = start().await;

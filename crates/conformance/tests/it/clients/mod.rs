@@ -7,6 +7,7 @@ mod budget;
 mod client;
 mod command;
 mod connection;
+mod java_and_go;
 mod large_arguments;
 mod libraries;
 mod limits;

@@ -123,15 +123,8 @@ fn fail_over(cluster: &mut Cluster, from: usize, to: usize) {
 #[test]
 fn a_cluster_speaks_tls() {
     let setup = Setup::new("cluster");
-    let path = |file: &str| setup.folder().join(file).display().to_string();
-    let extra = format!(
-        "tls-cert-file {}\ntls-key-file {}\ntls-ca-cert-file {}\n",
-        path("server.crt"),
-        path("server.key"),
-        path("ca.crt")
-    );
     let programs = [&Ochre, &Redis7, &Ochre, &Redis7, &Ochre];
-    let cluster = Cluster::start_with(&programs, 3, &extra);
+    let cluster = Cluster::start_with(&programs, 3, &setup.directives());
     let mut client = cluster.0[0].client();
     assert_eq!(client.shown("SET {hello}a 1"), "OK");
     assert_eq!(client.shown("WAIT 1 10000"), "(int) 1", "the replica has it");

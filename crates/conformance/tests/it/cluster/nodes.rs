@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use ochre_testkit::child::Child;
-use ochre_testkit::{Client, Folder, Program, Value, free_port, set_login};
+use ochre_testkit::{Client, Folder, Program, Value, free_port, login, set_login};
 
 use crate::sentinel::watch::eventually;
 
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// The port that other nodes use in CLUSTER MEET and MIGRATE.
-    fn meeting_port(&self) -> u16 {
+    pub(crate) fn meeting_port(&self) -> u16 {
         self.tls_port.unwrap_or(self.port)
     }
 
@@ -310,6 +310,7 @@ impl Cluster {
         let mut source = self.0[from].client();
         let mut target = self.0[to].client();
         let port = self.0[to].meeting_port().to_string();
+        let auth = login(self.0[to].port).map(|(user, password)| ["AUTH2", user, password]);
         let from = self.0[from].id();
         let to = self.0[to].id();
         let ok = |client: &mut Client, command: &str| {
@@ -323,9 +324,9 @@ impl Cluster {
             if keys.is_empty() {
                 break;
             }
-            let mut migrate = ["MIGRATE", "127.0.0.1", &port, "", "0", "30000", "KEYS"]
-                .map(str::as_bytes)
-                .to_vec();
+            let words = ["MIGRATE", "127.0.0.1", &port, "", "0", "30000"].into_iter();
+            let words = words.chain(auth.into_iter().flatten()).chain(["KEYS"]);
+            let mut migrate = Vec::from_iter(words.map(str::as_bytes));
             migrate.extend(keys.iter().filter_map(Value::bytes));
             assert_eq!(source.cmd(&migrate), Value::Status(b"OK".to_vec()), "{keys:?}");
         }

@@ -70,6 +70,14 @@ impl Setup {
         self.folder.path()
     }
 
+    /// The lines of a configuration file that name the certificates.
+    pub(crate) fn directives(&self) -> String {
+        let folder = self.folder().display();
+        format!(
+            "tls-cert-file {folder}/server.crt\ntls-key-file {folder}/server.key\ntls-ca-cert-file {folder}/ca.crt\n"
+        )
+    }
+
     /// Issues a certificate for `name`.
     pub(crate) fn issue(&self, name: &str) -> Identity {
         issue(&self.authority, name)
@@ -185,7 +193,7 @@ impl Setup {
 }
 
 fn issue(authority: &CertifiedIssuer<'static, KeyPair>, name: &str) -> Identity {
-    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let mut params = CertificateParams::new(["localhost", "127.0.0.1"].map(str::to_owned)).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     let uri = format!("urn:ochre:user:{name}");
     params.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
