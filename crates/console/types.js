@@ -69,6 +69,7 @@
  * @property {number} visited
  * @property {boolean} wantsMore Whether the next reload continues the scan.
  * @property {string} [cursor]
+ * @property {string} [owner] In a cluster, the other node that a key with exactly this name would be on.
  */
 /** @typedef {{ prefix: ?string, type: string, search: ?Search }} KeyFilter */
 /**
@@ -86,8 +87,10 @@
 
 /** @typedef {Reply[]} Row An element of a collection. */
 /** @typedef {[Row[], Reply]} Page Rows, and the cursor of the next page or null. */
-/** @typedef {[Content, () => Command[] | Promise<Command[]>]} Form Fields, and the commands that store them. */
-/** @typedef {(isDone: boolean) => void} AfterEdit */
+/** @typedef {[Command, ?Word]} Check A read of the key, and the reply that the user has seen. */
+/** @typedef {{ checks?: Check[], writes: Command[] }} Change Each command has the key as its first argument. */
+/** @typedef {[Content, () => Change]} Form Fields, and the change that stores them. */
+/** @typedef {(title: string, form: Form, action?: string) => Promise<boolean>} Edit Opens an editor of one key. */
 /**
  * @typedef {object} Collection The viewer and the editor of one type.
  * @property {string} [count] The command that counts the elements.
@@ -97,5 +100,6 @@
  * @property {() => Column[]} columns
  * @property {(row: Row, page: Row[]) => Content[]} cells
  * @property {(key: Uint8Array, row?: Row) => Form} form The editor of a row, or of a new one.
- * @property {(key: Uint8Array, row: Row) => Command[] | Promise<Command[]>} remove
+ * @property {(key: Uint8Array, row: Row) => Command[]} remove
+ * @property {(key: Uint8Array, row: Row) => Check} [check] The check that a row is as it was read.
  */

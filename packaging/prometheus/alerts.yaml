@@ -15,6 +15,27 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has lost many keys to one deletion'
           description: &next 'ochre-cli --doctor gives the details.'
+      - alert: OchreRefused
+        expr: ochre_finding_level{rule="refused"} > 0
+        for: 45s
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} refuses commands'
+          description: *next
+      - alert: OchreDelayed
+        expr: ochre_finding_level{rule="delayed"} > 0
+        for: 15s
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} holds commands back'
+          description: *next
+      - alert: OchreFailedNode
+        expr: ochre_finding_level{rule="failed-node"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} is in a cluster with a failed node'
+          description: *next
       - alert: OchrePersistence
         expr: ochre_finding_level{rule="persistence"} > 0
         for: 1m

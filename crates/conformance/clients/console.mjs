@@ -28,7 +28,9 @@ const browser = await chromium.launch({ executablePath });
 const problems = [];
 
 async function open({ lang = 'en', theme = 'light', width = 1440, user = admin } = {}) {
-  const context = await browser.newContext({ locale: lang, colorScheme: theme, viewport: { width, height: 900 } });
+  const timezoneId = lang === 'zh' ? 'Asia/Shanghai' : 'UTC';
+  const viewport = { width, height: 900 };
+  const context = await browser.newContext({ locale: lang, colorScheme: theme, viewport, timezoneId });
   const page = Object.assign(await context.newPage(), {
     variant: `${user}-${lang}-${theme}-${width}`,
     isExpected: () => false,
@@ -214,6 +216,43 @@ async function editors(page) {
   }
 }
 
+// Another client writes while an editor is open. Its write must survive the click on Save.
+async function concurrentEdits(page) {
+  const view = page.locator('.view');
+  const dialog = page.locator('dialog');
+  const run = line => redis.call(...line.split(' '));
+  const cases = [
+    ['JSON.SET shared $ {"paid":true,"street":"a"}', 'JSON.SET shared $.paid false', 'JSON.GET shared', 'fals'],
+    ['SET shared 一二三', 'SET shared 一两三', 'GET shared', '两'],
+    ['HSET shared lock ann', 'HSET shared lock bob', 'HGET shared lock', 'bob'],
+    ['HSET shared lock ann', 'DEL shared', 'EXISTS shared'],
+    ['RPUSH shared a', 'LPUSH shared b', 'LRANGE shared 0 -1', 'b'],
+    ['ZADD shared 0.1 a', 'ZADD shared inf a', 'ZSCORE shared a', 'inf'],
+    ['ARSET shared 7 a', 'ARSET shared 7 b', 'ARGET shared 7', 'b'],
+  ];
+  for (const [first, other, read, difference] of cases) {
+    await run('DEL shared').then(() => run(first));
+    await show(page, 'keys?key=shared');
+    await press(view, 'Edit');
+    await run(other);
+    const expected = await run(read);
+    await press(dialog, 'Save');
+    await sees(dialog, 'Nothing was saved.');
+    assert.deepEqual(await run(read), expected, other);
+    if (difference) assert.equal(await dialog.locator('mark').last().textContent(), difference);
+    if (first.startsWith('JSON')) await check(page, 'conflict');
+    await press(dialog, 'Cancel');
+    if (difference) await sees(view, new RegExp(difference, 'i'));
+  }
+  // The open key follows the server, and can then be edited.
+  await show(page, 'keys?key=shared');
+  await run('DEL shared').then(() => run('JSON.SET shared $ {"street":"later"}'));
+  await sees(view, 'later');
+  await press(view, 'Edit').then(() => answer(page, { Value: '{"street":"mine"}' }));
+  assert.equal(await run('JSON.GET shared'), '{"street":"mine"}');
+  await run('DEL shared');
+}
+
 async function commandLine(page) {
   await page.locator('#main').press('/');
   const input = page.getByLabel('Command to run');
@@ -254,6 +293,12 @@ if (kind === 'sentinel' || kind === 'cluster') {
   for (const variant of [{}, { lang: 'zh', theme: 'dark', width: 390 }]) {
     const page = await open(variant);
     await tour(page, 'full');
+    if (variant.lang) await sees(page.locator('#live'), 'UTC+8');
+    if (kind === 'cluster' && !variant.lang) {
+      // The last of three primaries has the slot of this name.
+      await show(page, 'keys?find=load');
+      await sees(page, 'would be on node 127.0.0.1:');
+    }
     await show(page, 'nodes');
     if (!variant.lang) await sees(page, kind === 'cluster' ? /takes over in about/ : /its 3 sentinels can promote/);
   }
@@ -264,6 +309,7 @@ if (kind === 'sentinel' || kind === 'cluster') {
   await tour(page, 'full', kind === 'all' ? SCREENS : ['overview', 'latency']);
   await incident(page);
   await hostileKey(page);
+  await concurrentEdits(page);
   if (kind === 'all') {
     await editors(page);
     await commandLine(page);

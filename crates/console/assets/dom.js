@@ -78,8 +78,24 @@ export function duration(seconds) {
   return seconds < 172800 ? t('{0} h', number(seconds / 3600)) : t('{0} d', number(seconds / 86400));
 }
 
+/**
+ * A time in the browser's zone, as 2026-12-31 08:00:00.000; null if it is out of range.
+ * @param {number} ms
+ */
+export function moment(ms) {
+  const local = new Date(ms - 60000 * new Date(ms).getTimezoneOffset());
+  return local.toJSON()?.replace('T', ' ').slice(0, -1) ?? null;
+}
+
+// The name of the browser's zone, such as UTC+8.
+export function zone() {
+  const minutes = -new Date().getTimezoneOffset();
+  const hours = `${minutes < 0 ? '-' : '+'}${Math.trunc(Math.abs(minutes) / 60)}`;
+  return `UTC${minutes ? hours : ''}${minutes % 60 ? `:${Math.abs(minutes % 60)}` : ''}`;
+}
+
 /** @param {number} unix */
-const iso = unix => new Date(unix * 1000).toISOString();
+const iso = unix => moment(unix * 1000);
 
 /**
  * @param {number} unix
@@ -89,7 +105,7 @@ export const clock = (unix, hasSeconds = true) => iso(unix).slice(11, hasSeconds
 
 /** @param {number} unix */
 export const date = unix =>
-  iso(unix).slice(0, 10) === iso(S.now).slice(0, 10) ? clock(unix) : iso(unix).slice(0, 19).replace('T', ' ');
+  iso(unix).slice(0, 10) === iso(S.now).slice(0, 10) ? clock(unix) : iso(unix).slice(0, 19);
 
 /** @param {Content} value */
 export const mono = value => h('span', { class: 'm' }, value);
@@ -228,7 +244,9 @@ export function region(load, seconds = 0) {
     });
     if (mine !== turn) return;
     const focus = element.contains(document.activeElement) && document.activeElement.id;
+    const scrolled = element.querySelector('pre')?.scrollTop;
     fill(element, content);
+    if (scrolled) element.querySelector('pre')?.scrollTo(0, scrolled);
     if (focus) document.getElementById(focus)?.focus();
     element.removeAttribute('aria-busy');
     element.due = wait ? performance.now() + 1000 * wait : Infinity;
@@ -275,6 +293,7 @@ export const field = (label, { tag = 'input', value = '', ...props } = {}, ...ch
 export function dialog(title, content, action, act = async () => {}) {
   const id = `dialog-${document.querySelectorAll('dialog').length}`;
   const error = h('p', { class: 'red', role: 'alert', hidden: true });
+  const detail = h('div');
   const confirm = h('button', { class: 'act' }, action);
   async function onsubmit(event) {
     event.preventDefault();
@@ -284,6 +303,7 @@ export function dialog(title, content, action, act = async () => {}) {
       box.close('done');
     } catch (failure) {
       Object.assign(error, { hidden: false, textContent: explain(failure) });
+      fill(detail, failure.detail);
       confirm.disabled = false;
     }
   }
@@ -296,6 +316,7 @@ export function dialog(title, content, action, act = async () => {}) {
       h('h2', { id }, title),
       content,
       error,
+      detail,
       h(
         'div',
         { class: 'more' },

@@ -234,6 +234,7 @@ async function continueSearch(search, type, isWanted) {
   if (!isGlob && !search.visited && words.length && !type) {
     const [exists] = await runDb([['EXISTS', words]]);
     if (exists === 1) search.found.set(escaped(words), words);
+    if (exists instanceof Failure) search.owner = exists.message.match(/^(?:MOVED|ASK) \d+ (.*)/)?.[1];
   }
   const glob = isGlob ? words : unescaped(`${escaped(words).replaceAll('\\\\', '?')}*`);
   await scan(search, ['MATCH', glob, ...(type ? ['TYPE', type] : [])], isWanted);
@@ -266,11 +267,14 @@ async function foundKeys(view, list, onOpen) {
   const count = number(search.found.size);
   const summary = isDone ? t('{0} keys', count) : t('{0} keys among the first {1}', count, big(search.visited));
   const names = [...search.found.values()].slice(-10 * FOUND_MAX);
+  const [none, advice] =
+    S.info.cluster_enabled === '1'
+      ? [t('No key on this node matches'), t('The console of each node searches only its own keys.')]
+      : [t('No key matches'), t('Try another name or type. Patterns may contain * and ?.')];
   return [
     heading('h2', t('Keys found'), summary),
-    names.length > 0
-      ? await keyTable(names, onOpen)
-      : isDone && notice(t('No key matches'), h('p', {}, t('Try another name or type. Patterns may contain * and ?.'))),
+    names.length > 0 ? await keyTable(names, onOpen) : isDone && notice(none, h('p', {}, advice)),
+    search.owner && h('p', { class: 'dim' }, t('A key with exactly this name would be on node {0}.', search.owner)),
     keepSearching(search, list),
   ];
 }

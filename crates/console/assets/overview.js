@@ -144,6 +144,8 @@ function lanes() {
 
 // The first table is the average since the start. Later ones show the time since the one before.
 function commands() {
+  // The server's histogram of a command ends at a second.
+  const percentile = us => (us >= 1e6 ? `≥ ${micros(1e6)}` : micros(us));
   let before = {};
   return region(async () => {
     const now = infoOf((await ask(['INFO', 'server', 'commandstats', 'latencystats']))[0]);
@@ -180,7 +182,7 @@ function commands() {
           mono(it.name),
           number(it.calls / seconds, Number(it.calls < 10 * seconds)),
           micros(it.us / it.calls),
-          it.p99 ? h('span', { class: it.p99 > 10000 && 'red' }, micros(Number(it.p99))) : '-',
+          it.p99 ? h('span', { class: it.p99 > 10000 && 'red' }, percentile(Number(it.p99))) : '-',
           bar(it.us / total),
         ]),
     );

@@ -102,6 +102,9 @@ const radio = (name, id, isOn, onchange, title, small, ...rest) =>
     rest,
   );
 
+// A port that neither this server nor its console has.
+const sparePort = () => ['6399', '6398', '6397'].find(port => port !== S.info.tcp_port && port !== location.port);
+
 /**
  * The ways to undo a deletion: title, consequence and command line.
  * @param {Deletion} it
@@ -111,12 +114,12 @@ function waysBack(it) {
     [
       t('Only the deleted keys'),
       t('The server keeps running. Keys written since then are kept.'),
-      `ochre-cli --recover ${it.id}${it.source === 'aof' ? '' : ' --inexact'}`,
+      `ochre-cli -p ${S.info.tcp_port} --recover ${it.id}${it.source === 'aof' ? '' : ' --inexact'}`,
     ],
     [
       t('A second server with that data'),
-      t('Look at it on port 6390. Nothing changes here.'),
-      `ochre-server --recover-from ${it.folder} --port 6390`,
+      t('Look at it on port {0}. Nothing changes here.', sparePort()),
+      `ochre-server --recover-from ${it.folder} --port ${sparePort()}`,
     ],
     it.source !== 'snapshot' && [
       t('The whole data set'),

@@ -56,10 +56,16 @@ export const t = (english, ...values) =>
   ((S.lang === 'zh' && zh[english]) || english).replace(/\{(\d)\}/g, (_, at) => values[at]);
 
 /**
+ * Translates the unit of a length of time that the server has written.
+ * @param {string} value
+ */
+const inOwnUnit = value => value.replace(/^([\d.]+) (s|min|h|d)$/, (_, count, unit) => t(`{0} ${unit}`, count));
+
+/**
  * Translates a sentence of the server: its English text, its template, and the values.
  * @param {Phrase} phrase
  */
-export const say = ([, template, ...values]) => t(template, ...values);
+export const say = ([, template, ...values]) => t(template, ...values.map(inOwnUnit));
 
 // The commands that prepare a connection for the keys of the chosen database. `chooseDb` has made
 // sure that SELECT succeeds, and a session ends when the user's rules change.

@@ -1,6 +1,6 @@
 // The timeline and the lanes under it. All share one time axis and one cursor.
 
-import { $, big, clock, fill, h, micros } from './dom.js';
+import { $, big, clock, fill, h, micros, zone } from './dom.js';
 import { S, say, t } from './state.js';
 
 const plots = new Set();
@@ -414,7 +414,6 @@ export function strip(isThin, changed) {
           key.map(([name, it]) => h('span', { css: { '--c': `var(--${it})` } }, name)),
         ),
       ),
-      h('div', { class: 'utc' }, 'UTC'),
       h('div', { class: 'axis', id: 'axis' }),
     ),
   );
@@ -461,7 +460,7 @@ function moveCursor(time) {
   plot.title = near ? say(near.text) : '';
   const isLive = time == null && !S.selection;
   $('#live').className = isLive ? 'live' : 'live off';
-  $('#live').textContent = isLive ? `${S.isLost ? '' : t('Live')} ${clock(S.now)}` : t('Back to live');
+  $('#live').textContent = isLive ? `${S.isLost ? '' : t('Live')} ${clock(S.now)} ${zone()}` : t('Back to live');
   for (const it of readouts) {
     if (!it.element.isConnected && it.wasShown) readouts.delete(it);
     it.wasShown = true;

@@ -11,6 +11,7 @@ import {
   duration,
   field,
   h,
+  moment,
   mono,
   notice,
   number,
@@ -19,9 +20,12 @@ import {
   table,
 } from './dom.js';
 import { askDb, runDb, t } from './state.js';
+import { store } from './store.js';
 
 const PAGE = 100;
 const PAGE_BYTES = 65536;
+// The seconds after which an open key is read again.
+const REFRESH = 3;
 
 export const typeNames = () => ({
   string: t('string'),
@@ -62,9 +66,6 @@ function bytesField(name, bytes = new Uint8Array(), hasLines = false) {
 const secondsField = ttl =>
   field(t('Expires in seconds; empty for never'), { type: 'number', min: 1, value: ttl > 0 ? ttl : '' });
 
-/** @param {...Command} commands */
-const atomic = (...commands) => [['MULTI'], ...commands, ['EXEC']];
-
 /**
  * @param {?Uint8Array} a
  * @param {Uint8Array} b
@@ -84,18 +85,6 @@ const firstPage = rows => [rows.slice(0, PAGE), rows[PAGE]?.[0] ?? null];
 /** @param {Uint8Array} bytes */
 const cell = bytes => mono(shown(bytes, 500));
 
-/**
- * Positions in a list move, so an edit first makes sure that its element is still there.
- * @param {Uint8Array} key
- * @param {Row} row
- * @param {Command[]} commands
- */
-async function atIndex(key, [index, value], commands) {
-  if (!same((await askDb(['LINDEX', key, index]))[0], value))
-    throw new Failure(t('The list has changed. Open the key again.'));
-  return commands;
-}
-
 /** @type {Record<string, Collection>} The collections, by the name that TYPE gives. */
 const TYPES = {
   hash: {
@@ -114,10 +103,20 @@ const TYPES = {
       const name = bytesField(t('Field'), row?.[0]);
       const value = bytesField(t('Value'), row?.[1], true);
       const ttl = secondsField(row?.[2]);
-      const expiry = () => (ttl.input.value ? [['HEXPIRE', key, ttl.input.value, 'FIELDS', 1, name.read()]] : []);
-      const renamed = () => (row && !same(row[0], name.read()) ? [['HDEL', key, row[0]]] : []);
-      return [[name, value, ttl], () => atomic(['HSET', key, name.read(), value.read()], ...expiry(), ...renamed())];
+      const shownTtl = ttl.input.value;
+      /** @returns {Change} */
+      function change() {
+        const pair = [name.read(), value.read()];
+        const isSameField = same(row?.[0], name.read());
+        const keepsTtl = isSameField && ttl.input.value === shownTtl;
+        const expiry = keepsTtl ? ['KEEPTTL'] : ttl.input.value ? ['EX', ttl.input.value] : [];
+        const writes = [['HSETEX', key, ...expiry, 'FIELDS', 1, ...pair]];
+        if (isSameField) return { writes };
+        return { checks: [[['HGET', key, name.read()], null]], writes: row ? [...writes, ['HDEL', key, row[0]]] : writes };
+      }
+      return [[name, value, ttl], change];
     },
+    check: (key, [name, value]) => [['HGET', key, name], value],
     remove: (key, [name]) => [['HDEL', key, name]],
   },
   list: {
@@ -131,14 +130,15 @@ const TYPES = {
     cells: ([index, value]) => [dim(index), cell(value)],
     form(key, row) {
       const value = bytesField(t('Value'), row?.[1], true);
-      return [
-        [value],
-        () => (row ? atIndex(key, row, [['LSET', key, row[0], value.read()]]) : [['RPUSH', key, value.read()]]),
-      ];
+      return [[value], () => ({ writes: [row ? ['LSET', key, row[0], value.read()] : ['RPUSH', key, value.read()]] })];
     },
+    check: (key, [index, value]) => [['LINDEX', key, index], value],
     remove(key, row) {
       const marker = `ochre-console-removed-${Math.random()}`;
-      return atIndex(key, row, atomic(['LSET', key, row[0], marker], ['LREM', key, 1, marker]));
+      return [
+        ['LSET', key, row[0], marker],
+        ['LREM', key, 1, marker],
+      ];
     },
   },
   set: {
@@ -150,8 +150,9 @@ const TYPES = {
     form(key, row) {
       const member = bytesField(t('Member'), row?.[0]);
       const renamed = () => (row && !same(row[0], member.read()) ? [['SREM', key, row[0]]] : []);
-      return [[member], () => atomic(['SADD', key, member.read()], ...renamed())];
+      return [[member], () => ({ writes: [['SADD', key, member.read()], ...renamed()] })];
     },
+    check: (key, [member]) => [['SISMEMBER', key, member], 1],
     remove: (key, [member]) => [['SREM', key, member]],
   },
   zset: {
@@ -167,17 +168,16 @@ const TYPES = {
     form(key, row) {
       const member = bytesField(t('Member'), row?.[0]);
       const score = field(t('Score'), { required: true, value: String(row?.[1] ?? 0).replace('Infinity', 'inf') });
-      // A transaction rolls nothing back, so an invalid score must fail before the old member goes.
-      return [
-        [member, score],
-        async () => {
-          const add = ['ZADD', key, score.input.value, member.read()];
-          if (!row || same(row[0], member.read())) return [add];
-          await askDb(add);
-          return [['ZREM', key, row[0]]];
-        },
-      ];
+      /** @returns {Change} */
+      function change() {
+        // An invalid score must fail before the old member goes.
+        const writes = [['ZADD', key, score.input.value, member.read()]];
+        if (same(row?.[0], member.read())) return { writes };
+        return { checks: [[['ZSCORE', key, member.read()], null]], writes: row ? [...writes, ['ZREM', key, row[0]]] : writes };
+      }
+      return [[member, score], change];
     },
+    check: (key, [member, score]) => [['ZSCORE', key, member], score],
     remove: (key, [member]) => [['ZREM', key, member]],
   },
   stream: {
@@ -189,7 +189,7 @@ const TYPES = {
     cells: ([id, fields]) => [h('span', { class: 'm whole' }, text(id)), mono(commandLine(fields.slice(0, 40)))],
     form(key) {
       const fields = field(t('Fields and values, separated by blanks'), { class: 'm', required: true });
-      return [[fields], () => [['XADD', key, '*', ...split(fields.input.value)]]];
+      return [[fields], () => ({ writes: [['XADD', key, '*', ...split(fields.input.value)]] })];
     },
     remove: (key, [id]) => [['XDEL', key, id]],
   },
@@ -202,8 +202,14 @@ const TYPES = {
     form(key, row) {
       const index = field(t('Index'), { required: true, readonly: row != null, value: String(row?.[0] ?? '') });
       const value = bytesField(t('Value'), row?.[1], true);
-      return [[index, value], () => [['ARSET', key, index.input.value, value.read()]]];
+      /** @returns {Change} */
+      const change = () => ({
+        checks: row ? [] : [[['ARGET', key, index.input.value], null]],
+        writes: [['ARSET', key, index.input.value, value.read()]],
+      });
+      return [[index, value], change];
     },
+    check: (key, [index, value]) => [['ARGET', key, index], value],
     remove: (key, [index]) => [['ARDEL', key, index]],
   },
   'TSDB-TYPE': {
@@ -211,11 +217,11 @@ const TYPES = {
     read: (key, end = '+') => ['TS.REVRANGE', key, '-', end, 'COUNT', PAGE + 1],
     rows: rows => firstPage(rows),
     columns: () => [t('Time'), [t('Value'), 'num']],
-    cells: ([time, value]) => [mono(new Date(Number(time)).toJSON() ?? String(time)), String(value)],
+    cells: ([time, value]) => [mono(moment(Number(time)) ?? String(time)), String(value)],
     form(key) {
       const time = field(t('Milliseconds since 1970; * for now'), { required: true, value: '*' });
       const value = field(t('Value'), { required: true });
-      return [[time, value], () => [['TS.ADD', key, time.input.value, value.input.value]]];
+      return [[time, value], () => ({ writes: [['TS.ADD', key, time.input.value, value.input.value]] })];
     },
     remove: (key, [time]) => [['TS.DEL', key, time, time]],
   },
@@ -233,7 +239,12 @@ const TYPES = {
       const name = bytesField(t('Member'));
       const vector = field(t('Vector: numbers, separated by blanks'), { class: 'm', required: true });
       const values = () => split(vector.input.value);
-      return [[name, vector], () => [['VADD', key, 'VALUES', values().length, ...values(), name.read()]]];
+      /** @returns {Change} */
+      const change = () => ({
+        checks: [[['VISMEMBER', key, name.read()], 0]],
+        writes: [['VADD', key, 'VALUES', values().length, ...values(), name.read()]],
+      });
+      return [[name, vector], change];
     },
     remove: (key, [name]) => [['VREM', key, name]],
   },
@@ -249,13 +260,29 @@ const SKETCHES = {
 };
 
 /**
- * Opens an editor. `commands` runs when the user confirms.
- * @param {string} title
- * @param {Form} form
- * @param {string} action
+ * Opens an editor of a key that had `type`. The form's change is stored when the user confirms.
+ * @param {Uint8Array} key
+ * @param {string} type
+ * @returns {Edit}
  */
-const edit = (title, [fields, commands], action = t('Save')) =>
-  dialog(title, fields, action, async () => askDb(...(await commands())));
+const editorOf =
+  (key, type) =>
+  (title, [fields, change], action = t('Save')) =>
+    dialog(title, fields, action, () => store(key, type, change()));
+
+/**
+ * Makes a form's change depend on a row being as it was read.
+ * @param {?Check} check
+ * @param {Form} form
+ * @returns {Form}
+ */
+function guarded(check, [fields, change]) {
+  function checked() {
+    const { checks = [], writes } = change();
+    return { checks: check ? [check, ...checks] : checks, writes };
+  }
+  return [fields, checked];
+}
 
 /**
  * @param {Uint8Array} key
@@ -264,7 +291,7 @@ const edit = (title, [fields, commands], action = t('Save')) =>
  */
 function stringForm(key, bytes) {
   const value = bytesField(t('Value'), bytes, true);
-  return [[value], () => [['SET', key, value.read(), ...(bytes ? ['XX', 'KEEPTTL'] : ['NX'])]]];
+  return [[value], () => ({ checks: [[['GET', key], bytes]], writes: [['SET', key, value.read(), 'KEEPTTL']] })];
 }
 
 /**
@@ -291,9 +318,9 @@ function prettyJson(source) {
 /**
  * @param {Uint8Array} key
  * @param {number} length
- * @param {AfterEdit} changed
+ * @param {Edit} edit
  */
-function stringValue(key, length, changed) {
+function stringValue(key, length, edit) {
   let start = 0;
   let asJson = true;
   const element = region(async () => {
@@ -326,14 +353,14 @@ function stringValue(key, length, changed) {
       h(
         'div',
         { class: 'more' },
-        isWhole && button(t('Edit'), () => edit(shown(key), stringForm(key, bytes)).then(changed), 'go'),
+        isWhole && button(t('Edit'), () => edit(shown(key), stringForm(key, bytes)), 'go'),
         json && turn(asJson ? t('Show as text') : t('Show as JSON'), () => (asJson = !asJson)),
         start > 0 && turn(t('Previous'), () => (start -= PAGE_BYTES)),
         start + PAGE_BYTES < length && turn(t('Next'), () => (start += PAGE_BYTES)),
       ),
       h('code', { class: 'sh' }, commandLine(command)),
     ];
-  });
+  }, REFRESH);
   return element;
 }
 
@@ -341,10 +368,12 @@ function stringValue(key, length, changed) {
  * A JSON document. A path selects a part, which is how a large document is read.
  * @param {Uint8Array} key
  * @param {number} bytes
- * @param {AfterEdit} changed
+ * @param {Edit} edit
  */
-function jsonValue(key, bytes, changed) {
+function jsonValue(key, bytes, edit) {
   const path = field(t('Path'), { class: 'm', value: bytes < PAGE_BYTES ? '$' : '', onchange: () => element.reload() });
+  // A path in a large document may select most of it.
+  const seconds = bytes < PAGE_BYTES ? REFRESH : 0;
   const element = region(async () => {
     if (!path.input.value) return [];
     const command = ['JSON.GET', key, path.input.value];
@@ -354,14 +383,16 @@ function jsonValue(key, bytes, changed) {
     const part = isWhole ? found.subarray(1, -1) : (found ?? new Uint8Array());
     function change() {
       const value = bytesField(t('Value'), part, true);
-      edit(shown(key), [[value], () => [['JSON.SET', key, '$', value.read(), 'XX']]]).then(changed);
+      /** @type {Check} */
+      const check = [['JSON.GET', key], part];
+      edit(shown(key), [[value], () => ({ checks: [check], writes: [['JSON.SET', key, '$', value.read()]] })]);
     }
     return [
       h('pre', { tabindex: 0 }, (part.length < PAGE_BYTES && prettyJson(text(part))) || shown(part, PAGE_BYTES, true)),
       isWhole && h('div', { class: 'more' }, button(t('Edit'), change, 'go')),
       h('code', { class: 'sh' }, commandLine(command)),
     ];
-  });
+  }, seconds);
   return [path, element];
 }
 
@@ -371,10 +402,11 @@ function jsonValue(key, bytes, changed) {
  * @param {Collection} type
  * @param {Row} row
  * @param {Row[]} rows
- * @param {AfterEdit} changed
+ * @param {Edit} edit
  */
-function rowTools(key, type, row, rows, changed) {
+function rowTools(key, type, row, rows, edit) {
   const canEdit = !type.isAppendOnly && !row.some(it => it?.length > PAGE_BYTES);
+  const check = type.check?.(key, row);
   function remove() {
     const cells = type.cells(row, rows).slice(0, 2);
     const summary = h(
@@ -382,10 +414,10 @@ function rowTools(key, type, row, rows, changed) {
       {},
       cells.flatMap(it => [it, ' ']),
     );
-    edit(t('Remove this element?'), [summary, () => type.remove(key, row)], t('Remove')).then(changed);
+    edit(t('Remove this element?'), guarded(check, [summary, () => ({ writes: type.remove(key, row) })]), t('Remove'));
   }
   return [
-    canEdit && button(t('Edit'), () => edit(shown(key), type.form(key, row)).then(changed), ''),
+    canEdit && button(t('Edit'), () => edit(shown(key), guarded(check, type.form(key, row))), ''),
     button(t('Remove'), remove, ''),
   ];
 }
@@ -394,9 +426,9 @@ function rowTools(key, type, row, rows, changed) {
  * @param {Uint8Array} key
  * @param {Collection} type
  * @param {number} count
- * @param {AfterEdit} changed
+ * @param {Edit} edit
  */
-function collection(key, type, count, changed) {
+function collection(key, type, count, edit) {
   const cursors = [undefined];
   const element = region(async () => {
     const command = type.read(key, cursors.at(-1));
@@ -404,12 +436,12 @@ function collection(key, type, count, changed) {
     return [
       table(
         [...type.columns(), ['', 'tools']],
-        rows.map(row => [...type.cells(row, rows), rowTools(key, type, row, rows, changed)]),
+        rows.map(row => [...type.cells(row, rows), rowTools(key, type, row, rows, edit)]),
       ),
       h(
         'div',
         { class: 'more' },
-        button(t('Add'), () => edit(shown(key), type.form(key), t('Add')).then(changed), 'go'),
+        button(t('Add'), () => edit(shown(key), type.form(key), t('Add')), 'go'),
         cursors.length > 1 &&
           button(
             t('Previous'),
@@ -432,23 +464,23 @@ function collection(key, type, count, changed) {
       ),
       h('code', { class: 'sh' }, commandLine(command)),
     ];
-  });
+  }, REFRESH);
   return element;
 }
 
 /**
  * @param {Uint8Array} key
  * @param {string} type
- * @param {AfterEdit} changed
+ * @param {Edit} edit
  */
-async function sketch(key, type, changed) {
+async function sketch(key, type, edit) {
   if (!SKETCHES[type]) return notice(t('The console cannot show this type'));
   const [family, add] = SKETCHES[type];
   const reply = plain((await askDb([`${family}.INFO`, key]))[0]);
   const item = bytesField(t('Value'));
-  function commands() {
+  function change() {
     const [verb, ...rest] = add(item.read());
-    return [[`${family}.${verb}`, key, ...rest]];
+    return { writes: [[`${family}.${verb}`, key, ...rest]] };
   }
   return [
     table(
@@ -461,7 +493,7 @@ async function sketch(key, type, changed) {
     h(
       'div',
       { class: 'more' },
-      button(t('Add'), () => edit(shown(key), [[item], commands], t('Add')).then(changed), 'go'),
+      button(t('Add'), () => edit(shown(key), [[item], change], t('Add')), 'go'),
     ),
   ];
 }
@@ -489,16 +521,18 @@ export const groupTable = groups =>
 /**
  * The buttons that act on a whole key. `bytes` is its memory usage.
  * @param {Uint8Array} key
+ * @param {string} type
  * @param {number} ttl
  * @param {?number} bytes
  * @param {OnKey} onChange
  */
-function keyTools(key, ttl, bytes, onChange) {
+function keyTools(key, type, ttl, bytes, onChange) {
+  const edit = editorOf(key, type);
   function expire() {
     const seconds = secondsField(ttl);
     edit(shown(key), [
       [seconds],
-      () => [seconds.input.value ? ['EXPIRE', key, seconds.input.value] : ['PERSIST', key]],
+      () => ({ writes: [seconds.input.value ? ['EXPIRE', key, seconds.input.value] : ['PERSIST', key]] }),
     ]).then(isDone => isDone && onChange(key));
   }
   function rename() {
@@ -510,7 +544,7 @@ function keyTools(key, ttl, bytes, onChange) {
   const remove = () =>
     edit(
       t('Delete this key?'),
-      [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => [['UNLINK', key]]],
+      [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => ({ writes: [['UNLINK', key]] })],
       t('Delete'),
     ).then(isDone => isDone && onChange(null));
   return h(
@@ -523,31 +557,35 @@ function keyTools(key, ttl, bytes, onChange) {
 }
 
 /**
- * The view of a key. `onChange` gets the key's name after an edit, or null after its deletion.
+ * The memory usage and the length of a key. Each is null if the user may not ask for it.
  * @param {Uint8Array} key
- * @param {OnKey} onChange
+ * @param {string} type
  */
-export function viewer(key, onChange) {
-  const changed = isDone => isDone && onChange(key);
+async function measure(key, type) {
+  const count = type === 'string' ? 'STRLEN' : (TYPES[type]?.count ?? 'EXISTS');
+  const replies = await runDb([
+    ['MEMORY', 'USAGE', key],
+    [count, key],
+  ]);
+  return replies.map(it => (it instanceof Failure ? null : it));
+}
+
+/**
+ * The line of facts about a key, and its buttons. Calls `onReplaced` when the key no longer has `type`.
+ * @param {Uint8Array} key
+ * @param {string} type
+ * @param {OnKey} onChange
+ * @param {() => void} onReplaced
+ */
+function facts(key, type, onChange, onReplaced) {
+  const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
   return region(async () => {
-    const [type, ttl] = await askDb(['TYPE', key], ['TTL', key]);
+    const [typeNow, ttl] = await askDb(['TYPE', key], ['TTL', key]);
+    if (typeNow !== type) onReplaced();
+    if (type === 'none') return notice(t('This key does not exist'));
+    const [bytes, count] = await measure(key, type);
     const kind = kindOf(type);
-    const title = h('h2', {}, chip(type === 'none' ? 'line' : kind), shown(key, 1000) || '""');
-    if (type === 'none') return [title, notice(t('This key does not exist'))];
-    const facts = await runDb([
-      ['MEMORY', 'USAGE', key],
-      [type === 'string' ? 'STRLEN' : (TYPES[type]?.count ?? 'EXISTS'), key],
-    ]);
-    const [bytes, count] = facts.map(it => (it instanceof Failure ? null : it));
-    const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
-    function value() {
-      if (type === 'string') return stringValue(key, count, changed);
-      if (type === 'ReJSON-RL') return jsonValue(key, bytes, changed);
-      return TYPES[type] ? collection(key, TYPES[type], count, changed) : sketch(key, type, changed);
-    }
-    const groups = kind === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
     return [
-      title,
       h(
         'div',
         { class: 'facts' },
@@ -556,10 +594,38 @@ export function viewer(key, onChange) {
         TYPES[type]?.count && count != null && fact(t('elements'), number(count)),
         fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
       ),
-      keyTools(key, ttl, bytes, onChange),
-      groups.length > 0 && [groupTable(groups), h('br')],
-      await value(),
+      keyTools(key, type, ttl, bytes, onChange),
     ];
+  }, REFRESH);
+}
+
+/**
+ * The view of a key. `onChange` gets the key's name after an edit, or null after its deletion.
+ * @param {Uint8Array} key
+ * @param {OnKey} onChange
+ */
+export function viewer(key, onChange) {
+  return region(async element => {
+    const [type] = await askDb(['TYPE', key]);
+    const title = h('h2', {}, chip(type === 'none' ? 'line' : kindOf(type)), shown(key, 1000) || '""');
+    const head = [title, facts(key, type, onChange, element.reload)];
+    if (type === 'none') return head;
+    const [bytes, count] = await measure(key, type);
+    /** @type {Edit} */
+    async function edit(...form) {
+      const isDone = await editorOf(key, type)(...form);
+      if (isDone) onChange(key);
+      // The focus is back in the value, which stops its refresh. A refused edit needs the new value.
+      else /** @type {?Region} */ (element.querySelector('.value .region'))?.reload();
+      return isDone;
+    }
+    function value() {
+      if (type === 'string') return stringValue(key, count, edit);
+      if (type === 'ReJSON-RL') return jsonValue(key, bytes, edit);
+      return TYPES[type] ? collection(key, TYPES[type], count, edit) : sketch(key, type, edit);
+    }
+    const groups = type === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
+    return [head, groups.length > 0 && [groupTable(groups), h('br')], h('div', { class: 'value' }, await value())];
   });
 }
 
@@ -571,5 +637,6 @@ export async function createKey() {
     if ((await askDb(['EXISTS', name.read()]))[0]) throw new Failure(t('A key with this name exists.'));
   });
   const key = name.read();
+  const edit = editorOf(key, 'none');
   return isNamed && (await edit(shown(key), TYPES[type.input.value]?.form(key) ?? stringForm(key))) ? key : null;
 }

@@ -21,6 +21,7 @@ const FILES: &[(&str, &[u8])] = files![
     "overview.js",
     "keys.js",
     "value.js",
+    "store.js",
     "latency.js",
     "nodes.js",
     "recovery.js",

@@ -48,6 +48,11 @@ pub trait Host: Send + Sync {
     /// Process information for INFO.
     fn facts(&self) -> Facts;
 
+    /// The reason why no snapshot could be written to the data directory, if save points ask for one.
+    fn data_directory_error(&self, _: &ochre_config::Settings) -> Option<String> {
+        None
+    }
+
     /// Returns process memory statistics. Refreshing the allocator's statistics is slow.
     fn memory_facts(&self) -> MemoryFacts;
 

@@ -347,6 +347,9 @@ impl Worker {
                 let is_script = |id| engine.registry.row(id).spec.group == Group::Scripting;
                 stats.record_error(&code, row.is_some_and(is_script));
             }
+            if rejected {
+                stats.record_rejection(&code, self.now.steady_ms);
+            }
             if let Some(row) = row {
                 let command = &mut stats.commands[usize::from(row)];
                 if rejected {

@@ -1,6 +1,7 @@
 //! Findings: rules that read the report, the recorder and the deletions, and name what needs a person.
 //!
-//! Wrong advice is worse than none. So each rule has a floor below which it stays silent, and a test
+//! The first rules read symptoms: a refused or delayed command is a finding, whatever its cause.
+//! The others warn of causes. Wrong advice is worse than none. So each rule has a floor below which it stays silent, and a test
 //! in which it must. `packaging/prometheus/alerts.yaml` has an alert for each rule.
 
 use crate::deletions::{Deletion, Verb};
@@ -75,10 +76,13 @@ type Rule = fn(&Evidence<'_>) -> Option<Advice>;
 use Severity::{Action, Look};
 
 const RULES: &[(&str, Rule)] = &[
+    ("refused", refused),
+    ("delayed", delayed),
     ("mass-deletion", mass_deletion),
     ("persistence", persistence),
     ("backup", backup),
     ("cluster", cluster),
+    ("failed-node", failed_node),
     ("majority", majority),
     ("replication", replication),
     ("set-aside", set_aside),
@@ -134,6 +138,69 @@ impl Evidence<'_> {
         let end_s = sample.end_s + self.unix_s - self.steady_s;
         format!("latency?from={}&to={}", end_s - 35, end_s + 25)
     }
+}
+
+/// Reports commands that the server has refused in the last half minute because of its state.
+fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    if report.get(Field::LAST_REFUSAL_SECONDS_AGO)?.number()? >= 30.0 {
+        return None;
+    }
+    let code = report.text(Field::LAST_REFUSAL_CODE);
+    let (detail, link) = match code {
+        "OOM" => {
+            let policy = report.text(Field::MAXMEMORY_POLICY);
+            (
+                phrase!(
+                    "Memory is at maxmemory, and the policy {0} finds nothing to evict.",
+                    policy
+                ),
+                "keys",
+            )
+        }
+        "NOREPLICAS" => {
+            (phrase!("Fewer replicas answer than min-replicas-to-write requires."), "nodes")
+        }
+        "READONLY" => {
+            (phrase!("Clients write to this replica. Point them at the primary."), "nodes")
+        }
+        "MISCONF" => {
+            (phrase!("A snapshot or the AOF cannot be written. Do not restart."), "recovery")
+        }
+        "LOADING" => (phrase!("The server has been loading its data."), "overview"),
+        "BUSY" => (phrase!("A script has run for longer than busy-reply-threshold."), "latency"),
+        _ => (phrase!("This server cannot reach the other nodes that it needs."), "nodes"),
+    };
+    Some(Advice::new(Action, phrase!("Commands are refused with {0}", code), detail, link.into()))
+}
+
+/// Reports a script or a pause that holds commands back now.
+fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    if report.number(Field::BUSY_SCRIPTS) > 0.0 {
+        let detail = phrase!("SCRIPT KILL or FUNCTION KILL ends it, unless it has written.");
+        return Some(Advice::new(
+            Action,
+            phrase!("A script does not end"),
+            detail,
+            "latency".into(),
+        ));
+    }
+    // The pause at the end of a slot migration lasts for milliseconds, and ends by itself.
+    let detail = match report.text(Field::PAUSED_REASON) {
+        "client_pause" => {
+            let left = duration(report.number(Field::PAUSED_TIMEOUT_MILLISECONDS) / 1000.0);
+            phrase!("CLIENT PAUSE lasts for another {0}. CLIENT UNPAUSE ends it.", left)
+        }
+        "failover_in_progress" => {
+            phrase!("A failover waits for a replica. FAILOVER ABORT ends the command FAILOVER.")
+        }
+        "shutdown_in_progress" => {
+            phrase!("A shutdown waits for the replicas. SHUTDOWN ABORT ends it.")
+        }
+        _ => return None,
+    };
+    Some(Advice::new(Action, phrase!("Commands wait in a pause"), detail, "nodes".into()))
 }
 
 /// Reports a flush, or a deletion of a tenth of the keys or more.
@@ -200,6 +267,15 @@ fn persistence(evidence: &Evidence<'_>) -> Option<Advice> {
             "recovery".into(),
         ));
     }
+    if let Some(error) = evidence.report.get(Field::DATA_DIRECTORY_ERROR) {
+        let title = phrase!("The data directory is not writable");
+        return Some(Advice::new(
+            Action,
+            title,
+            phrase!("The error was: {0}", error),
+            "recovery".into(),
+        ));
+    }
     let title = if has_failed(Field::RDB_LAST_BGSAVE_STATUS) {
         phrase!("The last snapshot failed")
     } else if has_failed(Field::AOF_LAST_BGREWRITE_STATUS) {
@@ -258,6 +334,17 @@ fn cluster(evidence: &Evidence<'_>) -> Option<Advice> {
         }
         _ => None,
     }
+}
+
+/// Reports a node that the cluster counts as failed, also after its replica has taken over.
+fn failed_node(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let title = phrase!("Node {0} failed", report.get(Field::CLUSTER_FAILED_NODE)?);
+    let lone = report.number(Field::CLUSTER_LONE_PRIMARIES);
+    let failed = report.number(Field::CLUSTER_FAILED_NODES);
+    let detail =
+        phrase!("Failed nodes: {0}. Primaries without a working replica: {1}.", failed, lone);
+    Some(Advice::new(if lone > 0.0 { Action } else { Look }, title, detail, "nodes".into()))
 }
 
 /// Reports a synchronous group that has stopped, that misses a member, or that has other replicas.

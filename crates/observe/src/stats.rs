@@ -58,6 +58,19 @@ const ERROR_CODES_MAX: usize = 128;
 /// The name under which error codes beyond the limit are counted.
 const ERRORS_OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 
+/// The codes of the errors that the server's state causes, whatever the client has asked for.
+const REFUSALS: [&str; 9] = [
+    "BUSY",
+    "CLUSTERDOWN",
+    "LOADING",
+    "MASTERDOWN",
+    "MISCONF",
+    "NOREPLICAS",
+    "NOSYNCREPLICAS",
+    "OOM",
+    "READONLY",
+];
+
 /// The statistics of one event loop.
 #[derive(Debug, Clone, Default)]
 pub struct LoopStats {
@@ -71,6 +84,8 @@ pub struct LoopStats {
     pub errors: BTreeMap<String, u64>,
     /// Total number of error replies.
     pub error_replies: u64,
+    /// The last command that the server's state has refused: the steady milliseconds, and the error code.
+    pub last_refusal: Option<(i64, &'static str)>,
     /// Number of commands executed.
     pub total_commands: u64,
     /// Number of connections accepted.
@@ -215,6 +230,13 @@ impl LoopStats {
         }
     }
 
+    /// Notes that a command was rejected with this error code, if the server's state is the cause.
+    pub fn record_rejection(&mut self, code: &str, steady_ms: i64) {
+        if let Some(known) = REFUSALS.into_iter().find(|known| *known == code) {
+            self.last_refusal = Some((steady_ms, known));
+        }
+    }
+
     /// Adds another event loop's statistics to these.
     pub fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.commands.iter_mut().zip(&other.commands) {
@@ -256,6 +278,7 @@ impl LoopStats {
         for (mine, theirs) in pairs {
             *mine += theirs;
         }
+        self.last_refusal = self.last_refusal.max(other.last_refusal);
         self.held_up_us_max = self.held_up_us_max.max(other.held_up_us_max);
     }
 

@@ -54,6 +54,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
             );
         }
     });
+    symptoms(server, out);
     fullest_output(server, out);
     for index in 0..engine.mailboxes.len() as u16 {
         let stats = engine.stats(index);
@@ -61,6 +62,20 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
         out.add_row(Table::LOOP, index, times);
     }
     cluster(engine, out);
+}
+
+/// Reports what refuses or delays commands now, or is about to.
+fn symptoms(server: &Observed, out: &mut Report) {
+    let engine = server.engine;
+    fields!(out, BUSY_SCRIPTS: engine.scripts.busy_scripts().len());
+    let loops = 0..engine.mailboxes.len() as u16;
+    if let Some((at_ms, code)) = loops.filter_map(|index| engine.stats(index).last_refusal).max() {
+        let seconds = (server.now.steady_ms - at_ms).max(0) / 1000;
+        fields!(out, LAST_REFUSAL_CODE: code, LAST_REFUSAL_SECONDS_AGO: seconds);
+    }
+    if let Some(error) = engine.host.data_directory_error(&server.runtime.settings) {
+        fields!(out, DATA_DIRECTORY_ERROR: error);
+    }
 }
 
 /// Names the client whose pending output is closest to its hard limit.
@@ -106,6 +121,15 @@ fn cluster(engine: &Engine, out: &mut Report) {
         CLUSTER_OTHER_VOTERS: voters.filter(|node| node.id != view.me().id).count(),
         CLUSTER_MIGRATIONS: moves[0] + moves[1] + view.migrating.len() + view.importing.len(),
     );
+    let failed = Vec::from_iter(view.nodes.iter().filter(|node| node.health == Health::Failed));
+    let has_replica =
+        |id| view.nodes.iter().any(|it| it.primary == Some(id) && it.health == Health::Up);
+    let lone = view.nodes.iter().filter(|node| !node.ranges.is_empty() && !has_replica(node.id));
+    fields!(out, CLUSTER_FAILED_NODES: failed.len(), CLUSTER_LONE_PRIMARIES: lone.count());
+    if let Some(node) = failed.first() {
+        let port = if node.port == 0 { node.tls_port } else { node.port };
+        fields!(out, CLUSTER_FAILED_NODE: format!("{}:{port}", node.ip));
+    }
 }
 
 /// Builds a report with INFO's default sections and `Health`. With `commands`, it also has

@@ -166,3 +166,16 @@ fn a_group_is_reported_unless_it_is_whole() {
     assert!(with_fields!(SYNC_REFUSAL: "why", SYNC_MISSING: "b:1").contains("no majority"));
     assert!(with_fields!(SYNC_OTHER_REPLICAS: 1).contains("lacks min-sync-replicas"));
 }
+
+#[test]
+fn a_refusal_is_reported_for_half_a_minute() {
+    let found = with_fields!(LAST_REFUSAL_CODE: "OOM", LAST_REFUSAL_SECONDS_AGO: 29);
+    assert_eq!(found, "Commands are refused with OOM");
+    assert_eq!(with_fields!(LAST_REFUSAL_CODE: "OOM", LAST_REFUSAL_SECONDS_AGO: 30), "");
+}
+
+#[test]
+fn a_pause_is_reported_unless_a_slot_moves() {
+    assert_eq!(with_fields!(PAUSED_REASON: "failover_in_progress"), "Commands wait in a pause");
+    assert_eq!(with_fields!(PAUSED_REASON: "slot_migration_in_progress"), "");
+}

@@ -475,6 +475,10 @@ impl Host for Process {
         }
     }
 
+    fn data_directory_error(&self, settings: &ochre_config::Settings) -> Option<String> {
+        crate::process::container::data_directory_error(settings)
+    }
+
     fn memory_facts(&self) -> MemoryFacts {
         crate::process::allocator::stats()
     }

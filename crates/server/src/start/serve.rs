@@ -72,6 +72,7 @@ fn run(
         log::warning(&notice.to_string());
     }
     container::check_maxmemory(settings.maxmemory);
+    container::check_data_directory(&settings);
     manager.begin();
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;

@@ -209,6 +209,8 @@ fn only_looks(row: &Row, args: &[&[u8]]) -> bool {
         // Even a read-only script may call CLUSTER DELSLOTS, or run for ever.
         Run::Server if flags.contains(Flags::RUNS_SCRIPT) => false,
         Run::Server if flags.contains(Flags::READONLY) || row.spec.name == "help" => true,
+        // The commands inside a transaction are screened like all others.
+        Run::Server if ["multi", "exec", "discard"].contains(&row.spec.name) => true,
         // ACL LOG RESET.
         Run::Server
             if row.full_name == "acl|log"

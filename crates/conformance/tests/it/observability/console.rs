@@ -151,9 +151,7 @@ fn a_browser_behind_a_proxy_is_not_local() {
 #[test]
 fn writes_need_allow_changes_and_no_command_switches_the_user() {
     let (server, page) = logged_in();
-    for command in
-        ["SET k v", "flushall", "EVAL_RO 1 0", "CONFIG SET hz 5", "ACL LOG reset", "MULTI"]
-    {
+    for command in ["SET k v", "flushall", "EVAL_RO 1 0", "CONFIG SET hz 5", "ACL LOG reset"] {
         assert_eq!(page.post("commands", &format!("PING\n{command}")).status, 423, "{command}");
     }
     page.post("allow-changes", "");
@@ -164,6 +162,8 @@ fn writes_need_allow_changes_and_no_command_switches_the_user() {
     assert!(server.client().shown("RECOVER LIST").contains(r#""name", "console""#));
     page.post("forbid-changes", "");
     assert_eq!(page.post("commands", "SET k v").status, 423);
+    assert_eq!(page.post("commands", "MULTI\nSET k v\nEXEC").status, 423);
+    assert_eq!(page.post("commands", "MULTI\nGET k\nEXEC").status, 200);
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn a_script_that_holds_every_shard_stops_neither_scrapes_nor_probes() {
     wait_until("the script runs", || client.shown("GET k").contains("BUSY"));
     assert_eq!(value(port, "redis_up"), 1.0);
     assert_eq!(get(port, "/livez").status, 200);
-    assert!(!client.shown("RECORDER FINDINGS").contains("BUSY"));
+    assert!(client.shown("RECORDER FINDINGS").contains("A script does not end"));
     assert_eq!(client.shown("SCRIPT KILL"), "OK");
 }
 

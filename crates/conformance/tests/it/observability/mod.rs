@@ -3,6 +3,7 @@
 mod browser;
 mod console;
 mod metrics;
+mod outages;
 mod recorder;
 
 use std::io::{Read, Write};

@@ -1,0 +1,83 @@
+//! Each outage raises its finding, for the doctor and the console, and in the metrics.
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, Program, Server};
+
+use super::{get, open_port};
+use crate::cluster::nodes::Cluster;
+
+/// A client that can see the findings of a server.
+struct Doctor {
+    client: Client,
+    metrics_port: u16,
+}
+
+impl Doctor {
+    /// The server must have no finding yet.
+    fn of(mut client: Client) -> Self {
+        assert_eq!(client.shown("RECORDER FINDINGS"), "[]");
+        Self { metrics_port: open_port(&mut client, "metrics-port"), client }
+    }
+
+    /// Waits until a rule calls for action, with these words.
+    fn finds(&mut self, rule: &str, words: &str) {
+        wait_until(words, || self.client.shown("RECORDER FINDINGS").contains(words));
+        let level = format!("ochre_finding_level{{rule=\"{rule}\"}} 2");
+        assert!(get(self.metrics_port, "/metrics").body.contains(&level), "{level}");
+    }
+}
+
+#[test]
+fn every_refusal_of_a_write_is_a_finding() {
+    for (code, cause) in [
+        ("OOM", "CONFIG SET maxmemory 1 maxmemory-policy volatile-lru"),
+        ("NOREPLICAS", "CONFIG SET min-replicas-to-write 1"),
+        ("READONLY", "REPLICAOF 127.0.0.1 1"),
+    ] {
+        let server = Server::ochre(&[]);
+        let mut client = server.client();
+        // A client's own mistakes are no outage.
+        for mistake in ["SET k v", "LPUSH k v", "NOSUCH", "EVAL 'return {err=\"OOM no\"}' 0"] {
+            client.line(mistake);
+        }
+        let mut doctor = Doctor::of(server.client());
+        assert_eq!(client.shown(cause), "OK");
+        assert!(client.shown("SET k v").contains(code));
+        doctor.finds("refused", &format!("Commands are refused with {code}"));
+    }
+}
+
+#[test]
+fn a_pause_and_a_busy_script_are_findings() {
+    let server = Server::ochre(&["--busy-reply-threshold", "10"]);
+    let mut doctor = Doctor::of(server.client());
+    let mut client = server.client();
+    client.line("CLIENT PAUSE 600000 WRITE");
+    doctor.finds("delayed", "CLIENT UNPAUSE ends it");
+    client.line("CLIENT UNPAUSE");
+    assert_eq!(client.shown("RECORDER FINDINGS"), "[]");
+    client.send(&["EVAL", "redis.call('DBSIZE') while true do end", "0"]);
+    doctor.finds("delayed", "A script does not end");
+    assert_eq!(doctor.client.shown("SCRIPT KILL"), "OK");
+}
+
+#[test]
+fn a_data_directory_that_cannot_be_written_is_found_before_the_first_save() {
+    let folder = Folder::new("unwritable");
+    let server = folder.server(&["--save", "3600 1"]);
+    let mut doctor = Doctor::of(server.client());
+    // Permissions would not stop root.
+    std::fs::remove_dir_all(folder.path()).unwrap();
+    doctor.finds("persistence", "The data directory is not writable");
+    std::fs::create_dir(folder.path()).unwrap();
+}
+
+#[test]
+fn a_dead_node_is_a_finding_after_its_replica_has_taken_over() {
+    let mut cluster = Cluster::start(&[&Program::Ochre; 6], 3);
+    let ids = cluster.ids();
+    let mut doctor = Doctor::of(cluster.0[1].client());
+    cluster.0[0].kill();
+    cluster.taken_over(&ids[0], &ids[3]);
+    doctor.finds("failed-node", "Primaries without a working replica: 1.");
+}
