@@ -39,6 +39,16 @@ pub(crate) fn print(table: &Table, topic: &[Word]) {
     out::styled(&text(table, topic, true).replace('\n', "\r\n"));
 }
 
+/// Whether a command of the group `module` belongs to a family such as `json` or `search`.
+fn is_of_family(command: &str, family: &str) -> bool {
+    let prefix = match family {
+        "search" => "ft",
+        "timeseries" => "ts",
+        other => other,
+    };
+    command.split_once('.').is_some_and(|(own, _)| own == prefix)
+}
+
 pub(super) fn text(table: &Table, topic: &[Word], has_colors: bool) -> String {
     let topic = words::text(&topic.join(&b' ')).to_lowercase();
     if topic.is_empty() {
@@ -52,7 +62,8 @@ pub(super) fn text(table: &Table, topic: &[Word], has_colors: bool) -> String {
     };
     let mut help = String::new();
     for (name, command) in &table.commands {
-        let is_in_group = topic.strip_prefix('@') == Some(&command.group);
+        let is_in_group =
+            topic.strip_prefix('@').is_some_and(|it| it == command.group || is_of_family(name, it));
         let is_named =
             name.strip_prefix(&topic).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
         if is_in_group || is_named {
