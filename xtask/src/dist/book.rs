@@ -22,6 +22,8 @@ title = \"Ochre\"
 [build]
 use-default-preprocessors = false
 create-missing = false
+[output.html]
+additional-js = [\"chinese-search.js\"]
 ";
 
 /// Copies all pages to the directory `to`, with the files that they link to.
@@ -35,6 +37,7 @@ pub(super) fn build(work: &Path, to: &Path) -> Result<()> {
     copy_pages(&source)?;
     write(&source.join("SUMMARY.md"), &summary()?)?;
     write(&work.join("book/book.toml"), SETTINGS)?;
+    write(&work.join("book/chinese-search.js"), include_str!("chinese-search.js"))?;
     let mut mdbook = Command::new(install::peers_bin()?.join("mdbook"));
     succeed(mdbook.args(["build", "--dest-dir"]).arg(to).arg(work.join("book")))?;
     check_links(to)

@@ -79,8 +79,12 @@ fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
 fn the_books_commands_for_incidents_and_types_run() {
     let files = ["at-3am", "types"].map(|folder| std::fs::read_dir(docs().join(folder)).unwrap());
     let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
-    for page in pages.chain(["start.md", "start.zh-CN.md"].map(|name| docs().join(name))) {
+    let others = "start.md start.zh-CN.md if-you-know-redis.md if-you-know-redis.zh-CN.md \
+        persistence.zh-CN.md expiry.zh-CN.md";
+    let functions = std::fs::read_to_string(docs().join("../crates/kit/ochre.lua")).unwrap();
+    for page in pages.chain(others.split(' ').map(|name| docs().join(name))) {
         let server = Server::ochre(&["--appendonly", "yes"]);
+        assert_eq!(server.client().cmd(&["FUNCTION", "LOAD", &functions]).error(), None);
         follow_page(&page, [server.port(); 2]);
     }
 }
