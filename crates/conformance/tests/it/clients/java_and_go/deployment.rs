@@ -96,7 +96,7 @@ fn start_cluster(program: &Program, tls: Option<&Setup>) -> (Servers, Vec<u16>) 
 
 impl Deployment {
     pub(super) fn start(program: &Program, topology: Topology, is_secure: bool) -> Self {
-        let tls = is_secure.then(|| Setup::new("clients"));
+        let tls = is_secure.then(|| Setup::for_host("clients", "127.0.0.1"));
         let (servers, ports) = match topology {
             Topology::Single => {
                 let (server, port) = start_server(program, tls.as_ref());

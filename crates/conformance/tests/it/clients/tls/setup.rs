@@ -53,6 +53,11 @@ pub(crate) struct TlsServer {
 
 impl Setup {
     pub(crate) fn new(name: &str) -> Self {
+        Self::for_host(name, "localhost")
+    }
+
+    /// The server's certificate names `host`, which may be an IP address.
+    pub(crate) fn for_host(name: &str, host: &str) -> Self {
         let folder = Folder::new(&format!("tls-{name}"));
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -60,7 +65,7 @@ impl Setup {
         let key = KeyPair::generate().unwrap();
         let authority = CertifiedIssuer::self_signed(params, key).unwrap();
         fs::write(folder.join("ca.crt"), authority.pem()).unwrap();
-        let server = issue(&authority, "server");
+        let server = issue(&authority, "server", host);
         let setup = Self { folder, authority, server };
         setup.restore_server();
         setup
@@ -80,7 +85,7 @@ impl Setup {
 
     /// Issues a certificate for `name`.
     pub(crate) fn issue(&self, name: &str) -> Identity {
-        issue(&self.authority, name)
+        issue(&self.authority, name, "localhost")
     }
 
     /// Writes a certificate and its key into the directory, under its name.
@@ -192,8 +197,8 @@ impl Setup {
     }
 }
 
-fn issue(authority: &CertifiedIssuer<'static, KeyPair>, name: &str) -> Identity {
-    let mut params = CertificateParams::new(["localhost", "127.0.0.1"].map(str::to_owned)).unwrap();
+fn issue(authority: &CertifiedIssuer<'static, KeyPair>, name: &str, host: &str) -> Identity {
+    let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     let uri = format!("urn:ochre:user:{name}");
     params.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
