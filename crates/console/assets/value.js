@@ -608,8 +608,9 @@ export function viewer(key, onChange) {
   return region(async element => {
     const [type] = await askDb(['TYPE', key]);
     const title = h('h2', {}, chip(type === 'none' ? 'line' : kindOf(type)), shown(key, 1000) || '""');
-    const head = [title, facts(key, type, onChange, element.reload)];
-    if (type === 'none') return head;
+    // A region that is not on the page at the next refresh is forgotten, so this one is made last.
+    const head = () => [title, facts(key, type, onChange, element.reload)];
+    if (type === 'none') return head();
     const [bytes, count] = await measure(key, type);
     /** @type {Edit} */
     async function edit(...form) {
@@ -625,7 +626,8 @@ export function viewer(key, onChange) {
       return TYPES[type] ? collection(key, TYPES[type], count, edit) : sketch(key, type, edit);
     }
     const groups = type === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
-    return [head, groups.length > 0 && [groupTable(groups), h('br')], h('div', { class: 'value' }, await value())];
+    const body = h('div', { class: 'value' }, await value());
+    return [head(), groups.length > 0 && [groupTable(groups), h('br')], body];
   });
 }
 
