@@ -191,6 +191,7 @@ impl EventLoop {
              client-output-buffer-limit. Raise the replica limit if this recurs.",
             name(&state.replica)
         ));
+        self.engine.stats(self.worker.index).output_limit_disconnections += 1;
         self.close(index);
         true
     }
