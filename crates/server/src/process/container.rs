@@ -70,22 +70,3 @@ pub(crate) fn check_maxmemory(maxmemory: u64) {
         ));
     }
 }
-
-/// The reason why no snapshot could be written to the data directory, if save points ask for one.
-pub(crate) fn data_directory_error(settings: &ochre_config::Settings) -> Option<String> {
-    // A simulated disk has no permissions.
-    if settings.save_points.is_empty() || ochre_os::simulation::is_on() {
-        return None;
-    }
-    let error = rustix::fs::access(&settings.dir, rustix::fs::Access::WRITE_OK).err()?;
-    Some(format!("{}: {}", settings.dir.display(), reason(&error.into())))
-}
-
-/// Warns at the start, because the first save may be an hour away.
-pub(crate) fn check_data_directory(settings: &ochre_config::Settings) {
-    if let Some(error) = data_directory_error(settings) {
-        log::warning(&format!(
-            "WARNING: Snapshots cannot be written to the data directory {error}"
-        ));
-    }
-}

@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod configuration;
 pub(crate) mod container;
 pub(crate) mod crash;
+pub(crate) mod data_directory;
 pub(crate) mod huge_pages;
 pub(crate) mod instance;
 pub(crate) mod log;

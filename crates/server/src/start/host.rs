@@ -73,6 +73,7 @@ pub(crate) struct Process {
     loops: usize,
     /// Memory in use just after startup, in bytes.
     startup_memory: usize,
+    directory_checks: crate::process::data_directory::Checks,
     /// Whether startup has loaded the data.
     pub(crate) has_loaded: AtomicBool,
     /// Directory in use; `dir` may change it.
@@ -164,6 +165,7 @@ impl Process {
             fixed,
             loops: settings.io_threads.max(1),
             startup_memory: ochre_base::memory::used(),
+            directory_checks: crate::process::data_directory::Checks::default(),
             has_loaded: AtomicBool::new(false),
             folder: Mutex::new(settings.dir.clone()),
             manager: manager.clone(),
@@ -476,7 +478,7 @@ impl Host for Process {
     }
 
     fn data_directory_error(&self, settings: &ochre_config::Settings) -> Option<String> {
-        crate::process::container::data_directory_error(settings)
+        self.directory_checks.error(settings)
     }
 
     fn memory_facts(&self) -> MemoryFacts {

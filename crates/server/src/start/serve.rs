@@ -72,7 +72,7 @@ fn run(
         log::warning(&notice.to_string());
     }
     container::check_maxmemory(settings.maxmemory);
-    container::check_data_directory(&settings);
+    crate::process::data_directory::warn_if_unwritable(&settings);
     manager.begin();
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;
