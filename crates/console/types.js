@@ -71,7 +71,13 @@
  * @property {string} [cursor]
  * @property {string} [owner] In a cluster, the other node that a key with exactly this name would be on.
  */
-/** @typedef {{ prefix: ?string, type: string, search: ?Search }} KeyFilter */
+/**
+ * @typedef {object} KeyTree The state of the tree of keys. A folder is known by its escaped prefix.
+ * @property {Map<string, Search>} scans
+ * @property {Set<string>} open
+ * @property {Map<string, number>} lengths The number of entries that are shown.
+ */
+/** @typedef {{ prefix: ?string, type: string, search: ?Search, tree: KeyTree }} KeyFilter */
 /**
  * @typedef {object} KeyGroup A row of MEMORY PREFIXES.
  * @property {Uint8Array} pattern
@@ -103,3 +109,15 @@
  * @property {(key: Uint8Array, row: Row) => Command[]} remove
  * @property {(key: Uint8Array, row: Row) => Check} [check] The check that a row is as it was read.
  */
+/**
+ * @typedef {object} JsonPart A value inside a JSON document.
+ * @property {?JsonPart} parent
+ * @property {string | number} name The member's name, or the element's index.
+ * @property {string} path
+ * @property {string} type `object`, `array` or `value`.
+ * @property {number} count The number of members or elements, or the length of a large string.
+ * @property {string} [source] The text, unless the part is large.
+ */
+
+/** @typedef {string | { title?: string, brackets: string, items: Shape[][] }} Shape An item is a value, or a name and a value. */
+/** @typedef {{ format: string, text: string }} Decoded */

@@ -1,12 +1,13 @@
 // Drives the console in Chromium. Arguments: the run, the server's port, the console's port, and a user.
 //
-// The run is `quick`, `all`, `sentinel` or `cluster`. Every visit fails on an axe-core violation, an
+// The run is `quick`, `all`, `browse`, `sentinel` or `cluster`. Every visit fails on an axe-core violation, an
 // error of the page, a foreign request or sideways scrolling.
 // OCHRE_CONSOLE_PICTURES names a directory for a screenshot of each visit.
 
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { gunzipSync, gzipSync } from 'node:zlib';
 import Redis from 'ioredis';
 import { chromium } from 'playwright-core';
 
@@ -14,11 +15,29 @@ const [kind, port, consolePort, admin] = process.argv.slice(2);
 const { OCHRE_CONSOLE_PICTURES: pictures, OCHRE_CONSOLE_ASSETS: assets } = process.env;
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const origin = `http://127.0.0.1:${consolePort}`;
-const SCREENS = ['overview', 'keys', 'latency', 'nodes', 'recovery', 'streams', 'settings', 'access'];
+const SCREENS = ['overview', 'keys', 'latency', 'nodes', 'recovery', 'streams', 'indexes', 'settings', 'access'];
+const VARIANTS = [
+  { lang: 'zh', theme: 'dark', width: 1440 },
+  { lang: 'en', theme: 'dark', width: 390 },
+  { lang: 'zh', theme: 'light', width: 390 },
+];
 const HOSTILE = Buffer.concat([
   Buffer.from('<img src=x onerror="window.hacked=1">\'"\\'),
   Buffer.from([0xff, 0, 0x1b]),
 ]);
+// An object as JDK 17 writes it, in gzip. It has a long, a text, an enum, a BigDecimal, a LocalDateTime, a list,
+// a map, and a reference to itself.
+const JAVA_ORDER = Buffer.from(
+  'H4sIAAAAAAAA/2VSTWgTQRR+2XSTjW1tbbVSJLSIqKfkKuSgjbF0ddsKKYoUsdNkupmyP3H2bbLpoRARRRRP9uBB7EEPQg/SkxY9iIee9SJ4qq' +
+    'KXSk4eVBTrzCYxFQf2Z+a9773vfd+sNUD1OKjTvEj5u7vVK1+eHhtRQDsLCisaoBBEGDYWSYWkkdk0bbgFYuUI0hmxyxigzvs1yhEGmjkWccx0' +
+    'HjlzTBlkSG0Pob8Z9JFZaYN5KEJdtsspQt+uyCQpS0yZs4KIDDUjNsFSOsvMHC0wm1gS6VFrASFuhJQlwkPBB6G3eXIkL7eZoAyjIFdEjNcra6' +
+    'XkAKk85SuXr28cOjyx3gMQlKsJFSC+3TOifQhEjc8vVj89uzXaWH3ZeH5NIAdDpOSXGuOc1CT9oP42eX+TPIhCRBd02BIVzQCUapd8C9C+ECS1' +
+    'SOkOUpPygY+rj77Vb55QJEStEMunAYf+Tt6Ub89TfmNtJdl9b+u2IpmJYnGfgzKrT27MHa1srz9uHytyLPkN/jYLGU4QryRUVOPvX70emnsTBW' +
+    'Uc9lguKY6TArpchwSWOPVKrlUMyidPNeWpau2KKLWljqi5t1NTel1arEfOXcLhaCiYBq0VyPb7w1RpU6pj08zmgYs/6senBQMxrieuDDUgxhy8' +
+    'QKz/rG1JlAmuwjL0tST8t2wr5c6vhyNPMj+TUYjpoM0zPO36DoqxxK9BHRNLOgwuMO7hlOssUe5ma0iFsjr0WG6VepinmGUCEPOY6fj2LCRsYj' +
+    'oM/aK4P8pstklhp7N+t56d0Ijs2teD32PazFbbiIgahBBtmUP3rtvXVmhA5LXVDG0+I7ruDpaF5ufH9Nwf7zcwQYcDAAA=',
+  'base64',
+);
 
 const redis = new Redis({ port: Number(port), username: admin, password: 'sesame', connectionName: 'deploy' });
 const executablePath = process.env.PATH.split(':')
@@ -152,9 +171,9 @@ async function incident(page) {
 
 async function hostileKey(page) {
   await show(page, 'keys');
-  await page.getByLabel('Name or pattern').fill('<img');
+  await page.getByLabel('Part of a name').fill('img src');
   await page.getByText('Keys found').waitFor();
-  await page.locator('button.k').click();
+  await page.locator('.box td button.k').click();
   await press(page.locator('.view'), 'Edit');
   await page.locator('dialog textarea').pressSequentially('\\xfe');
   await check(page, 'editor');
@@ -233,7 +252,7 @@ async function concurrentEdits(page) {
   for (const [first, other, read, difference] of cases) {
     await run('DEL shared').then(() => run(first));
     await show(page, 'keys?key=shared');
-    await press(view, 'Edit');
+    await press(view, first.startsWith('JSON') ? 'Edit $' : 'Edit');
     await run(other);
     const expected = await run(read);
     await press(dialog, 'Save');
@@ -248,9 +267,191 @@ async function concurrentEdits(page) {
   await show(page, 'keys?key=shared');
   await run('DEL shared').then(() => run('JSON.SET shared $ {"street":"later"}'));
   await sees(view, 'later');
-  await press(view, 'Edit').then(() => answer(page, { Value: '{"street":"mine"}' }));
+  await press(view, 'Edit $').then(() => answer(page, { Value: '{"street":"mine"}' }));
   assert.equal(await run('JSON.GET shared'), '{"street":"mine"}');
   await run('DEL shared');
+}
+
+// Data for the key browser.
+async function fillForBrowsing() {
+  const batch = redis.pipeline();
+  const packed = "redis.call('SET', KEYS[1], cmsgpack.pack({{name = '李四'}, -40000, 2.5, true}))";
+  batch.eval(packed, 1, 'coded:packed');
+  batch.set('coded:java', gunzipSync(JAVA_ORDER));
+  batch.set('coded:bomb', gzipSync(Buffer.alloc(200e6, 'a')));
+  batch.set('coded:cut', gunzipSync(JAVA_ORDER).subarray(0, 300));
+  batch.set('coded:deep', Buffer.alloc(50000, 0x91));
+  batch.hset('coded:session', 'order', JAVA_ORDER, 'note', gzipSync('leave at the door'));
+  batch.set('odd[1]*:a', 1).set('odd[1]*:b', 1);
+  batch.hset('stock', ...Array.from({ length: 30000 }, (_, at) => [`sku-${at}-left`, at]).flat());
+  batch.call('JSON.SET', 'order', '$', ORDER);
+  const rows = Array.from({ length: 5000 }, (_, id) => ({ id, name: `row ${id}` }));
+  batch.call('JSON.SET', 'catalog', '$', JSON.stringify({ rows, text: 'x'.repeat(100000) }));
+  batch.call('TS.CREATE', 'load');
+  const sample = at => [
+    'load',
+    1798675200000 + at * 10000,
+    at === 7001 ? 99.5 : Math.round(40 + 20 * Math.sin(at / 900)),
+  ];
+  batch.call('TS.MADD', ...Array.from({ length: 20000 }, (_, at) => sample(at)).flat());
+  batch.call('FT.CREATE', ...'books PREFIX 1 book: SCHEMA title TEXT year NUMERIC tags TAG'.split(' '));
+  for (let id = 0; id < 45; id++)
+    batch.hset(`book:${id}`, 'title', id === 7 ? '红楼梦 <img>' : `volume ${id}`, 'year', 1900 + id);
+  assert.deepEqual(
+    (await batch.exec()).filter(([error]) => error),
+    [],
+  );
+}
+
+const ORDER =
+  '{"id":12345678901234567890,"paid":true,"to":{"street":"a","q\\"\\\\.*":1},"lines":[{"sku":"x","n":1},{"sku":"y","n":1}]}';
+
+// Opens a folder of the tree, and lets its scan finish.
+async function openFolder(page, name) {
+  const item = page.locator(`li:has(> div > [id="folder-${name}"])`);
+  await item.locator('.fold').click();
+  await item.locator('section').waitFor();
+  const more = item.locator('section > .more button');
+  while ((await more.count()) > 0) {
+    const button = await more.elementHandle({ timeout: 1000 }).catch(() => null);
+    await button?.dispatchEvent('click');
+    await page.waitForFunction(it => !it?.isConnected, button);
+  }
+}
+
+// Looks at each screen of the key browser, in any language.
+async function browse(page) {
+  const view = page.locator('.view');
+  await show(page, 'keys');
+  await openFolder(page, 'book:');
+  const books = await page.locator('.tree [name^="book:"]').evaluateAll(all => all.map(it => it.name));
+  assert.deepEqual(
+    books,
+    Array.from({ length: 45 }, (_, id) => `book:${id}`),
+  );
+  await check(page, 'tree');
+  for (const [key, words] of [
+    ['order', '12345678901234567890'],
+    ['catalog', '[5,000]'],
+    ['load', '99.5'],
+    [
+      'coded:java',
+      /id: 9007199254740993.*2026-12-31T08:30:00.*"张三 🙂".*price: -0.05.*self: Order \{…\}.*State.PAID/s,
+    ],
+    ['coded:session', 'gzip + Java'],
+  ]) {
+    await show(page, `keys?key=${key}`);
+    await sees(view, words);
+    await view.evaluate(it => innerWidth < 1000 && it.scrollIntoView());
+    await check(page, `value-${key.replace(':', '-')}`);
+  }
+  await show(page, 'keys?key=stock');
+  await view.locator('input[type=search]').fill('2999');
+  await sees(view, 'sku-29999-left');
+  await sees(view, 'sku-12999-left');
+  await view.evaluate(it => innerWidth < 1000 && it.scrollIntoView());
+  await check(page, 'fields');
+  await show(page, 'indexes');
+  await sees(page, 'volume');
+  await check(page, 'indexes');
+  await show(page, 'keys?find=cart:');
+  await page.locator('h1 ~ button').last().click();
+  await page.locator('dialog .act').click();
+  await page.locator('dialog .box').waitFor();
+  await check(page, 'sweep');
+  await page.keyboard.press('Escape');
+}
+
+async function decodedValues(page) {
+  const view = page.locator('.view');
+  for (const [key, words] of [
+    ['packed', /"name": "李四".*-40000\s+2.5\s+true/s],
+    ['bomb', /^a{65536}…$/],
+    ['cut', /^\\xac\\xed/],
+    ['deep', /^\\x91\\x91/],
+    ['session', 'leave at the door'],
+  ]) {
+    await show(page, `keys?key=coded:${key}`);
+    await sees(view, words);
+    const isDecoded = !['cut', 'deep'].includes(key);
+    assert.equal(await view.getByRole('button', { name: 'Edit' }).count(), isDecoded ? 0 : 1, key);
+  }
+}
+
+async function queries(page) {
+  await show(page, 'indexes');
+  await sees(page, '1 to 20 of 45');
+  await press(page, 'Next page');
+  await sees(page, '21 to 40 of 45');
+  await page.getByLabel('Query', { exact: true }).fill('红楼梦 @year:[1905 1910]');
+  await press(page, 'Search');
+  await sees(page, '1 to 1 of 1');
+  await check(page, 'query');
+  await page.getByRole('link', { name: 'book:7' }).click();
+  await sees(page.locator('.view'), '1907');
+}
+
+// Two browsers edit one document. No write of one may undo a write of the other.
+async function editsByPath(ann, bob) {
+  const order = () => redis.call('JSON.GET', 'order');
+  for (const page of [ann, bob]) await show(page, 'keys?key=order');
+  await press(ann, 'Edit $.to.street');
+  await press(bob, 'Edit $.paid').then(() => answer(bob, { Value: 'false' }));
+  await answer(ann, { Value: '"b"' });
+  assert.equal(await order(), ORDER.replace('true', 'false').replace('"a"', '"b"'));
+
+  await press(ann, 'Edit $.id');
+  await press(bob, 'Edit $.id').then(() => answer(bob, { Value: '2' }));
+  await press(ann.locator('dialog'), 'Save');
+  await sees(ann, 'Nothing was saved.');
+  await press(ann, 'Cancel');
+
+  // The index now names another line, whose number is the same.
+  await ann.locator('[id="part-$.lines[0]"]').click();
+  await press(ann, 'Edit $.lines[0].n');
+  await press(bob, 'Remove $.lines[0]').then(() => answer(bob, {}, 'Remove'));
+  await ann.locator('dialog textarea').fill('5');
+  await press(ann.locator('dialog'), 'Save');
+  await sees(ann, 'Nothing was saved.');
+  await press(ann, 'Cancel');
+
+  await press(ann, 'Remove $.to["q\\"\\\\.*"]').then(() => answer(ann, {}, 'Remove'));
+  await press(ann, 'Add $.to').then(() => answer(ann, { Name: '城市', Value: '"杭州"' }, 'Add'));
+  await press(ann, 'Add $.lines').then(() => answer(ann, { Value: '[]' }, 'Add'));
+  assert.equal(await order(), '{"id":2,"paid":false,"to":{"street":"b","城市":"杭州"},"lines":[{"sku":"y","n":1},[]]}');
+  await redis.call('JSON.SET', 'order', '$', ORDER);
+
+  await show(ann, 'keys?key=catalog');
+  await ann.locator('[id="part-$.rows"]').click();
+  await ann.getByLabel('First element shown').fill('4321');
+  await ann.keyboard.press('Enter');
+  await ann.locator('[id="part-$.rows[4321]"]').click();
+  await press(ann, 'Edit $.rows[4321].name').then(() => answer(ann, { Value: '"new"' }));
+  assert.equal(await redis.call('JSON.GET', 'catalog', '$.rows[4321]'), '[{"id":4321,"name":"new"}]');
+}
+
+// The deletion takes the keys that it has counted, and can be undone.
+async function deletionByPattern(page) {
+  await show(page, 'keys');
+  await openFolder(page, 'odd[1]*:');
+  await sees(page.locator('.tree'), 'odd[1]*:b');
+  await redis.mset(...Array.from({ length: 2500 }, (_, at) => [`old:${at}`, at]).flat());
+  const before = await redis.dbsize();
+  await press(page, 'Delete by pattern').then(() => answer(page, { Pattern: 'old:*' }, 'Count the keys'));
+  await sees(page, 'Delete 2,500 keys?');
+  assert.equal(await redis.dbsize(), before);
+  await redis.set('old:but-new', 1);
+  await answer(page, {}, 'Delete');
+  assert.equal(await redis.dbsize(), before - 2500 + 1);
+  assert.deepEqual(await redis.keys('old:*'), ['old:but-new']);
+  await show(page, 'recovery');
+  await sees(page, 'DEL removed 2,500 keys');
+}
+
+async function allowChanges(page) {
+  await press(page, 'Allow changes');
+  await sees(page, 'Changes allowed');
+  return page;
 }
 
 async function commandLine(page) {
@@ -302,6 +503,20 @@ if (kind === 'sentinel' || kind === 'cluster') {
     await show(page, 'nodes');
     if (!variant.lang) await sees(page, kind === 'cluster' ? /takes over in about/ : /its 3 sentinels can promote/);
   }
+} else if (kind === 'browse') {
+  await fillServer();
+  await fillForBrowsing();
+  const page = await open();
+  await browse(page);
+  await decodedValues(page);
+  await queries(page);
+  await editsByPath(await allowChanges(page), await allowChanges(await open()));
+  await deletionByPattern(page);
+  for (const variant of VARIANTS) {
+    const other = await open(variant);
+    await browse(other);
+    await other.context().close();
+  }
 } else {
   const page = await open();
   await tour(page, 'empty', kind === 'all' ? SCREENS : ['keys']);
@@ -315,12 +530,8 @@ if (kind === 'sentinel' || kind === 'cluster') {
     await commandLine(page);
     await tailAndSettings(page);
     await redis.multi().select(3).flushdb().select(0).exec();
-    for (const [lang, theme, width] of [
-      ['zh', 'dark', 1440],
-      ['en', 'dark', 390],
-      ['zh', 'light', 390],
-    ]) {
-      const other = await open({ lang, theme, width });
+    for (const variant of VARIANTS) {
+      const other = await open(variant);
       await tour(other, 'full', [...SCREENS, 'more']);
       await other.context().close();
     }

@@ -40,6 +40,13 @@ export function plain(value) {
   return Array.isArray(value) ? value.map(plain) : text(value);
 }
 
+/**
+ * A map as an object. Unlike with `plain`, its values stay as they are.
+ * @param {Pairs} pairs
+ * @returns {Fields}
+ */
+export const fieldsOf = pairs => Object.fromEntries(Array.from(pairs, ([name, value]) => [text(name), value]));
+
 /** @param {Command[]} commands */
 function encode(commands) {
   const word = bytes => [`$${bytes.length}\r\n`, bytes, '\r\n'];

@@ -104,8 +104,7 @@ const iso = unix => moment(unix * 1000);
 export const clock = (unix, hasSeconds = true) => iso(unix).slice(11, hasSeconds ? 19 : 16);
 
 /** @param {number} unix */
-export const date = unix =>
-  iso(unix).slice(0, 10) === iso(S.now).slice(0, 10) ? clock(unix) : iso(unix).slice(0, 19);
+export const date = unix => (iso(unix).slice(0, 10) === iso(S.now).slice(0, 10) ? clock(unix) : iso(unix).slice(0, 19));
 
 /** @param {Content} value */
 export const mono = value => h('span', { class: 'm' }, value);
@@ -185,6 +184,23 @@ export const wide = (label, columns, rows) =>
   h('div', { class: 'scroll', role: 'group', tabindex: 0, 'aria-label': label }, table(columns, rows));
 
 /**
+ * An item of a tree that can be opened.
+ * @param {string} id Lets the item keep the focus when the tree is drawn again.
+ * @param {Content} label
+ * @param {Content} tools
+ * @param {Content} inner False while the item is closed.
+ * @param {() => unknown} toggle
+ */
+export function branch(id, label, tools, inner, toggle) {
+  function onclick() {
+    head.ariaBusy = 'true';
+    toggle();
+  }
+  const head = h('button', { id, class: 'fold', 'aria-expanded': String(inner !== false), onclick }, label);
+  return h('li', {}, h('div', {}, head, tools), inner && h('section', {}, inner));
+}
+
+/**
  * The state for a failed request. For a missing permission it names the ACL rule.
  * @param {Error} error
  */
@@ -244,10 +260,11 @@ export function region(load, seconds = 0) {
     });
     if (mine !== turn) return;
     const focus = element.contains(document.activeElement) && document.activeElement.id;
-    const scrolled = element.querySelector('pre')?.scrollTop;
+    const scroller = () => element.querySelector('pre, .box, .scroll');
+    const { scrollLeft, scrollTop } = scroller() ?? {};
     fill(element, content);
-    if (scrolled) element.querySelector('pre')?.scrollTo(0, scrolled);
-    if (focus) document.getElementById(focus)?.focus();
+    scroller()?.scrollTo(scrollLeft, scrollTop);
+    if (focus) document.getElementById(focus)?.focus({ preventScroll: true });
     element.removeAttribute('aria-busy');
     element.due = wait ? performance.now() + 1000 * wait : Infinity;
   };
@@ -262,6 +279,7 @@ export function refreshRegions() {
     const active = document.activeElement;
     const isInUse =
       (element.contains(active) && !active.id) ||
+      element.querySelector('td details[open]') ||
       (!getSelection().isCollapsed && element.contains(getSelection().anchorNode));
     if (!element.isConnected) regions.delete(element);
     else if (element.due <= performance.now() && !isInUse) element.reload();

@@ -1,6 +1,6 @@
-// Keys: memory by prefix, the largest keys, and the search.
+// Keys: the tree or the search, memory by prefix, and the largest keys.
 
-import { Failure, escaped, plain, shown, text, unescaped } from './api.js';
+import { Failure, escaped, fieldsOf, plain, shown, text, unescaped } from './api.js';
 import {
   big,
   button,
@@ -18,12 +18,26 @@ import {
   table,
 } from './dom.js';
 import { databases } from './overview.js';
+import {
+  globOf,
+  isFinished,
+  isGlob,
+  keepSearching,
+  literal,
+  matching,
+  scan,
+  searchField,
+  searchFor,
+  sortedNames,
+} from './scan.js';
 import { S, askDb, chooseDb, runDb, t } from './state.js';
+import { sweep } from './sweep.js';
+import { keyButton, keyTree } from './tree.js';
 import { createKey, kindOf, typeNames, typeOptions, viewer } from './value.js';
 
-const FOUND_MAX = 100;
-// A search runs for this long before it asks whether to go on.
-const SEARCH_MS = 3000;
+// The keys that one step of a search finds, and the most that it shows.
+const FOUND = 100;
+const SHOWN_MAX = 1000;
 
 /**
  * Lays items with `bytes` out as a squarified treemap.
@@ -144,34 +158,12 @@ function groupOf([pattern, type, keys, bytes]) {
  * A pattern of the treemap as a glob, in the form that the search field takes.
  * @param {Uint8Array} pattern
  */
-const globOf = pattern =>
+const wordsOf = pattern =>
   escaped(pattern)
-    .replace(/[?[\]]|\\\\/g, '?')
-    .replaceAll('{id}', '*');
-
-/**
- * @param {string} words
- * @returns {Search}
- */
-export const searchFor = words => ({ words, found: new Map(), visited: 0, wantsMore: true });
-
-/**
- * Scans until it has found enough keys, or for SEARCH_MS. `search` keeps the cursor.
- * @param {Search} search
- * @param {Word[]} options
- * @param {() => boolean} isWanted
- */
-export async function scan(search, options, isWanted = () => true) {
-  const until = performance.now() + SEARCH_MS;
-  const goal = search.found.size + FOUND_MAX;
-  do {
-    const count = search.found.size * 20 > search.visited || !search.visited ? 100 : 2000;
-    const [[cursor, names]] = await askDb(['SCAN', search.cursor ?? 0, 'COUNT', count, ...options]);
-    names.forEach(name => search.found.set(escaped(name), name));
-    search.cursor = text(cursor);
-    search.visited += count;
-  } while (search.cursor !== '0' && search.found.size < goal && performance.now() < until && isWanted());
-}
+    .split(/\{id\}|\*/)
+    .map(unescaped)
+    .map(literal)
+    .join('*');
 
 /** @param {() => void} changed */
 export function dbChooser(changed) {
@@ -208,15 +200,8 @@ async function keyTable(names, onOpen) {
   for (const [at, name] of names.entries()) {
     const [type, bytes, ttl] = facts.slice(3 * at, 3 * at + 3);
     if (type === 'none') continue;
-    const opener = h(
-      'button',
-      { class: 'k m', name: escaped(name), onclick: () => onOpen(name) },
-      chip(type ? kindOf(type) : 'line'),
-      h('span', { class: 'sr' }, `${type ?? ''} `),
-      shown(name) || '""',
-    );
     const expiry = ttl < 0 ? t('never') : duration(ttl);
-    rows.push([opener, bytes == null ? '-' : size(bytes), ttl == null ? '-' : expiry]);
+    rows.push([keyButton(name, type, onOpen), bytes == null ? '-' : size(bytes), ttl == null ? '-' : expiry]);
   }
   return table([t('Key'), [t('Size'), 'num'], [t('Expires in'), 'num']], rows);
 }
@@ -229,29 +214,13 @@ async function keyTable(names, onOpen) {
  */
 async function continueSearch(search, type, isWanted) {
   const words = unescaped(search.words);
-  const isGlob = /[*?[]/.test(search.words);
   // A scan may take long to reach the key with exactly this name, so it is looked up first.
-  if (!isGlob && !search.visited && words.length && !type) {
+  if (!isGlob(search.words) && !search.visited && !type) {
     const [exists] = await runDb([['EXISTS', words]]);
     if (exists === 1) search.found.set(escaped(words), words);
     if (exists instanceof Failure) search.owner = exists.message.match(/^(?:MOVED|ASK) \d+ (.*)/)?.[1];
   }
-  const glob = isGlob ? words : unescaped(`${escaped(words).replaceAll('\\\\', '?')}*`);
-  await scan(search, ['MATCH', glob, ...(type ? ['TYPE', type] : [])], isWanted);
-  search.wantsMore = false;
-}
-
-/**
- * The button that continues an unfinished search, and then reloads `list`.
- * @param {Search} search
- * @param {Region} list
- */
-export function keepSearching(search, list) {
-  function onclick() {
-    search.wantsMore = true;
-    list.reload();
-  }
-  return search.cursor !== '0' && h('div', { class: 'more' }, button(t('Keep searching'), onclick));
+  await scan(search, ['SCAN'], matching(globOf(search.words), type), FOUND, isWanted);
 }
 
 /**
@@ -263,17 +232,19 @@ export function keepSearching(search, list) {
 async function foundKeys(view, list, onOpen) {
   const search = view.search;
   if (search.wantsMore) await continueSearch(search, view.type, () => view.search === search && list.isConnected);
-  const isDone = search.cursor === '0';
+  const isDone = isFinished(search);
   const count = number(search.found.size);
   const summary = isDone ? t('{0} keys', count) : t('{0} keys among the first {1}', count, big(search.visited));
-  const names = [...search.found.values()].slice(-10 * FOUND_MAX);
+  const names = sortedNames(search, SHOWN_MAX);
   const [none, advice] =
     S.info.cluster_enabled === '1'
       ? [t('No key on this node matches'), t('The console of each node searches only its own keys.')]
       : [t('No key matches'), t('Try another name or type. Patterns may contain * and ?.')];
   return [
     heading('h2', t('Keys found'), summary),
-    names.length > 0 ? await keyTable(names, onOpen) : isDone && notice(none, h('p', {}, advice)),
+    names.length > 0 && h('div', { class: 'box' }, await keyTable(names, onOpen)),
+    names.length === 0 && isDone && notice(none, h('p', {}, advice)),
+    names.length < search.found.size && h('p', { class: 'dim' }, t('{0} of {1} are shown.', number(SHOWN_MAX), count)),
     search.owner && h('p', { class: 'dim' }, t('A key with exactly this name would be on node {0}.', search.owner)),
     keepSearching(search, list),
   ];
@@ -286,7 +257,7 @@ async function foundKeys(view, list, onOpen) {
  */
 async function loadUsage(wantedType) {
   const [pairs] = await askDb(['MEMORY', 'PREFIXES']);
-  const reply = Object.fromEntries(Array.from(pairs, ([name, value]) => [text(name), value]));
+  const reply = fieldsOf(pairs);
   const ofType = rows => rows.filter(([, type]) => !wantedType || text(type) === wantedType).map(groupOf);
   return { ...plain(reply), groups: ofType(reply.prefixes), largest: ofType(reply.largest) };
 }
@@ -297,14 +268,25 @@ async function loadUsage(wantedType) {
  * @param {Region} list
  * @param {OnKey} onOpen
  */
-async function largestKeys(view, list, onOpen) {
+async function allKeys(view, list, onOpen) {
+  // The tree also works for a user who may not run MEMORY PREFIXES.
   const usage = await loadUsage(view.type).catch(error => (error instanceof Failure ? null : Promise.reject(error)));
-  // Without the right to run MEMORY PREFIXES, the first keys of a scan stand in.
-  if (!usage) {
-    view.search = searchFor('');
-    return foundKeys(view, list, onOpen);
+  const tree = await keyTree(view, usage?.groups ?? [], list, onOpen);
+  if (view.tree.scans.get('')?.found.size === 0 && isFinished(view.tree.scans.get(''))) {
+    const example = h('code', { class: 'sh' }, 'SET greeting hello');
+    if (view.type) return notice(t('No key matches'));
+    return notice(t('No keys yet'), h('p', {}, t('Try this in the command line:')), example);
   }
-  const chosen = usage.largest.filter(it => view.prefix == null || it.prefix === view.prefix);
+  return h('div', { class: 'box' }, tree);
+}
+
+/**
+ * @param {Usage} usage
+ * @param {?string} prefix
+ * @param {OnKey} onOpen
+ */
+async function largestKeys(usage, prefix, onOpen) {
+  const chosen = usage.largest.filter(it => prefix == null || it.prefix === prefix);
   const names = chosen.slice(0, 30).map(it => it.pattern);
   return names.length > 0 && [heading('h2', t('Largest keys')), await keyTable(names, onOpen)];
 }
@@ -316,16 +298,13 @@ async function largestKeys(view, list, onOpen) {
  * @param {ChooseBox} choose
  */
 function usageMap(usage, prefix, choose) {
-  if (!usage.keys && !usage.visited) {
-    const example = h('code', { class: 'sh' }, 'SET greeting hello');
-    return notice(t('No keys yet'), h('p', {}, t('Try this in the command line:')), example);
-  }
   const legend = Object.entries(typeNames()).map(([kind, name]) => h('span', {}, chip(kind), name));
   const back = button(t('All keys'), () => choose({ prefix: null }), 'go');
   const exactness = usage.complete
     ? t('Measured over all {0} keys.', big(usage.visited))
     : t('Estimated from {0} of {1} keys. The walk goes on.', big(usage.visited), big(usage.keys));
   return [
+    heading('h2', t('Memory by prefix')),
     prefix == null ? h('div', { class: 'types crumb' }, legend) : h('div', { class: 'crumb' }, back, mono(prefix)),
     treemap(usage.groups, prefix, choose),
     h('p', { class: 'dim' }, exactness),
@@ -342,27 +321,6 @@ function typeChooser(onChoose) {
 }
 
 /**
- * The search field. `onPause` runs when the user stops typing.
- * @param {() => void} onPause
- */
-function searchField(onPause) {
-  let timer;
-  return h('input', {
-    id: 'pattern',
-    type: 'search',
-    value: S.query.get('find'),
-    placeholder: t('Name or pattern'),
-    'aria-label': t('Name or pattern'),
-    spellcheck: 'false',
-    autocomplete: 'off',
-    oninput() {
-      clearTimeout(timer);
-      timer = setTimeout(onPause, 250);
-    },
-  });
-}
-
-/**
  * Shows a key, or none, in `side` and in the address, and marks its row.
  * @param {Element} side
  * @param {?Uint8Array} key
@@ -376,7 +334,7 @@ function showKey(side, key, onChange) {
   );
   fill(side, key ? viewer(key, onChange) : notice(t('Choose a key to see its value')));
   for (const opener of document.querySelectorAll('button.k')) {
-    opener.closest('tr').classList.toggle('on', key != null && opener.getAttribute('name') === escaped(key));
+    opener.closest('tr, li').classList.toggle('on', key != null && opener.getAttribute('name') === escaped(key));
   }
 }
 
@@ -385,9 +343,18 @@ function showKey(side, key, onChange) {
  * @param {() => void} redraw
  */
 export function keys(redraw) {
-  const input = searchField(startSearch);
+  const input = searchField(
+    t('Part of a name, or a pattern'),
+    { id: 'pattern', value: S.query.get('find') },
+    startSearch,
+  );
   /** @type {KeyFilter} */
-  const view = { prefix: null, type: '', search: input.value ? searchFor(input.value) : null };
+  const view = {
+    prefix: null,
+    type: '',
+    search: input.value ? searchFor(input.value) : null,
+    tree: { scans: new Map(), open: new Set(), lengths: new Map() },
+  };
   const side = h('section', { class: 'view', 'aria-label': t('Value') }, notice(t('Choose a key to see its value')));
 
   function open(key) {
@@ -395,10 +362,19 @@ export function keys(redraw) {
     // On a narrow screen, the value is below the list.
     if (innerWidth <= 1000) side.scrollIntoView();
   }
+  function refresh() {
+    view.tree.scans = new Map();
+    map.reload();
+    startSearch();
+  }
   function changed(key) {
     showKey(side, key, changed);
-    map.reload();
-    list.reload();
+    refresh();
+  }
+  async function deleteMany() {
+    // The dialog shows the glob itself, so that no wildcard is implied.
+    const words = !input.value || isGlob(input.value) ? input.value : `*${input.value}*`;
+    if (await sweep(words, view.type)) refresh();
   }
   function startSearch() {
     view.search = input.value ? searchFor(input.value) : null;
@@ -407,7 +383,8 @@ export function keys(redraw) {
   /** @type {ChooseBox} */
   function choose({ prefix = view.prefix, pattern }) {
     view.prefix = prefix;
-    input.value = pattern ? globOf(pattern) : '';
+    input.value = pattern ? wordsOf(pattern) : '';
+    if (pattern) input.scrollIntoView({ block: 'nearest' });
     map.reload();
     startSearch();
   }
@@ -418,9 +395,10 @@ export function keys(redraw) {
     if (!usage.complete) setTimeout(() => element.isConnected && element.reload(), 1000);
     else if (!wasComplete && !view.search) list.reload();
     wasComplete = usage.complete;
-    return usageMap(usage, view.prefix, choose);
+    if (!usage.keys && !usage.visited) return null;
+    return [usageMap(usage, view.prefix, choose), await largestKeys(usage, view.prefix, open)];
   });
-  const list = region(element => (view.search ? foundKeys(view, element, open) : largestKeys(view, element, open)));
+  const list = region(element => (view.search ? foundKeys(view, element, open) : allKeys(view, element, open)));
   if (S.query.has('key')) showKey(side, unescaped(S.query.get('key')), changed);
   const tools = h(
     'form',
@@ -428,15 +406,18 @@ export function keys(redraw) {
     input,
     typeChooser(type => {
       view.type = type;
-      map.reload();
-      startSearch();
+      refresh();
     }),
     dbChooser(() => {
       showKey(side, null, changed);
       redraw();
     }),
-    button(t('New key'), () => createKey().then(key => key && changed(key))),
   );
-  const main = h('div', {}, heading('h1', t('Memory by prefix')), tools, map, h('div', { class: 'page-gap' }, list));
-  return h('div', { class: 'keys' }, main, side);
+  const actions = [
+    button(t('Refresh'), refresh, 'go'),
+    button(t('New key'), () => createKey().then(key => key && changed(key)), 'go'),
+    button(t('Delete by pattern'), deleteMany, 'go'),
+  ];
+  const names = h('div', {}, heading('h1', t('Keys'), '', ...actions), tools, list);
+  return h('div', { class: 'keys' }, names, side, h('div', { class: 'usage' }, map));
 }

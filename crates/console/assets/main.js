@@ -7,6 +7,7 @@
 import { access } from './access.js';
 import { Failure, ask, denied, hooks, infoOf, logIn, plain, post, repliesOf, text } from './api.js';
 import { $, button, clock, dialog, duration, explain, field, fill, h, isOffline, refreshRegions } from './dom.js';
+import { indexes } from './indexes.js';
 import { keys } from './keys.js';
 import { latency } from './latency.js';
 import { nodes } from './nodes.js';
@@ -33,6 +34,7 @@ const screens = () => [
   ['nodes', nodes, t('Nodes and clients'), t('Nodes')],
   ['recovery', recovery, t('Recovery')],
   ['streams', streams, t('Streams')],
+  ['indexes', indexes, t('Indexes')],
   ['settings', settings, t('Settings')],
   ['access', access, t('Access')],
   ['more', more, t('More')],
@@ -190,6 +192,8 @@ function draw() {
 async function route() {
   const [id, query] = location.hash.slice(1).split(/\?(.*)/s);
   if (!S.session) return;
+  // An open dialog must not go on in another database.
+  document.querySelectorAll('dialog').forEach(it => it.close());
   S.screen = screens().some(([known]) => known === id) ? id : 'overview';
   S.query = new URLSearchParams(query);
   const [from, to, db] = ['from', 'to', 'db'].map(name => parseInt(S.query.get(name)));
@@ -244,17 +248,18 @@ async function pollRecorder(isFull) {
  * @param {boolean} isFull
  */
 async function poll(isFull) {
-  const steps = [
-    pollRecorder(isFull).then(
-      () => (S.recorderFailure = null),
-      error => {
-        if (!error.message.startsWith('NOPERM')) throw error;
-        S.recorderFailure = error;
-        S.now = Date.now() / 1000;
-      },
-    ),
-    isFull && ask(['INFO']).then(([reply]) => (S.info = infoOf(reply))),
-  ];
+  const recorder = pollRecorder(isFull).then(
+    () => (S.recorderFailure = null),
+    error => {
+      if (!error.message.startsWith('NOPERM')) throw error;
+      S.recorderFailure = error;
+      S.now = Date.now() / 1000;
+    },
+  );
+  // RECORDER answers during CLIENT PAUSE ALL. INFO would wait, and the page with it.
+  const isPaused = () => S.findings?.some(it => it.title[1] === 'All commands wait in a pause');
+  const pollInfo = async () => isFull && !isPaused() && (S.info = infoOf((await ask(['INFO']))[0]));
+  const steps = [recorder, recorder.then(pollInfo, pollInfo)];
   const errors = (await Promise.allSettled(steps))
     .map(it => it.status === 'rejected' && it.reason)
     .filter(it => it && !it.message.startsWith('NOPERM'));

@@ -23,7 +23,7 @@ end
 for check = 0, tonumber(word()) - 1 do
   local expected = word()
   local found = run()
-  if type(found) == 'table' then found = found.ok end
+  if type(found) == 'table' then found = found.ok or found[1] end
   local isNumber = string.sub(expected, 1, 1) == '#'
   local isSame = isNumber and tonumber(found or '') == tonumber(string.sub(expected, 2))
   if not isSame and expected ~= (found and '=' .. found or '') then return {check, found} end

@@ -2,7 +2,8 @@
 
 import { Failure, ask, escaped, listen, plain, shown, unescaped } from './api.js';
 import { button, clock, dim, duration, explain, h, heading, mono, notice, number, region, table } from './dom.js';
-import { dbChooser, keepSearching, scan, searchFor } from './keys.js';
+import { dbChooser } from './keys.js';
+import { keepSearching, scan, searchFor } from './scan.js';
 import { S, runDb, t } from './state.js';
 import { groupTable } from './value.js';
 
@@ -52,8 +53,7 @@ async function stream(key) {
 function streamList() {
   const search = searchFor('');
   return region(async element => {
-    if (search.wantsMore) await scan(search, ['TYPE', 'stream'], () => element.isConnected);
-    search.wantsMore = false;
+    if (search.wantsMore) await scan(search, ['SCAN'], ['TYPE', 'stream'], STREAMS_MAX, () => element.isConnected);
     const parts = [];
     for (const key of [...search.found.values()].slice(-STREAMS_MAX)) parts.push(await stream(key));
     return [parts.length ? parts : notice(t('No streams found')), keepSearching(search, element)];

@@ -1,6 +1,7 @@
 // The viewer and the editors of one key. A value is read in pages of 100 elements or 64 KB.
 
 import { Failure, bytesOf, escaped, plain, readable, shown, split, text, unescaped } from './api.js';
+import { DECODED_MAX, decode } from './decode.js';
 import {
   bar,
   button,
@@ -19,11 +20,16 @@ import {
   size,
   table,
 } from './dom.js';
+import { jsonTree, prettyJson } from './json.js';
+import { globOf, isFinished, keepSearching, scan, searchField, searchFor, sortedNames } from './scan.js';
+import { seriesChart } from './series.js';
 import { askDb, runDb, t } from './state.js';
 import { store } from './store.js';
 
 const PAGE = 100;
 const PAGE_BYTES = 65536;
+// The part of a decoded value that a row shows.
+const LINE_BYTES = 120;
 // The seconds after which an open key is read again.
 const REFRESH = 3;
 
@@ -82,22 +88,55 @@ const pairs = flat => Array.from({ length: flat.length / 2 }, (_, at) => flat.sl
  */
 const firstPage = rows => [rows.slice(0, PAGE), rows[PAGE]?.[0] ?? null];
 
-/** @param {Uint8Array} bytes */
-const cell = bytes => mono(shown(bytes, 500));
+/**
+ * A decoded value. A long one is folded, so that the table stays short.
+ * @param {Decoded} decoded
+ */
+function decodedCell({ format, text: words }) {
+  const line = [dim(format), ' ', mono(shown(words.replace(/\n */g, ' '), LINE_BYTES))];
+  return words.length < LINE_BYTES / 3
+    ? line
+    : h('details', {}, h('summary', {}, line), h('pre', { tabindex: 0 }, words));
+}
+
+/** @param {Uint8Array | Decoded} value */
+const cell = value => (value instanceof Uint8Array ? mono(shown(value, 500)) : decodedCell(value));
+
+/**
+ * Adds its TTL to each pair of a field and its value.
+ * @param {Uint8Array} key
+ * @param {Row[]} rows
+ */
+async function withTtls(key, rows) {
+  const [ttls] = rows.length ? await runDb([['HTTL', key, 'FIELDS', rows.length, ...rows.map(([name]) => name)]]) : [];
+  return rows.map((row, at) => [...row, ttls[at]]);
+}
+
+/**
+ * One page of the fields of a hash that match a search. The scan reads only names.
+ * @param {Uint8Array} key
+ * @param {Search} search
+ * @param {number} start
+ * @returns {Promise<Page>}
+ */
+async function foundFields(key, search, start = 0) {
+  // A scan may take long to reach the field with exactly this name.
+  const exact = unescaped(search.words);
+  search.found.set(escaped(exact), exact);
+  if (search.wantsMore) await scan(search, ['HSCAN', key], ['MATCH', globOf(search.words), 'NOVALUES'], PAGE);
+  const names = sortedNames(search, start + PAGE).slice(start);
+  const [values] = await askDb(['HMGET', key, ...names]);
+  const rows = names.map((name, at) => [name, values[at]]).filter(([, value]) => value != null);
+  return [await withTtls(key, rows), start + PAGE < search.found.size ? start + PAGE : null];
+}
 
 /** @type {Record<string, Collection>} The collections, by the name that TYPE gives. */
 const TYPES = {
   hash: {
     count: 'HLEN',
     read: (key, cursor = 0) => ['HSCAN', key, cursor, 'COUNT', PAGE],
-    async rows([cursor, flat], key) {
-      const rows = pairs(flat);
-      const [ttls] = rows.length
-        ? await runDb([['HTTL', key, 'FIELDS', rows.length, ...rows.map(([name]) => name)]])
-        : [];
-      return [rows.map((row, at) => [...row, ttls[at]]), text(cursor) === '0' ? null : text(cursor)];
-    },
-    columns: () => [t('Field'), t('Value'), [t('Expires in'), 'num']],
+    rows: async ([cursor, flat], key) => [await withTtls(key, pairs(flat)), text(cursor) === '0' ? null : text(cursor)],
+    columns: () => [[t('Field'), 'name'], t('Value'), [t('Expires in'), 'num']],
     cells: ([name, value, ttl]) => [cell(name), cell(value), ttl >= 0 && duration(ttl)],
     form(key, row) {
       const name = bytesField(t('Field'), row?.[0]);
@@ -112,7 +151,10 @@ const TYPES = {
         const expiry = keepsTtl ? ['KEEPTTL'] : ttl.input.value ? ['EX', ttl.input.value] : [];
         const writes = [['HSETEX', key, ...expiry, 'FIELDS', 1, ...pair]];
         if (isSameField) return { writes };
-        return { checks: [[['HGET', key, name.read()], null]], writes: row ? [...writes, ['HDEL', key, row[0]]] : writes };
+        return {
+          checks: [[['HGET', key, name.read()], null]],
+          writes: row ? [...writes, ['HDEL', key, row[0]]] : writes,
+        };
       }
       return [[name, value, ttl], change];
     },
@@ -173,7 +215,10 @@ const TYPES = {
         // An invalid score must fail before the old member goes.
         const writes = [['ZADD', key, score.input.value, member.read()]];
         if (same(row?.[0], member.read())) return { writes };
-        return { checks: [[['ZSCORE', key, member.read()], null]], writes: row ? [...writes, ['ZREM', key, row[0]]] : writes };
+        return {
+          checks: [[['ZSCORE', key, member.read()], null]],
+          writes: row ? [...writes, ['ZREM', key, row[0]]] : writes,
+        };
       }
       return [[member, score], change];
     },
@@ -263,12 +308,13 @@ const SKETCHES = {
  * Opens an editor of a key that had `type`. The form's change is stored when the user confirms.
  * @param {Uint8Array} key
  * @param {string} type
+ * @param {() => Promise<unknown>} onStored Runs before the editor closes.
  * @returns {Edit}
  */
 const editorOf =
-  (key, type) =>
+  (key, type, onStored = async () => {}) =>
   (title, [fields, change], action = t('Save')) =>
-    dialog(title, fields, action, () => store(key, type, change()));
+    dialog(title, fields, action, () => store(key, type, change()).then(onStored));
 
 /**
  * Makes a form's change depend on a row being as it was read.
@@ -295,50 +341,49 @@ function stringForm(key, bytes) {
 }
 
 /**
- * Indents JSON without parsing its numbers, which could lose digits.
- * @param {string} source
+ * Decodes a string whose first page is `bytes`.
+ * @param {Uint8Array} key
+ * @param {Uint8Array} bytes
+ * @param {number} length
  */
-function prettyJson(source) {
-  try {
-    if (typeof JSON.parse(source) !== 'object') return null;
-  } catch {
-    return null;
-  }
-  let depth = 0;
-  const newLine = change => `\n${'  '.repeat(Math.min(20, (depth += change)))}`;
-  const tokens = source.match(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g);
-  return tokens.map((token, at) => {
-    if (token === '{' || token === '[') return token + newLine(1);
-    if (token === '}' || token === ']') return newLine(-1) + token;
-    if (token === ',' || token === ':') return token === ',' ? `,${newLine(0)}` : ': ';
-    return tokens[at + 1] === ':' ? h('b', {}, token) : token[0] === '"' ? token : h('i', {}, token);
-  });
+async function decodeString(key, bytes, length) {
+  if (length > DECODED_MAX || readable(bytes.subarray(0, 1), true) != null) return null;
+  return decode(length > bytes.length ? (await askDb(['GETRANGE', key, 0, DECODED_MAX - 1]))[0] : bytes);
 }
 
 /**
  * @param {Uint8Array} key
- * @param {number} length
  * @param {Edit} edit
  */
-function stringValue(key, length, edit) {
+function stringValue(key, edit) {
   let start = 0;
-  let asJson = true;
+  let isRaw = false;
+  function turn(name, change) {
+    function onclick() {
+      change();
+      element.reload();
+    }
+    return button(name, onclick, 'go');
+  }
   const element = region(async () => {
     const command = ['GETRANGE', key, start, start + PAGE_BYTES - 1];
-    const [bytes] = await askDb(command);
+    const [bytes, length] = await askDb(command, ['STRLEN', key]);
+    const decoded = start === 0 && (await decodeString(key, bytes, length));
+    if (decoded && !isRaw) {
+      return [
+        h('p', { class: 'dim' }, t('Decoded from {0}. This view is read-only.', decoded.format)),
+        h('pre', { tabindex: 0 }, (decoded.format === 'gzip' && prettyJson(decoded.text)) || decoded.text),
+        h(
+          'div',
+          { class: 'more' },
+          turn(t('Show the bytes'), () => (isRaw = true)),
+        ),
+      ];
+    }
     const isWhole = start === 0 && bytes.length < PAGE_BYTES;
     const json = isWhole && readable(bytes, true) != null && prettyJson(text(bytes));
-    const turn = (name, change) =>
-      button(
-        name,
-        () => {
-          change();
-          element.reload();
-        },
-        'go',
-      );
     return [
-      h('pre', { tabindex: 0 }, (asJson && json) || shown(bytes, isWhole ? Infinity : bytes.length, true)),
+      h('pre', { tabindex: 0 }, (!isRaw && json) || shown(bytes, isWhole ? Infinity : bytes.length, true)),
       !isWhole &&
         h(
           'p',
@@ -354,9 +399,10 @@ function stringValue(key, length, edit) {
         'div',
         { class: 'more' },
         isWhole && button(t('Edit'), () => edit(shown(key), stringForm(key, bytes)), 'go'),
-        json && turn(asJson ? t('Show as text') : t('Show as JSON'), () => (asJson = !asJson)),
+        json && turn(isRaw ? t('Show as JSON') : t('Show as text'), () => (isRaw = !isRaw)),
+        decoded && turn(t('Show decoded'), () => (isRaw = false)),
         start > 0 && turn(t('Previous'), () => (start -= PAGE_BYTES)),
-        start + PAGE_BYTES < length && turn(t('Next'), () => (start += PAGE_BYTES)),
+        start + PAGE_BYTES < length && turn(t('Next page'), () => (start += PAGE_BYTES)),
       ),
       h('code', { class: 'sh' }, commandLine(command)),
     ];
@@ -365,107 +411,82 @@ function stringValue(key, length, edit) {
 }
 
 /**
- * A JSON document. A path selects a part, which is how a large document is read.
- * @param {Uint8Array} key
- * @param {number} bytes
- * @param {Edit} edit
- */
-function jsonValue(key, bytes, edit) {
-  const path = field(t('Path'), { class: 'm', value: bytes < PAGE_BYTES ? '$' : '', onchange: () => element.reload() });
-  // A path in a large document may select most of it.
-  const seconds = bytes < PAGE_BYTES ? REFRESH : 0;
-  const element = region(async () => {
-    if (!path.input.value) return [];
-    const command = ['JSON.GET', key, path.input.value];
-    const [found] = await askDb(command);
-    // The reply to a path that begins with `$` is a list of the matches.
-    const isWhole = path.input.value === '$' && found?.length < PAGE_BYTES;
-    const part = isWhole ? found.subarray(1, -1) : (found ?? new Uint8Array());
-    function change() {
-      const value = bytesField(t('Value'), part, true);
-      /** @type {Check} */
-      const check = [['JSON.GET', key], part];
-      edit(shown(key), [[value], () => ({ checks: [check], writes: [['JSON.SET', key, '$', value.read()]] })]);
-    }
-    return [
-      h('pre', { tabindex: 0 }, (part.length < PAGE_BYTES && prettyJson(text(part))) || shown(part, PAGE_BYTES, true)),
-      isWhole && h('div', { class: 'more' }, button(t('Edit'), change, 'go')),
-      h('code', { class: 'sh' }, commandLine(command)),
-    ];
-  }, seconds);
-  return [path, element];
-}
-
-/**
- * The buttons that edit and remove `row`, which is one of the page's `rows`.
+ * The cells of `row`, which is one of the page's `rows`, and its buttons. A decoded row is not edited.
  * @param {Uint8Array} key
  * @param {Collection} type
  * @param {Row} row
  * @param {Row[]} rows
  * @param {Edit} edit
  */
-function rowTools(key, type, row, rows, edit) {
-  const canEdit = !type.isAppendOnly && !row.some(it => it?.length > PAGE_BYTES);
+async function tableRow(key, type, row, rows, edit) {
+  const decoded = await Promise.all(row.map(decode));
+  const cells = () =>
+    type.cells(
+      row.map((it, at) => decoded[at] ?? it),
+      rows,
+    );
+  const canEdit = !type.isAppendOnly && !decoded.some(Boolean) && !row.some(it => it?.length > PAGE_BYTES);
   const check = type.check?.(key, row);
   function remove() {
-    const cells = type.cells(row, rows).slice(0, 2);
     const summary = h(
-      'p',
+      'div',
       {},
-      cells.flatMap(it => [it, ' ']),
+      cells()
+        .slice(0, 2)
+        .flatMap(it => [it, ' ']),
     );
     edit(t('Remove this element?'), guarded(check, [summary, () => ({ writes: type.remove(key, row) })]), t('Remove'));
   }
-  return [
+  const tools = [
     canEdit && button(t('Edit'), () => edit(shown(key), guarded(check, type.form(key, row))), ''),
     button(t('Remove'), remove, ''),
   ];
+  return [...cells(), tools];
 }
 
 /**
+ * The table of a collection. That of a hash has a search for fields.
  * @param {Uint8Array} key
  * @param {Collection} type
- * @param {number} count
  * @param {Edit} edit
  */
-function collection(key, type, count, edit) {
-  const cursors = [undefined];
+function collection(key, type, edit) {
+  let cursors = [undefined];
+  /** @type {?Search} */
+  let search = null;
+  const input = searchField(t('Part of a field, or a pattern'), {}, () => {
+    search = input.value ? searchFor(input.value) : null;
+    turnTo([undefined]);
+  });
+  function turnTo(newCursors) {
+    cursors = newCursors;
+    element.reload();
+  }
   const element = region(async () => {
-    const command = type.read(key, cursors.at(-1));
-    const [rows, next] = await type.rows((await askDb(command))[0], key, cursors.at(-1));
+    const current = search;
+    const cursor = cursors.at(-1);
+    const command = type.read(key, cursor);
+    const [rows, next] = current
+      ? await foundFields(key, current, cursor)
+      : await type.rows((await askDb(command))[0], key, cursor);
+    const [count] = type.count ? await runDb([[type.count, key]]) : [];
+    const cells = await Promise.all(rows.map(row => tableRow(key, type, row, rows, edit)));
     return [
-      table(
-        [...type.columns(), ['', 'tools']],
-        rows.map(row => [...type.cells(row, rows), rowTools(key, type, row, rows, edit)]),
-      ),
+      table([...type.columns(), ['', 'tools']], cells),
+      current && isFinished(current) && rows.length === 0 && notice(t('No field matches')),
+      current && keepSearching(current, element),
       h(
         'div',
         { class: 'more' },
         button(t('Add'), () => edit(shown(key), type.form(key), t('Add')), 'go'),
-        cursors.length > 1 &&
-          button(
-            t('Previous'),
-            () => {
-              cursors.pop();
-              element.reload();
-            },
-            'go',
-          ),
-        next != null &&
-          button(
-            t('Next'),
-            () => {
-              cursors.push(next);
-              element.reload();
-            },
-            'go',
-          ),
+        cursors.length > 1 && button(t('Previous'), () => turnTo(cursors.slice(0, -1)), 'go'),
+        next != null && button(t('Next page'), () => turnTo([...cursors, next]), 'go'),
         rows.length < count && dim(t('{0} of {1} are shown.', number(rows.length), number(count))),
       ),
-      h('code', { class: 'sh' }, commandLine(command)),
+      !current && h('code', { class: 'sh' }, commandLine(command)),
     ];
   }, REFRESH);
-  return element;
+  return [type === TYPES.hash && h('div', { class: 'find' }, input), element];
 }
 
 /**
@@ -562,10 +583,9 @@ function keyTools(key, type, ttl, bytes, onChange) {
  * @param {string} type
  */
 async function measure(key, type) {
-  const count = type === 'string' ? 'STRLEN' : (TYPES[type]?.count ?? 'EXISTS');
   const replies = await runDb([
     ['MEMORY', 'USAGE', key],
-    [count, key],
+    [TYPES[type]?.count ?? 'EXISTS', key],
   ]);
   return replies.map(it => (it instanceof Failure ? null : it));
 }
@@ -600,7 +620,7 @@ function facts(key, type, onChange, onReplaced) {
 }
 
 /**
- * The view of a key. `onChange` gets the key's name after an edit, or null after its deletion.
+ * The view of a key. `onChange` gets the key's name after a change of its name or TTL, or null after its deletion.
  * @param {Uint8Array} key
  * @param {OnKey} onChange
  */
@@ -611,23 +631,23 @@ export function viewer(key, onChange) {
     // A region that is not on the page at the next refresh is forgotten, so this one is made last.
     const head = () => [title, facts(key, type, onChange, element.reload)];
     if (type === 'none') return head();
-    const [bytes, count] = await measure(key, type);
+    const regions = () => /** @type {Region[]} */ ([...element.querySelectorAll('.region')]);
+    const reload = () => Promise.all(regions().map(it => it.reload()));
     /** @type {Edit} */
     async function edit(...form) {
-      const isDone = await editorOf(key, type)(...form);
-      if (isDone) onChange(key);
+      const isDone = await editorOf(key, type, reload)(...form);
       // The focus is back in the value, which stops its refresh. A refused edit needs the new value.
-      else /** @type {?Region} */ (element.querySelector('.value .region'))?.reload();
+      if (!isDone) reload();
       return isDone;
     }
     function value() {
-      if (type === 'string') return stringValue(key, count, edit);
-      if (type === 'ReJSON-RL') return jsonValue(key, bytes, edit);
-      return TYPES[type] ? collection(key, TYPES[type], count, edit) : sketch(key, type, edit);
+      if (type === 'string') return stringValue(key, edit);
+      if (type === 'ReJSON-RL') return jsonTree(key, edit);
+      if (!TYPES[type]) return region(() => sketch(key, type, edit), REFRESH);
+      return [type === 'TSDB-TYPE' && seriesChart(key), collection(key, TYPES[type], edit)];
     }
     const groups = type === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
-    const body = h('div', { class: 'value' }, await value());
-    return [head(), groups.length > 0 && [groupTable(groups), h('br')], body];
+    return [head(), groups.length > 0 && [groupTable(groups), h('br')], h('div', { class: 'value' }, value())];
   });
 }
 

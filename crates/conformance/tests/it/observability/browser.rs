@@ -42,6 +42,15 @@ fn every_screen_works_in_every_state() {
 }
 
 #[test]
+fn the_key_browser_works_among_a_million_keys() {
+    if has_time() {
+        let server = crate::support::debug_server(&["--appendonly", "yes"]);
+        assert_eq!(server.client().shown("DEBUG POPULATE 1000000 user"), "OK");
+        visit("browse", server.client(), server.port());
+    }
+}
+
+#[test]
 fn every_screen_works_in_a_sentinel_group() {
     if has_time() {
         let servers = three(&Program::Ochre);
