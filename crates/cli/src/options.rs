@@ -49,6 +49,8 @@ pub(crate) enum Mode {
     /// `--restart-group`, with the addresses of the survivors.
     RestartGroup(String),
     Doctor,
+    Prefixes,
+    Slow,
     /// `--recover`, with the mass deletion to undo; `None` lists the deletions.
     Recover(Option<String>),
     TestHint(String),
@@ -86,7 +88,7 @@ pub(crate) struct Options {
     pub(crate) cursor: u64,
     /// Elements that MEMORY USAGE samples; `None` for the server's default.
     pub(crate) samples: Option<u64>,
-    /// Length of the lists of `--keystats` and `--hotkeys`.
+    /// Length of the lists of `--keystats`, `--hotkeys`, `--prefixes` and `--slow`.
     pub(crate) top: Option<usize>,
     pub(crate) pipe_timeout: Duration,
     /// The argument of SCRIPT DEBUG.
@@ -296,6 +298,8 @@ impl Options {
             "--hand-over" => Mode::HandOver(args.parsed()?),
             "--restart-group" => Mode::RestartGroup(args.parsed()?),
             "--doctor" => Mode::Doctor,
+            "--prefixes" => Mode::Prefixes,
+            "--slow" => Mode::Slow,
             "--recover" => {
                 let which = args.words.pop_front_if(|word| !word.starts_with(b"-"));
                 Mode::Recover(which.map(|word| text(&word)))

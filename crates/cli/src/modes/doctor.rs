@@ -1,5 +1,7 @@
 //! `--doctor`: prints a server's findings and its latest events.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use ochre_resp::parse::Value;
 
@@ -13,6 +15,8 @@ use crate::{Reported, say};
 /// Number of events to request from the server. Only some are printed, and saves are left out.
 const EVENTS_ASKED: &str = "1000";
 const EVENTS_SHOWN: usize = 10;
+/// The silence after which the doctor gives up.
+const PATIENCE: Duration = Duration::from_secs(8);
 
 /// A map in a reply of RECORDER or RECOVER.
 #[derive(Debug, Clone)]
@@ -57,9 +61,9 @@ impl Record {
 
 /// Returns a function that formats the time elapsed since a Unix time, by the server's clock.
 pub(super) fn ago(connection: &mut Connection) -> Result<impl Fn(i64) -> String + use<>> {
-    let micros =
-        connection.fields("INFO server")?.get("server_time_usec").and_then(|it| it.parse().ok());
-    let now_s: i64 = micros.unwrap_or(0) / 1_000_000;
+    // Unlike INFO and TIME, RECORDER answers during a busy script and during a pause.
+    let now_s =
+        Record(connection.ask_line(&format!("RECORDER SAMPLES 60 {}", i64::MAX))?).number("now");
     Ok(move |unix_s: i64| match now_s.saturating_sub(unix_s).max(0) {
         seconds @ ..120 => format!("{seconds} s ago"),
         seconds @ ..7200 => format!("{} min ago", seconds / 60),
@@ -89,6 +93,9 @@ pub(super) fn run(options: &Options) -> Result<()> {
 
 /// Prints the findings and the latest events of one server.
 fn examine(target: &Target) -> Result<()> {
+    // A stopped process still accepts connections.
+    let mut target = target.clone();
+    target.patience = target.patience.or(Some(PATIENCE));
     let connection = &mut target.connect()?;
     let findings = Record::list(connection, &["RECORDER", "FINDINGS"])?;
     for finding in &findings {
@@ -105,8 +112,8 @@ fn examine(target: &Target) -> Result<()> {
             ("recovery", query) if is_urgent && query.starts_with("id=") => {
                 say!("{next} --recover {}", &query[3..]);
             }
-            ("latency", _) => say!("{next} RECORDER SLOW 10"),
-            ("keys", _) => say!("{next} MEMORY PREFIXES"),
+            ("latency", _) => say!("{next} --slow"),
+            ("keys", _) => say!("{next} --prefixes"),
             _ => {}
         }
     }
@@ -115,10 +122,8 @@ fn examine(target: &Target) -> Result<()> {
     }
     let mut events = Record::list(connection, &["RECORDER", "EVENTS", EVENTS_ASKED])?;
     events.retain(|event| event.text("kind") != "save");
-    // During a long script INFO is refused, and the findings must still count.
-    if let Ok(ago) = ago(connection)
-        && !events.is_empty()
-    {
+    if !events.is_empty() {
+        let ago = ago(connection)?;
         say!("");
         say!("Latest events:");
         for event in events.iter().take(EVENTS_SHOWN) {

@@ -4,11 +4,12 @@ use anyhow::{Result, bail};
 use ochre_resp::parse::Value;
 
 use super::keyspace::Walk;
+use super::tables;
 use crate::connection::{Connection, string};
 use crate::options::{Mode, Options};
 use crate::print::quote;
 use crate::words::{Word, text};
-use crate::{out, say, warn};
+use crate::{FLAVOR, Flavor, out, say, warn};
 
 /// The data types in redis-cli's order, each with its length command and the unit of that length.
 const TYPES: [(&str, &str, &str); 6] = [
@@ -211,6 +212,9 @@ pub(super) fn rank<T>(
 }
 
 pub(super) fn hottest(options: &Options) -> Result<()> {
+    if *FLAVOR == Flavor::Ochre && tables::needs_tracking(&mut options.target.connect()?) {
+        return tables::hot_keys(options);
+    }
     let mut walk = Walk::counted(options)?;
     let mut hot = Vec::new();
     let mut sampled = 0;

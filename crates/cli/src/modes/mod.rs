@@ -18,6 +18,7 @@ mod restart_group;
 mod stat;
 mod switch_check;
 pub(crate) mod sync;
+mod tables;
 
 use anyhow::{Context, Result, bail};
 
@@ -53,6 +54,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Mode::HandOver(sentinel) => hand_over::run(options, sentinel),
         Mode::RestartGroup(survivors) => restart_group::run(options, survivors),
         Mode::Doctor => doctor::run(options),
+        Mode::Prefixes => tables::prefixes(options),
+        Mode::Slow => tables::slow(options),
         Mode::Recover(which) => recover::run(options, which.as_deref()),
         Mode::TestHint(line) => {
             say!("{}", hints::hint(&OCHRE, line));

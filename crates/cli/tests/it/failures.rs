@@ -163,6 +163,8 @@ fn every_mode_survives_any_reply() {
         "--bigkeys",
         "--keystats",
         "--hotkeys",
+        "--slow",
+        "--prefixes",
         "--rdb -",
         "--replica",
         "--compare NODE",

@@ -39,6 +39,23 @@ fn watching_modes_print_what_happens() {
 }
 
 #[test]
+fn prefixes_slow_commands_and_hot_keys_are_tables() {
+    let server = Server::ochre(&["--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 3000 cart 100");
+    client.cmd(&["SET", "\x1b[2J", "v"]);
+    let prefixes = cli(&server, "--prefixes");
+    prefixes.ends(0, &["keys    type  pattern", "3000  string  cart:{id}", "all 3001 keys"]);
+    assert!(!prefixes.output.contains('\x1b'));
+    client.line("DEBUG SLEEP 0.02");
+    cli(&server, "--slow --top 1").ends(0, &["waited", " s ago ", "  DEBUG SLEEP 0.02\n"]);
+    cli(&server, "--hotkeys").ends(0, &["for 5 seconds", "No key was used."]);
+    client.line("HOTKEYS START METRICS 2 CPU NET");
+    client.line("GET cart:7");
+    cli(&server, "--hotkeys").ends(0, &["counts so far", "traffic  key", "B  \"cart:7\""]);
+}
+
+#[test]
 fn keys_are_ranked() {
     let server = Server::ochre(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
     let fill = String::from_iter(
