@@ -8,6 +8,10 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: '{{ $labels.instance }} does not answer'}
+      - alert: OchreRestarted
+        expr: resets(redis_uptime_in_seconds[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: '{{ $labels.instance }} has restarted'}
       - alert: OchreMassDeletion
         expr: ochre_finding_level{rule="mass-deletion"} > 0
         for: 0m
@@ -17,28 +21,28 @@ groups:
           description: &next 'ochre-cli --doctor gives the details.'
       - alert: OchreRefused
         expr: ochre_finding_level{rule="refused"} > 0
-        for: 45s
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} refuses commands'
           description: *next
       - alert: OchreDelayed
         expr: ochre_finding_level{rule="delayed"} > 0
-        for: 15s
+        for: 5s
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} holds commands back'
           description: *next
       - alert: OchreFailedNode
         expr: ochre_finding_level{rule="failed-node"} > 0
-        for: 1m
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} is in a cluster with a failed node'
           description: *next
       - alert: OchrePersistence
         expr: ochre_finding_level{rule="persistence"} > 0
-        for: 1m
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} cannot write its data to disk'
@@ -52,30 +56,37 @@ groups:
           description: *next
       - alert: OchreCluster
         expr: ochre_finding_level{rule="cluster"} > 0
-        for: 1m
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} is in a cluster that is down or cannot fail over'
           description: *next
       - alert: OchreMajority
         expr: ochre_finding_level{rule="majority"} > 0
-        for: 1m
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} has a synchronous group that is stopped or at risk'
           description: *next
       - alert: OchreReplication
         expr: ochre_finding_level{rule="replication"} > 0
-        for: 1m
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} has a replication link that is down, behind or diverged'
+          description: *next
+      - alert: OchreResync
+        expr: ochre_finding_level{rule="resync"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has replicas that synchronize again and again'
           description: *next
       - alert: OchreSetAside
         expr: ochre_finding_level{rule="set-aside"} > 0
         labels: {severity: *severity}
         annotations:
-          summary: '{{ $labels.instance }} has kept a copy of data that its primary may lack'
+          summary: '{{ $labels.instance }} may have lost writes in a restart or a failover'
           description: *next
       - alert: OchreNoReplica
         expr: ochre_finding_level{rule="no-replica"} > 0
@@ -90,6 +101,13 @@ groups:
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} is running out of memory'
+          description: *next
+      - alert: OchreFragmentation
+        expr: ochre_finding_level{rule="fragmentation"} > 0
+        for: 15m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} holds far more memory than it uses'
           description: *next
       - alert: OchreEvictions
         expr: ochre_finding_level{rule="evictions"} > 0
@@ -139,6 +157,13 @@ groups:
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} has a certificate that expires soon'
+          description: *next
+      - alert: OchreOverload
+        expr: ochre_finding_level{rule="overload"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has no idle time'
           description: *next
       - alert: OchreUnevenLoops
         expr: ochre_finding_level{rule="uneven-loops"} > 0

@@ -85,9 +85,11 @@ const RULES: &[(&str, Rule)] = &[
     ("failed-node", failed_node),
     ("majority", majority),
     ("replication", replication),
+    ("resync", resync),
     ("set-aside", set_aside),
     ("no-replica", no_replica),
     ("memory", memory),
+    ("fragmentation", fragmentation),
     ("evictions", evictions),
     ("latency", latency),
     ("slow-command", slow_command),
@@ -95,6 +97,7 @@ const RULES: &[(&str, Rule)] = &[
     ("clients", clients),
     ("output-buffer", output_buffer),
     ("certificate", certificate),
+    ("overload", overload),
     ("uneven-loops", uneven_loops),
 ];
 
@@ -200,7 +203,12 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
         }
         _ => return None,
     };
-    Some(Advice::new(Action, phrase!("Commands wait in a pause"), detail, "nodes".into()))
+    let title = if report.text(Field::PAUSED_ACTIONS) == "all" {
+        phrase!("All commands wait in a pause")
+    } else {
+        phrase!("Writes wait in a pause")
+    };
+    Some(Advice::new(Action, title, detail, "nodes".into()))
 }
 
 /// Reports a flush, or a deletion of a tenth of the keys or more.
@@ -424,9 +432,31 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
     })
 }
 
-/// Reports a copy of the data that was made before a full synchronization.
-/// The copy may have writes that no server has any more. The finding lasts for a day.
+/// Reports replicas that begin anew again and again. Each may need one full synchronization to start.
+fn resync(evidence: &Evidence<'_>) -> Option<Advice> {
+    let syncs = evidence.report.number(Field::FULL_SYNCS_LAST_HOUR);
+    if syncs < evidence.report.number(Field::CONNECTED_SLAVES).max(1.0) + 2.0 {
+        return None;
+    }
+    let title = phrase!("Replicas needed {0} full synchronizations in an hour", syncs);
+    let detail = phrase!(
+        "The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica."
+    );
+    Some(Advice::new(Look, title, detail, "nodes".into()))
+}
+
+/// Reports writes that a full synchronization may have dropped.
+/// The primary that lacked them does so for an hour, and the server with their copy for a day.
 fn set_aside(evidence: &Evidence<'_>) -> Option<Advice> {
+    let lacked_s = evidence.report.get(Field::LACKED_WRITES_SECONDS_AGO).and_then(Value::number);
+    let is_waiting = evidence.report.get(Field::WAITING_FOR_FAILOVER).is_some();
+    if lacked_s.is_some_and(|ago_s| ago_s < HOUR_S as f64) && !is_waiting {
+        let title = phrase!("This primary has restarted without writes that a replica had");
+        let detail = phrase!(
+            "The replica drops them when it synchronizes. Look for dump.rdb.before-resync in its directory."
+        );
+        return Some(Advice::new(Action, title, detail, "nodes".into()));
+    }
     let file = evidence.report.get(Field::SET_ASIDE_FILE)?;
     if evidence.unix_s as f64 - evidence.report.number(Field::SET_ASIDE_TIME) > DAY_S {
         return None;
@@ -482,6 +512,22 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     let detail =
         phrase!("It grows by {0} per hour, towards {1}.", size(per_s * 3600.0), size(limit));
     Some(Advice::new(Look, title, detail, "keys".into()))
+}
+
+/// Reports resident memory that is twice the used memory, and at least 200 MB more.
+fn fragmentation(evidence: &Evidence<'_>) -> Option<Advice> {
+    let used = evidence.report.number(Field::USED_MEMORY);
+    let resident = evidence.report.number(Field::USED_MEMORY_RSS);
+    if resident - used < used.max(200e6) {
+        return None;
+    }
+    let title = phrase!("The process holds far more memory than it uses");
+    let detail = phrase!(
+        "It holds {0} and uses {1}. With activedefrag yes, the rest goes back by itself.",
+        size(resident),
+        size(used)
+    );
+    Some(Advice::new(Look, title, detail, "overview".into()))
 }
 
 fn evictions(evidence: &Evidence<'_>) -> Option<Advice> {
@@ -570,16 +616,24 @@ fn clients(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(Action, phrase!("maxclients is almost reached"), detail, "nodes".into()))
 }
 
+/// The pending output in bytes from which a client is a finding. `limit` is its hard limit, or 0.
+pub fn output_warning(limit: u64) -> u64 {
+    if limit == 0 { 64 << 20 } else { limit.div_ceil(2) }
+}
+
 fn output_buffer(evidence: &Evidence<'_>) -> Option<Advice> {
     let bytes = evidence.report.number(Field::FULLEST_OUTPUT_BYTES);
     let limit = evidence.report.number(Field::FULLEST_OUTPUT_LIMIT);
-    let title =
-        phrase!("Client {0} reads too slowly", evidence.report.text(Field::FULLEST_OUTPUT_ADDR));
-    let detail =
-        phrase!("{0} wait to be sent. It is disconnected at {1}.", size(bytes), size(limit));
-    if limit <= 0.0 || bytes < limit / 2.0 {
+    if bytes < output_warning(limit as u64) as f64 {
         return None;
     }
+    let title =
+        phrase!("Client {0} reads too slowly", evidence.report.text(Field::FULLEST_OUTPUT_ADDR));
+    let detail = if limit > 0.0 {
+        phrase!("{0} wait to be sent. It is disconnected at {1}.", size(bytes), size(limit))
+    } else {
+        phrase!("{0} wait to be sent. It has no output limit.", size(bytes))
+    };
     Some(Advice::new(Look, title, detail, "nodes".into()))
 }
 
@@ -599,22 +653,39 @@ fn certificate(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(severity, title, detail, "access".into()))
 }
 
+/// The busy percentages of the idlest and the busiest event loop, over the last `seconds` seconds.
+/// Returns `None` if the history is shorter.
+fn busy_range(evidence: &Evidence<'_>, seconds: i64) -> Option<(u32, u32)> {
+    let loops = evidence.report.rows(Table::IO_THREAD).count().min(LOOPS);
+    let sum = Sample::sum(evidence.recorder.samples(1, evidence.steady_s - seconds));
+    if i64::from(sum.length_ms) < seconds * 900 {
+        return None;
+    }
+    let percents = sum.busy_ms[..loops].iter().map(|ms| 100 * u32::from(*ms) / sum.length_ms);
+    percents.clone().min().zip(percents.max())
+}
+
+/// Reports event loops that have had no idle time for half a minute. Commands then queue up.
+fn overload(evidence: &Evidence<'_>) -> Option<Advice> {
+    let (least, _) = busy_range(evidence, 30)?;
+    if least < 95 {
+        return None;
+    }
+    let detail =
+        phrase!("INFO commandstats shows with what, and ochre-cli --hotkeys with which keys.");
+    Some(Advice::new(Look, phrase!("All event loops are busy"), detail, "overview".into()))
+}
+
 /// Reports a busy event loop beside an idle one.
 /// One connection belongs to one loop, so few busy connections cannot use the other cores.
 fn uneven_loops(evidence: &Evidence<'_>) -> Option<Advice> {
-    let loops = evidence.report.rows(Table::IO_THREAD).count().min(LOOPS);
-    let sum = Sample::sum(evidence.recorder.samples(1, evidence.steady_s - 60));
-    let percents =
-        sum.busy_ms[..loops].iter().map(|ms| 100 * u32::from(*ms) / sum.length_ms.max(1));
-    let most = percents.clone().max()?;
-    let least = percents.min()?;
+    let (least, most) = busy_range(evidence, 60)?;
     let detail = phrase!(
         "One is {0} % busy, another {1} %. More connections spread the load.",
         most.min(100),
         least
     );
-    let covers_a_minute = sum.length_ms >= 55_000;
-    if !covers_a_minute || most < 90 || least > 30 {
+    if most < 90 || least > 30 {
         return None;
     }
     Some(Advice::new(Look, phrase!("The event loops are unevenly busy"), detail, "overview".into()))

@@ -33,8 +33,14 @@ pub fn note_start(engine: &Engine) {
     let mut descent = history::descent(engine);
     let loaded = descent.lineage.clone();
     let offset = engine.log.end();
-    descent.start =
-        Some(Start { loaded, offset, at_ms, cleared_offset: offset, yielded_volume: None });
+    descent.start = Some(Start {
+        loaded,
+        offset,
+        at_ms,
+        cleared_offset: offset,
+        yielded_volume: None,
+        found_lacking_ms: None,
+    });
 }
 
 /// Records deletions of expired data that are about to be logged. A successor makes the same
@@ -65,6 +71,9 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
         Relation::Unknown => is_worth_it && was_ahead,
     };
     let is_outweighed = was_ahead && !is_ahead && relation == Relation::Unknown;
+    if is_ahead || is_outweighed {
+        start.found_lacking_ms = Some(now_ms);
+    }
     if is_planted("OnlyLastId") {
         let known = [Some(&lineage.current), lineage.ancestors.first()];
         is_ahead |= known.into_iter().flatten().all(|it| it.id != replica.current.id);
@@ -107,6 +116,11 @@ pub fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
 pub(crate) fn yielded_offset(engine: &Engine, now_ms: i64) -> Option<u64> {
     let offset = engine.history.descent.lock().start.as_ref()?.offset;
     is_yielding(engine, now_ms).then_some(offset)
+}
+
+/// The steady millisecond at which a replica last had writes that this primary has restarted without.
+pub(crate) fn found_lacking_ms(engine: &Engine) -> Option<i64> {
+    engine.history.descent.lock().start.as_ref()?.found_lacking_ms
 }
 
 /// The offset up to which a replica does not count as ahead of this restarted primary; `None` if no

@@ -46,6 +46,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of passwords of the user",
             "[username] password",
         )
+        // Otherwise a password would lock out the doctor, and CLIENT UNPAUSE.
+        .with(Flags::ALLOW_PAUSED)
         .redact(|args| args[1..].fill(REDACTED)),
     row("hello", -1, BEFORE_AUTH.union(Flags::SKIP_SLOWLOG), hello)
         .docs(

@@ -26,7 +26,8 @@ use crate::state::registry::Row;
 /// The Redis version that introduced RECORDER and RECOVER: empty, because Redis lacks them.
 const SINCE: &str = "";
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE);
-const LOOKS: Flags = ADMIN.union(Flags::LOADING).union(Flags::ALLOW_BUSY);
+const LOOKS: Flags =
+    ADMIN.union(Flags::LOADING).union(Flags::ALLOW_BUSY).union(Flags::ALLOW_PAUSED);
 const ACTS: Flags = ADMIN.union(Flags::NO_MULTI).union(Flags::RECORDED);
 
 const fn sub(

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use ochre_base::clock::Now;
 use ochre_cluster::view::Health;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA};
-use ochre_observe::findings::{Evidence, Finding, find};
+use ochre_observe::findings::{Evidence, Finding, find, output_warning};
 use ochre_observe::metrics::{Format, Scrape};
 use ochre_observe::report::{Report, Table};
 use ochre_observe::words::shown;
@@ -14,8 +14,8 @@ use ochre_observe::{fields, parts};
 use ochre_pubsub::Kind;
 
 use super::{Observed, Shown, build};
-use crate::actions::group;
 use crate::actions::survey::{Reach, survey};
+use crate::actions::{group, restart};
 use crate::engine::{Engine, LogKind};
 use crate::maintenance::prefixes;
 use crate::state::clients::{ClientInfo, FLAG_PUBSUB, FLAG_REPLICA};
@@ -55,6 +55,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
         }
     });
     symptoms(server, out);
+    replication(server, out);
     fullest_output(server, out);
     for index in 0..engine.mailboxes.len() as u16 {
         let stats = engine.stats(index);
@@ -78,7 +79,16 @@ fn symptoms(server: &Observed, out: &mut Report) {
     }
 }
 
-/// Names the client whose pending output is closest to its hard limit.
+/// Reports what the replicas have gone through lately.
+fn replication(server: &Observed, out: &mut Report) {
+    let now_ms = server.now.steady_ms;
+    fields!(out, FULL_SYNCS_LAST_HOUR: server.engine.past.full_syncs_since(now_ms - 3_600_000));
+    if let Some(at_ms) = restart::found_lacking_ms(server.engine) {
+        fields!(out, LACKED_WRITES_SECONDS_AGO: (now_ms - at_ms).max(0) / 1000);
+    }
+}
+
+/// Names the client whose pending output is closest to its limit.
 fn fullest_output(server: &Observed, out: &mut Report) {
     let limit = |info: &ClientInfo| {
         let class = if info.has_flag(FLAG_REPLICA) {
@@ -91,7 +101,7 @@ fn fullest_output(server: &Observed, out: &mut Report) {
         server.runtime.settings.output_limits[class].hard_bytes
     };
     let percent =
-        |info: &ClientInfo| (100 * info.output_bytes.load(Relaxed)).checked_div(limit(info));
+        |info: &ClientInfo| 100 * info.output_bytes.load(Relaxed) / output_warning(limit(info));
     let clients = server.engine.clients.all();
     if let Some(info) = clients.iter().max_by_key(|info| percent(info)) {
         fields!(out,

@@ -49,6 +49,8 @@ pub(crate) struct Start {
     pub(crate) cleared_offset: u64,
     /// The [`Lineage::volume`] at which the primary began to wait for a failover, if it has.
     pub(crate) yielded_volume: Option<u64>,
+    /// The steady millisecond at which a replica last came with writes that the loaded data lacks.
+    pub(crate) found_lacking_ms: Option<i64>,
 }
 
 /// A file with the data that a full synchronization has replaced.

@@ -2,7 +2,7 @@
 //!
 //! Lock order: shards, AOF, `deletions`, `events`. The other mutexes are leaves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::AtomicI64;
 
 use ochre_observe::deletions::Deletions;
@@ -24,6 +24,25 @@ pub struct Past {
     pub(crate) rest_until_s: AtomicI64,
     /// The counters and state of a second ago: the baseline for the next sample and its events.
     pub(crate) last: Mutex<Option<(Totals, Situation)>>,
+    /// The starts of the latest full synchronizations of replicas, in steady milliseconds.
+    full_syncs: Mutex<VecDeque<i64>>,
+}
+
+impl Past {
+    /// Records that a replica has begun a full synchronization.
+    pub(crate) fn note_full_sync(&self, now_ms: i64) {
+        const KEPT: usize = 1000;
+        let mut starts = self.full_syncs.lock();
+        if starts.len() == KEPT {
+            starts.pop_front();
+        }
+        starts.push_back(now_ms);
+    }
+
+    /// The number of full synchronizations that have begun after a time in steady milliseconds.
+    pub(crate) fn full_syncs_since(&self, since_ms: i64) -> usize {
+        self.full_syncs.lock().iter().filter(|start_ms| **start_ms > since_ms).count()
+    }
 }
 
 /// The server's counters at one time.

@@ -156,7 +156,6 @@ fn latency_spikes_cache_misses_and_uneven_loops_are_reported() {
     assert_eq!(with_history(|it| it.counts[3] = 9000.0), "");
     let uneven = with_history(|it| it.busy_ms[..2].copy_from_slice(&[950, 100]));
     assert_eq!(uneven, "The event loops are unevenly busy");
-    assert_eq!(with_history(|it| it.busy_ms[..2].fill(950)), "");
 }
 
 #[test]
@@ -176,6 +175,31 @@ fn a_refusal_is_reported_for_half_a_minute() {
 
 #[test]
 fn a_pause_is_reported_unless_a_slot_moves() {
-    assert_eq!(with_fields!(PAUSED_REASON: "failover_in_progress"), "Commands wait in a pause");
+    assert_eq!(with_fields!(PAUSED_REASON: "failover_in_progress"), "Writes wait in a pause");
     assert_eq!(with_fields!(PAUSED_REASON: "slot_migration_in_progress"), "");
+}
+
+#[test]
+fn replicas_may_each_start_once_and_one_may_start_again() {
+    assert_eq!(with_fields!(FULL_SYNCS_LAST_HOUR: 4, CONNECTED_SLAVES: 3), "");
+    assert!(with_fields!(FULL_SYNCS_LAST_HOUR: 5, CONNECTED_SLAVES: 3).contains("5 full"));
+}
+
+#[test]
+fn a_primary_that_lacked_writes_says_so_for_an_hour() {
+    assert!(with_fields!(LACKED_WRITES_SECONDS_AGO: 3599).contains("restarted without"));
+    assert_eq!(with_fields!(LACKED_WRITES_SECONDS_AGO: 3600), "");
+}
+
+#[test]
+fn fragmentation_needs_twice_the_memory_and_a_large_server() {
+    assert!(with_fields!(USED_MEMORY_RSS: 2u64 << 30).contains("far more memory"));
+    assert_eq!(with_fields!(USED_MEMORY_RSS: (2u64 << 30) - 1), "");
+    assert_eq!(with_fields!(USED_MEMORY: 1 << 20, USED_MEMORY_RSS: 100 << 20), "");
+}
+
+#[test]
+fn overload_needs_all_loops() {
+    assert_eq!(with_history(|it| it.busy_ms[..2].fill(950)), "All event loops are busy");
+    assert_eq!(with_history(|it| it.busy_ms[..2].copy_from_slice(&[1000, 940])), "");
 }

@@ -18,7 +18,7 @@ fn value(port: u16, series: &str) -> f64 {
     line.unwrap_or_else(|| panic!("no {series} in\n{body}")).parse().unwrap()
 }
 
-fn packaged(name: &str) -> PathBuf {
+pub(super) fn packaged(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging").join(name)
 }
 

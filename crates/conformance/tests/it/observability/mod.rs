@@ -1,5 +1,6 @@
 //! Tests of the recorder, metrics and the console. R9.2.
 
+mod at_3am;
 mod browser;
 mod console;
 mod metrics;

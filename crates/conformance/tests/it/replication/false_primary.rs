@@ -16,7 +16,7 @@ const LONG_STRING: &[u8] = b"REDIS0009\x00\x01k\x80\x01\x00\x00\x00";
 
 /// Answers the handshake of each replica that connects, and then sends `announced`, the start of a
 /// snapshot, and letters.
-fn start(announced: &'static str, head: &'static [u8]) -> u16 {
+pub(crate) fn start(announced: &'static str, head: &'static [u8]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::Builder::new()

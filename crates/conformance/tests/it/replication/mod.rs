@@ -3,7 +3,7 @@
 //! Automatic failovers are in `sentinel` and `cluster`.
 
 mod diskless;
-mod false_primary;
+pub(crate) mod false_primary;
 mod group;
 mod link_cuts;
 mod primary;

@@ -124,6 +124,11 @@ impl Watcher {
         }
     }
 
+    /// Sends a signal, such as `-STOP`.
+    pub(crate) fn signal(&self, name: &str) {
+        self.child.as_ref().expect("the sentinel runs").signal(name);
+    }
+
     /// The sentinel's listening port.
     pub(crate) fn port(&self) -> u16 {
         self.port
