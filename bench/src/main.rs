@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -22,7 +22,8 @@
 //! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]);
 //! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]);
 //! * `indexing`: a search index of a million documents under steady updates ([`indexing`]);
-//! * `worst`: scripts, real libraries, large values and INFO beside both peers, the worst first ([`worst`]).
+//! * `worst`: scripts, real libraries, large values and INFO beside both peers, the worst first ([`worst`]);
+//! * `headline`: the README's table, beside both peers ([`headline`]).
 //!
 //! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
 //!
@@ -42,6 +43,7 @@ mod expiry;
 mod failover;
 mod floor;
 mod growth;
+mod headline;
 mod indexing;
 mod libraries;
 mod listeners;
@@ -93,6 +95,7 @@ fn main() -> Result<()> {
             options::Part::Modules => modules::run(&options)?,
             options::Part::Indexing => indexing::run(&options)?,
             options::Part::Worst => worst::run(&options)?,
+            options::Part::Headline => headline::run(&options)?,
         }
     }
     Ok(())

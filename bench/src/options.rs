@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
+    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -30,10 +30,11 @@ pub(crate) enum Part {
     Modules,
     Indexing,
     Worst,
+    Headline,
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 17] = [
+const PARTS: [(&str, Part); 18] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -51,6 +52,7 @@ const PARTS: [(&str, Part); 17] = [
     ("modules", Part::Modules),
     ("indexing", Part::Indexing),
     ("worst", Part::Worst),
+    ("headline", Part::Headline),
 ];
 
 /// All settings of a run.

@@ -116,11 +116,7 @@ impl Saved {
             let resident = machine::rss_bytes(server.pid())?.max(before);
             let (took_s, peak) = save(&mut client, &server)?;
             let during = (processed(&mut client)? - commands) / took_s;
-            let more = if program_is_ochre(options, program) {
-                peak.saturating_sub(resident) as f64
-            } else {
-                client.info("persistence", "rdb_last_cow_size").parse()?
-            };
+            let more = extra_bytes(options, program, &mut client, peak.saturating_sub(resident))?;
             let used: f64 = client.info("memory", "used_memory").parse()?;
             loaded_s.push(took_s);
             extra.push(more / used * 100.0);
@@ -147,8 +143,31 @@ impl Saved {
     }
 }
 
-fn program_is_ochre(options: &Options, program: &Program) -> bool {
-    program.find() == options.ochre.find()
+/// The extra memory of the last save. `grown` is the growth of the server's own process.
+fn extra_bytes(
+    options: &Options,
+    program: &Program,
+    client: &mut Client,
+    grown: u64,
+) -> Result<f64> {
+    if program.find() == options.ochre.find() {
+        return Ok(grown as f64);
+    }
+    Ok(client.info("persistence", "rdb_last_cow_size").parse()?)
+}
+
+/// The resident bytes of the keys, and the extra bytes of one save under load.
+pub(crate) fn memory_of_a_save(options: &Options, program: &Program) -> Result<(f64, f64)> {
+    let server = Server::start(program, &["--io-threads", "1"]);
+    fill(&server)?;
+    let _writer = Writer::start(options, &server)?;
+    let mut client = server.client();
+    let resident = machine::rss_bytes(server.pid())?;
+    let (_, peak) = save(&mut client, &server)?;
+    Ok((
+        resident as f64,
+        extra_bytes(options, program, &mut client, peak.saturating_sub(resident))?,
+    ))
 }
 
 fn fill(server: &Server) -> Result<()> {

@@ -35,6 +35,8 @@ const LOOP_ON_KEY: &str =
 const LIBRARY: &str = "#!lua name=l\nredis.register_function('f', function(keys) \
     redis.call('incr', keys[1]) for i = 1, 20000000 do end return redis.call('get', keys[1]) end)";
 
+const UNION: &[&str] = &["ZUNIONSTORE", "zto", "2", "zset", "zset"];
+
 /// The slow commands with their table labels. One is a transaction.
 const COMMANDS: &[(&str, &[&[&str]])] = &[
     ("SMEMBERS", &[&["SMEMBERS", "set"]]),
@@ -42,7 +44,7 @@ const COMMANDS: &[(&str, &[&[&str]])] = &[
     ("LRANGE 0 -1", &[&["LRANGE", "list", "0", "-1"]]),
     ("SORT", &[&["SORT", "list", "LIMIT", "0", "10"]]),
     ("SUNIONSTORE", &[&["SUNIONSTORE", "to", "set", "set"]]),
-    ("ZUNIONSTORE", &[&["ZUNIONSTORE", "zto", "2", "zset", "zset"]]),
+    ("ZUNIONSTORE", &[UNION]),
     ("COPY", &[&["COPY", "zset", "copy", "REPLACE"]]),
     ("KEYS *", &[&["KEYS", "*"]]),
     ("EVAL, no key", &[&["EVAL", LOOP, "0"]]),
@@ -61,18 +63,20 @@ const NOTES: &str = "40 clients GET random keys, one at a time each, while anoth
     here: it stops all servers, which is what it is for.\n";
 
 /// The readers' measurements during one command.
-struct Seen {
-    took: Duration,
+pub(crate) struct Seen {
+    /// The time of the slow command.
+    pub(crate) took: Duration,
     slices: (usize, usize),
     served: usize,
-    worst: Duration,
+    /// The longest wait of a reader.
+    pub(crate) worst: Duration,
 }
 
 /// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Slow commands\n");
-    let ours = measure(&options.ochre, "--io-threads")?;
-    let theirs = measure(&options.peer, "--io-threads")?;
+    let ours = measure(&options.ochre)?;
+    let theirs = measure(&options.peer)?;
     let mut table = Table::new(&[
         "Command",
         "A ms",
@@ -111,10 +115,20 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     report::write(options, "slow", "Slow commands", &table, NOTES, &chart)
 }
 
-fn measure(program: &Program, threads: &str) -> Result<Vec<Seen>> {
-    let server =
-        Server::start(program, &[threads, "2", "--save", "", "--busy-reply-threshold", "60000"]);
+/// Measures ZUNIONSTORE alone.
+pub(crate) fn union(program: &Program) -> Result<Seen> {
+    watch(&filled(program)?, &[UNION])
+}
+
+fn filled(program: &Program) -> Result<Server> {
+    let options = ["--io-threads", "2", "--save", "", "--busy-reply-threshold", "60000"];
+    let server = Server::start(program, &options);
     fill(&server)?;
+    Ok(server)
+}
+
+fn measure(program: &Program) -> Result<Vec<Seen>> {
+    let server = filled(program)?;
     let all = COMMANDS.iter().map(|(_, commands)| watch(&server, commands));
     let mut seen = all.collect::<Result<Vec<_>>>()?;
     if server.client().shown("FT.CREATE docs PREFIX 1 doc: SCHEMA text TEXT n NUMERIC") == "OK" {
