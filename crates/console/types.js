@@ -120,4 +120,5 @@
  */
 
 /** @typedef {string | { title?: string, brackets: string, items: Shape[][] }} Shape An item is a value, or a name and a value. */
-/** @typedef {{ format: string, text: string }} Decoded */
+/** @typedef {{ format: string, text: string, bytes: Uint8Array }} Decoded `bytes` is the value as it is stored. */
+/** @typedef {{ bytes: number }} Budget The bytes that may still be decoded. */

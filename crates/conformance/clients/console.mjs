@@ -233,6 +233,13 @@ async function editors(page) {
     await sees(view, words);
     await check(page, `value-${key.split(':')[0]}`);
   }
+  // The checks of these two must also pass.
+  await redis.call('TS.ADD', 'series', 86400001, 'NaN');
+  await redis.call('VADD', 'vectors', 'VALUES', 2, 0, 1, 'bare');
+  for (const key of ['series', 'series', 'vectors', 'vectors']) {
+    await show(page, `keys?key=${key}`);
+    await press(view, 'Remove').then(() => answer(page, {}, 'Remove'));
+  }
 }
 
 // Another client writes while an editor is open. Its write must survive the click on Save.
@@ -248,14 +255,16 @@ async function concurrentEdits(page) {
     ['RPUSH shared a', 'LPUSH shared b', 'LRANGE shared 0 -1', 'b'],
     ['ZADD shared 0.1 a', 'ZADD shared inf a', 'ZSCORE shared a', 'inf'],
     ['ARSET shared 7 a', 'ARSET shared 7 b', 'ARGET shared 7', 'b'],
+    ['SET shared ann', 'SET shared bob', 'GET shared', 'bob', 'Delete'],
+    ['TS.ADD shared 5 1', 'TS.ADD shared 5 77 ON_DUPLICATE LAST', 'TS.GET shared', '77', 'Remove'],
   ];
-  for (const [first, other, read, difference] of cases) {
+  for (const [first, other, read, difference, action] of cases) {
     await run('DEL shared').then(() => run(first));
     await show(page, 'keys?key=shared');
-    await press(view, first.startsWith('JSON') ? 'Edit $' : 'Edit');
+    await press(view, action ?? (first.startsWith('JSON') ? 'Edit $' : 'Edit'));
     await run(other);
     const expected = await run(read);
-    await press(dialog, 'Save');
+    await press(dialog, action ?? 'Save');
     await sees(dialog, 'Nothing was saved.');
     assert.deepEqual(await run(read), expected, other);
     if (difference) assert.equal(await dialog.locator('mark').last().textContent(), difference);
@@ -282,6 +291,8 @@ async function fillForBrowsing() {
   batch.set('coded:cut', gunzipSync(JAVA_ORDER).subarray(0, 300));
   batch.set('coded:deep', Buffer.alloc(50000, 0x91));
   batch.hset('coded:session', 'order', JAVA_ORDER, 'note', gzipSync('leave at the door'));
+  const nested = gzipSync(Buffer.concat([Buffer.from([0xdd, 0, 0x0f, 0, 0]), Buffer.alloc(0xf0000, 0x90)]));
+  batch.rpush('coded:many', ...Array(100).fill(nested));
   batch.set('odd[1]*:a', 1).set('odd[1]*:b', 1);
   batch.hset('stock', ...Array.from({ length: 30000 }, (_, at) => [`sku-${at}-left`, at]).flat());
   batch.call('JSON.SET', 'order', '$', ORDER);
@@ -376,6 +387,10 @@ async function decodedValues(page) {
     const isDecoded = !['cut', 'deep'].includes(key);
     assert.equal(await view.getByRole('button', { name: 'Edit' }).count(), isDecoded ? 0 : 1, key);
   }
+  // The first of these uses up the budget of the page.
+  await show(page, 'keys?key=coded:many');
+  await sees(view, 'gzip + MessagePack');
+  assert.equal(await view.getByText('gzip + MessagePack').count(), 1);
 }
 
 async function queries(page) {
@@ -435,6 +450,14 @@ async function deletionByPattern(page) {
   await show(page, 'keys');
   await openFolder(page, 'odd[1]*:');
   await sees(page.locator('.tree'), 'odd[1]*:b');
+  // The deletion proposes the keys that the search has found.
+  await redis.mset('App\\Models[1]', 1, 'AppModels1', 1);
+  await page.getByLabel('Part of a name').fill('p\\Models[1]');
+  await page.locator('.box td button.k').waitFor();
+  await press(page, 'Delete by pattern').then(() => answer(page, {}, 'Count the keys'));
+  await sees(page, 'Do not count on Recovery');
+  await answer(page, {}, 'Delete');
+  assert.deepEqual(await redis.mget('App\\Models[1]', 'AppModels1'), [null, '1']);
   await redis.mset(...Array.from({ length: 2500 }, (_, at) => [`old:${at}`, at]).flat());
   const before = await redis.dbsize();
   await press(page, 'Delete by pattern').then(() => answer(page, { Pattern: 'old:*' }, 'Count the keys'));
@@ -499,6 +522,13 @@ if (kind === 'sentinel' || kind === 'cluster') {
       // The last of three primaries has the slot of this name.
       await show(page, 'keys?find=load');
       await sees(page, 'would be on node 127.0.0.1:');
+      // This node has the slots of both.
+      await redis.pipeline().set('{b}old', 1).set('{f}old', 1).exec();
+      await press(await allowChanges(page), 'Delete by pattern');
+      await answer(page, { Pattern: '*old' }, 'Count the keys');
+      await sees(page, 'Delete 2 keys?');
+      await answer(page, {}, 'Delete');
+      assert.deepEqual(await redis.keys('*old'), []);
     }
     await show(page, 'nodes');
     if (!variant.lang) await sees(page, kind === 'cluster' ? /takes over in about/ : /its 3 sentinels can promote/);

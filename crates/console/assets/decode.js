@@ -7,27 +7,28 @@ import { readable, shown } from './api.js';
 import { readJava } from './java.js';
 import { Reader, dateOf, hex, quoted } from './reader.js';
 
-// The largest value that is decoded, and the most that gzip may unpack to.
+// The bytes that are decoded for one value, or for one page of a collection.
 export const DECODED_MAX = 1 << 20;
 // The length of the text, in characters.
 const TEXT_MAX = 65536;
 const INDENT_MAX = 40;
 
 /**
- * The first DECODED_MAX bytes inside a gzip stream. Throws if the stream is damaged.
+ * The first `most` bytes inside a gzip stream. Throws if the stream is damaged.
  * @param {Uint8Array} bytes
+ * @param {number} most
  */
-async function gunzip(bytes) {
+async function gunzip(bytes, most) {
   const stream = new Blob([bytes.slice()]).stream().pipeThrough(new DecompressionStream('gzip'));
   const reader = stream.getReader();
   const chunks = [];
-  for (let length = 0; length <= DECODED_MAX; length += chunks.at(-1).length) {
+  for (let length = 0; length <= most; length += chunks.at(-1).length) {
     const chunk = await reader.read();
     if (chunk.done) break;
     chunks.push(chunk.value);
   }
   await reader.cancel();
-  return new Uint8Array(await new Blob(chunks).slice(0, DECODED_MAX).arrayBuffer());
+  return new Uint8Array(await new Blob(chunks).slice(0, most).arrayBuffer());
 }
 
 /**
@@ -41,10 +42,10 @@ function extension(reader, length) {
   if (type !== -1 || ![4, 8, 12].includes(length)) return `ext(${type}, ${hex(body)})`;
   const time = new Reader(body);
   if (length === 4) return dateOf(time.count(4) * 1000);
-  if (length === 12) return dateOf(time.count(4) / 1e6 + Number(time.signed(8)) * 1000);
+  if (length === 12) return dateOf(Math.floor(time.count(4) / 1e6) + Number(time.signed(8)) * 1000);
   // 30 bits of nanoseconds, and 34 bits of seconds.
   const both = time.unsigned(8);
-  return dateOf(Number(both >> 34n) / 1e6 + Number(BigInt.asUintN(34, both)) * 1000);
+  return dateOf(Number((both >> 34n) / 1000000n) + Number(BigInt.asUintN(34, both)) * 1000);
 }
 
 /**
@@ -116,9 +117,10 @@ function print(whole) {
 /**
  * Decodes Java or MessagePack. Returns null for anything else.
  * @param {Uint8Array} bytes
+ * @param {Budget} budget
  * @returns {?Decoded}
  */
-function deserialize(bytes) {
+function deserialize(bytes, budget) {
   const isJava = bytes[0] === 0xac && bytes[1] === 0xed;
   // MessagePack has no signature. Only a map or an array that fills the value counts as one.
   const isContainer = (bytes[0] > 0x80 && bytes[0] < 0xa0) || (bytes[0] >= 0xdc && bytes[0] < 0xe0);
@@ -126,23 +128,27 @@ function deserialize(bytes) {
   const reader = new Reader(bytes);
   try {
     const shape = isJava ? readJava(reader) : readPacked(reader);
-    return reader.isAtEnd() ? { format: isJava ? 'Java' : 'MessagePack', text: print(shape) } : null;
+    return reader.isAtEnd() ? { format: isJava ? 'Java' : 'MessagePack', text: print(shape), bytes } : null;
   } catch {
     return null; // The bytes only began like this format.
+  } finally {
+    budget.bytes -= reader.at;
   }
 }
 
 /**
- * Decodes a value. Resolves to null if it has none of the three formats.
+ * Decodes a value. Resolves to null if it has none of the three formats, or exceeds the budget.
  * @param {Reply} value
+ * @param {Budget} budget
  * @returns {Promise<?Decoded>}
  */
-export async function decode(value) {
-  if (!(value instanceof Uint8Array) || value.length > DECODED_MAX) return null;
-  if (value[0] !== 0x1f || value[1] !== 0x8b) return deserialize(value);
-  const bytes = await gunzip(value).catch(() => null);
-  if (!bytes) return null;
-  const inner = deserialize(bytes);
-  if (inner) return { ...inner, format: `gzip + ${inner.format}` };
-  return { format: 'gzip', text: shown(bytes, TEXT_MAX, true) };
+export async function decode(value, budget = { bytes: DECODED_MAX }) {
+  if (!(value instanceof Uint8Array) || value.length > budget.bytes) return null;
+  if (value[0] !== 0x1f || value[1] !== 0x8b) return deserialize(value, budget);
+  const unpacked = await gunzip(value, budget.bytes).catch(() => null);
+  if (!unpacked) return null;
+  const inner = deserialize(unpacked, budget);
+  if (inner) return { ...inner, format: `gzip + ${inner.format}`, bytes: value };
+  budget.bytes -= unpacked.length;
+  return { format: 'gzip', text: shown(unpacked, TEXT_MAX, true), bytes: value };
 }

@@ -210,20 +210,23 @@ export function failed(error) {
     return notice(t('The server does not answer'));
   }
   if (!error.message.startsWith('NOPERM')) return notice(explain(error));
+  return notice(t('You do not have permission for this'), h('p', {}, error.message), advice(error));
+}
+
+/**
+ * The command that grants a missing permission, if the error names one.
+ * @param {Failure} error
+ */
+function advice(error) {
   const command = error.message.match(/'([^']+)' command/)?.[1];
   const key = error.command.find(word => word instanceof Uint8Array);
-  const rule = command
-    ? `+${command}`
-    : key && /key/.test(error.message)
-      ? `"%R~${escaped(key.subarray(0, 200))}"`
-      : null;
-  return notice(
-    t('You do not have permission for this'),
-    h('p', {}, error.message),
+  const isRead = key && /key/.test(error.message) && !['EVAL', 'UNLINK', 'RENAMENX'].includes(error.command[0]);
+  const rule = command ? `+${command}` : isRead && `"%R~${escaped(key.subarray(0, 200))}"`;
+  return (
     rule && [
       h('p', {}, t('An administrator can grant it with:')),
       h('code', { class: 'sh' }, `ACL SETUSER ${S.session?.user} ${rule}`),
-    ],
+    ]
   );
 }
 
@@ -235,7 +238,7 @@ export function explain(error) {
   const [code, , address] = error.message.split(' ');
   if (code === 'CUT') return t('The reply was larger than 8 MB, or took longer than a minute.');
   if (code === 'MOVED' || code === 'ASK') return t('Node {0} has this key.', address);
-  return isOffline(error) ? t('The server does not answer') : error.message;
+  return isOffline(error) ? t('The server does not answer') : error.message.replace(/ script: \w{40}, on @.*/, '');
 }
 
 const regions = new Set();
@@ -306,28 +309,33 @@ export const field = (label, { tag = 'input', value = '', ...props } = {}, ...ch
  * @param {Content} content
  * @param {string} action
  * @param {() => Promise<unknown>} act
+ * @param {{ canStop?: boolean }} options Whether `act` ends by itself when the dialog is cancelled.
  * @returns {Promise<boolean>}
  */
-export function dialog(title, content, action, act = async () => {}) {
+export function dialog(title, content, action, act = async () => {}, { canStop = false } = {}) {
   const id = `dialog-${document.querySelectorAll('dialog').length}`;
   const error = h('p', { class: 'red', role: 'alert', hidden: true });
   const detail = h('div');
   const confirm = h('button', { class: 'act' }, action);
+  const cancel = button(t('Cancel'), () => box.close());
   async function onsubmit(event) {
     event.preventDefault();
     confirm.disabled = true;
+    // A request that is on its way cannot be taken back.
+    cancel.disabled = !canStop;
     try {
       await act();
       box.close('done');
     } catch (failure) {
       Object.assign(error, { hidden: false, textContent: explain(failure) });
-      fill(detail, failure.detail);
+      fill(detail, failure.message.startsWith('NOPERM') ? advice(failure) : failure.detail);
       confirm.disabled = false;
+      cancel.disabled = false;
     }
   }
   const box = h(
     'dialog',
-    { 'aria-labelledby': id },
+    { 'aria-labelledby': id, oncancel: event => cancel.disabled && event.preventDefault() },
     h(
       'form',
       { onsubmit },
@@ -335,12 +343,7 @@ export function dialog(title, content, action, act = async () => {}) {
       content,
       error,
       detail,
-      h(
-        'div',
-        { class: 'more' },
-        button(t('Cancel'), () => box.close()),
-        confirm,
-      ),
+      h('div', { class: 'more' }, cancel, confirm),
     ),
   );
   document.body.append(box);

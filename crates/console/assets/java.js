@@ -24,6 +24,8 @@ const FIRST_HANDLE = 0x7e0000;
 const WRITES_MORE = 1;
 const EXTERNAL = 4;
 const ANCESTORS_MAX = 30;
+// Names are cut, because a reference of five bytes can repeat one.
+const NAME_MAX = 200;
 
 const BOXES = /^java\.lang\.(Boolean|Byte|Character|Double|Float|Integer|Long|Short)$/;
 const MAPS = /^java\.util\.(HashMap|Hashtable|TreeMap|concurrent\.ConcurrentHashMap)$/;
@@ -52,7 +54,7 @@ function utf(bytes) {
 function timeOf(block) {
   const reader = new Reader(block);
   const kind = reader.count(1);
-  if (kind === 2) return dateOf(Number(reader.signed(8)) * 1000 + reader.count(4) / 1e6);
+  if (kind === 2) return dateOf(Number(reader.signed(8)) * 1000 + Math.floor(reader.count(4) / 1e6));
   if (kind !== 3 && kind !== 5) return null;
   const two = value => String(value).padStart(2, '0');
   const date = [reader.signed(4), two(reader.count(1)), two(reader.count(1))].join('-');
@@ -99,7 +101,7 @@ function simpleValue(name, fields, more) {
 export function readJava(reader) {
   /** @type {any[]} Shapes and class descriptions, by their handles. */
   const handles = [];
-  const name = () => quoted(utf(reader.bytes(reader.count(2)))).slice(1, -1);
+  const name = () => quoted(utf(reader.bytes(reader.count(2)).subarray(0, NAME_MAX))).slice(1, -1);
   const isAt = tag => reader.all[reader.at] === tag;
 
   function remember(item) {
@@ -194,7 +196,7 @@ export function readJava(reader) {
   function constant() {
     const type = content().name;
     const handle = handles.push(null) - 1;
-    return (handles[handle] = `${type}.${content().slice(1, -1)}`);
+    return (handles[handle] = `${type}.${content().slice(1, -1).slice(0, NAME_MAX)}`);
   }
 
   function reference() {

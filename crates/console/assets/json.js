@@ -6,7 +6,7 @@
 // An edit checks only the part that it replaces, so it leaves other clients' writes to other parts alone.
 // Inside an array it checks the whole element, because an insertion gives the index to another element.
 
-import { bytesOf, shown, text } from './api.js';
+import { Failure, bytesOf, shown, text } from './api.js';
 import { branch, button, dim, field, h, mono, number, region, size } from './dom.js';
 import { askDb, t } from './state.js';
 
@@ -152,6 +152,19 @@ function checkOf(key, part, isReplaced) {
 }
 
 /**
+ * The text of an editor's field. Throws unless it is JSON.
+ * @param {{ input: HTMLInputElement }} value
+ */
+function jsonIn({ input }) {
+  try {
+    JSON.parse(input.value);
+  } catch {
+    throw new Failure(t('This is not valid JSON. A string needs double quotes.'));
+  }
+  return input.value;
+}
+
+/**
  * The buttons that change a part.
  * @param {Uint8Array} key
  * @param {JsonPart} part
@@ -162,7 +175,7 @@ function partTools(key, part, edit) {
   const valueField = value => field(t('Value, as JSON'), { tag: 'textarea', class: 'm', required: true, value });
   function replace() {
     const value = valueField(h('pre', {}, prettyJson(source) ?? source).textContent);
-    const writes = () => [['JSON.SET', key, path, value.input.value]];
+    const writes = () => [['JSON.SET', key, path, jsonIn(value)]];
     edit(shown(path), [value, () => ({ checks: [checkOf(key, part, true)], writes: writes() })]);
   }
   function add() {
@@ -171,11 +184,11 @@ function partTools(key, part, edit) {
     /** @returns {Change} */
     function change() {
       const checks = [checkOf(key, part, false)];
-      if (!name) return { checks, writes: [['JSON.ARRAPPEND', key, path, value.input.value]] };
+      if (!name) return { checks, writes: [['JSON.ARRAPPEND', key, path, jsonIn(value)]] };
       const member = childPath(path, name.input.value);
       return {
         checks: [...checks, [['JSON.GET', key, member], '[]']],
-        writes: [['JSON.SET', key, member, value.input.value]],
+        writes: [['JSON.SET', key, member, jsonIn(value)]],
       };
     }
     edit(shown(path), [[name, value], change], t('Add'));

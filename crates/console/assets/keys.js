@@ -19,21 +19,23 @@ import {
 } from './dom.js';
 import { databases } from './overview.js';
 import {
+  around,
   globOf,
   isFinished,
   isGlob,
   keepSearching,
-  literal,
   matching,
   scan,
   searchField,
   searchFor,
   sortedNames,
+  textOf,
+  typed,
 } from './scan.js';
 import { S, askDb, chooseDb, runDb, t } from './state.js';
 import { sweep } from './sweep.js';
 import { keyButton, keyTree } from './tree.js';
-import { createKey, kindOf, typeNames, typeOptions, viewer } from './value.js';
+import { createKey, kindOf, otherNames, typeNames, typeOptions, viewer } from './value.js';
 
 // The keys that one step of a search finds, and the most that it shows.
 const FOUND = 100;
@@ -158,12 +160,11 @@ function groupOf([pattern, type, keys, bytes]) {
  * A pattern of the treemap as a glob, in the form that the search field takes.
  * @param {Uint8Array} pattern
  */
-const wordsOf = pattern =>
-  escaped(pattern)
-    .split(/\{id\}|\*/)
-    .map(unescaped)
-    .map(literal)
-    .join('*');
+function wordsOf(pattern) {
+  const parts = escaped(pattern).split(/\{id\}|\*/);
+  const glob = textOf(around(...parts.map(unescaped)));
+  return isGlob(glob) ? glob : textOf(pattern);
+}
 
 /** @param {() => void} changed */
 export function dbChooser(changed) {
@@ -213,7 +214,7 @@ async function keyTable(names, onOpen) {
  * @param {() => boolean} isWanted
  */
 async function continueSearch(search, type, isWanted) {
-  const words = unescaped(search.words);
+  const words = typed(search.words);
   // A scan may take long to reach the key with exactly this name, so it is looked up first.
   if (!isGlob(search.words) && !search.visited && !type) {
     const [exists] = await runDb([['EXISTS', words]]);
@@ -317,7 +318,8 @@ function usageMap(usage, prefix, choose) {
  */
 function typeChooser(onChoose) {
   const props = { 'aria-label': t('Type'), onchange: event => onChoose(event.target.value) };
-  return h('select', props, h('option', { value: '' }, t('All types')), typeOptions());
+  const others = Object.entries(otherNames()).map(([value, name]) => h('option', { value }, name));
+  return h('select', props, h('option', { value: '' }, t('All types')), typeOptions(), others);
 }
 
 /**
@@ -327,11 +329,11 @@ function typeChooser(onChoose) {
  * @param {OnKey} onChange
  */
 function showKey(side, key, onChange) {
-  history.replaceState(
-    null,
-    '',
-    key ? `#keys?${new URLSearchParams({ db: String(S.db), key: escaped(key) })}` : '#keys',
-  );
+  // The screen is drawn from S.query again, as after a change of the language.
+  S.query.set('db', String(S.db));
+  if (key) S.query.set('key', escaped(key));
+  else S.query.delete('key');
+  history.replaceState(null, '', `#keys?${S.query}`);
   fill(side, key ? viewer(key, onChange) : notice(t('Choose a key to see its value')));
   for (const opener of document.querySelectorAll('button.k')) {
     opener.closest('tr, li').classList.toggle('on', key != null && opener.getAttribute('name') === escaped(key));
@@ -373,10 +375,12 @@ export function keys(redraw) {
   }
   async function deleteMany() {
     // The dialog shows the glob itself, so that no wildcard is implied.
-    const words = !input.value || isGlob(input.value) ? input.value : `*${input.value}*`;
+    const words = input.value && textOf(globOf(input.value));
     if (await sweep(words, view.type)) refresh();
   }
   function startSearch() {
+    if (input.value) S.query.set('find', input.value);
+    else S.query.delete('find');
     view.search = input.value ? searchFor(input.value) : null;
     list.reload();
   }
@@ -399,7 +403,11 @@ export function keys(redraw) {
     return [usageMap(usage, view.prefix, choose), await largestKeys(usage, view.prefix, open)];
   });
   const list = region(element => (view.search ? foundKeys(view, element, open) : allKeys(view, element, open)));
-  if (S.query.has('key')) showKey(side, unescaped(S.query.get('key')), changed);
+  if (S.query.has('key')) {
+    showKey(side, unescaped(S.query.get('key')), changed);
+    // The list above the value must have its height first.
+    list.reload().then(() => innerWidth <= 1000 && side.scrollIntoView());
+  }
   const tools = h(
     'form',
     { class: 'find', role: 'search', onsubmit: event => event.preventDefault() },

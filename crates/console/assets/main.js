@@ -22,6 +22,8 @@ import { paint, sampleOf, step, strip } from './timeline.js';
 // Findings, events and INFO are asked for in every fifth poll.
 const SLOW_EVERY = 5;
 const MAIN_SCREENS = 5;
+// The time without an answer after which the server counts as lost.
+const SILENCE_MS = 5000;
 
 /**
  * Each screen's id, function, name, and short name for a phone.
@@ -42,7 +44,11 @@ const screens = () => [
 
 const changesLeft = () => Math.max(0, (S.session.changesUntil - performance.now()) / 1000);
 const changesLabel = () => (changesLeft() ? t('Changes allowed: {0}', duration(changesLeft())) : t('Allow changes'));
-const toggleChanges = () => loadSession(changesLeft() ? 'forbid-changes' : 'allow-changes').then(draw, showLost);
+const toggleChanges = () =>
+  loadSession(changesLeft() ? 'forbid-changes' : 'allow-changes').then(
+    () => (S.screen === 'more' ? draw() : keepingFocus(header)),
+    showLost,
+  );
 
 function more() {
   const links = screens()
@@ -260,14 +266,22 @@ async function poll(isFull) {
   const isPaused = () => S.findings?.some(it => it.title[1] === 'All commands wait in a pause');
   const pollInfo = async () => isFull && !isPaused() && (S.info = infoOf((await ask(['INFO']))[0]));
   const steps = [recorder, recorder.then(pollInfo, pollInfo)];
-  const errors = (await Promise.allSettled(steps))
+  const limit = S.info.maxmemory;
+  // A stopped process still accepts connections.
+  const silence = setTimeout(() => {
+    S.isLost = true;
+    showLost();
+    paint();
+  }, SILENCE_MS);
+  const errors = (await Promise.allSettled(steps).finally(() => clearTimeout(silence)))
     .map(it => it.status === 'rejected' && it.reason)
     .filter(it => it && !it.message.startsWith('NOPERM'));
   S.isLost = errors.some(error => !(error instanceof Failure) || error.message === 'CUT');
-  if (isFull) S.refusal = errors[0] && explain(errors[0]);
+  if (isFull) S.refusal = isPaused() ? t('All commands wait in a pause') : errors[0] && explain(errors[0]);
   if (!S.session) return;
   showLost(errors.find(error => !(error instanceof Failure)));
   if (isFull) keepingFocus(header);
+  if (S.screen === 'overview' && limit != null && limit !== S.info.maxmemory) keepingFocus(drawScreen);
   paint();
 }
 

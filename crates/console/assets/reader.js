@@ -44,7 +44,11 @@ export class Reader {
    */
   float(width) {
     const view = new DataView(this.bytes(width).slice().buffer);
-    return String(width === 4 ? Number(view.getFloat32(0).toPrecision(7)) : view.getFloat64(0));
+    const value = width === 4 ? view.getFloat32(0) : view.getFloat64(0);
+    if (Object.is(value, -0)) return '-0';
+    // A 32-bit number gets the fewest digits that identify it.
+    const shorter = width === 4 ? [6, 7, 8, 9].map(digits => Number(value.toPrecision(digits))) : [];
+    return String(shorter.find(it => Math.fround(it) === value) ?? value);
   }
 
   /**

@@ -1,6 +1,6 @@
 // Scans in steps: of the keys, or of the fields of a hash. A Search keeps the cursor and the names found.
 
-import { bytesOf, escaped, text, unescaped } from './api.js';
+import { bytesOf, escaped, readable, text } from './api.js';
 import { button, h } from './dom.js';
 import { askDb, t } from './state.js';
 
@@ -31,22 +31,41 @@ export const searchFor = words => ({ words, found: new Map(), visited: 0, wantsM
 export const isFinished = search => search.cursor === '0';
 
 /** @param {string} words */
-export const isGlob = words => /[*?[]/.test(words);
+export const isGlob = words => /[*?]/.test(words);
+
+/**
+ * The bytes of a search field's text. Only \xff is an escape, so that a name can be typed as it is shown.
+ * @param {string} words
+ */
+export const typed = words =>
+  Uint8Array.from(
+    words
+      .split(/(\\\\|\\x[0-9a-f]{2})/i)
+      .flatMap(part => (/^\\x[0-9a-f]{2}$/i.test(part) ? [parseInt(part.slice(2), 16)] : [...bytesOf(part)])),
+  );
+
+/**
+ * The text that `typed` turns into this glob.
+ * @param {Uint8Array} glob
+ */
+export const textOf = glob => readable(glob) ?? escaped(glob).replace(/\\([\\"])/g, '$1');
 
 const SPECIAL = bytesOf('*?[]\\');
 
 /**
- * The glob that matches these bytes, in the form that a search field takes.
- * @param {Uint8Array} bytes
+ * The glob for some parts of a name, with a `*` between each two.
+ * @param {...Word} parts
  */
-export const literal = bytes =>
-  escaped(Uint8Array.from([...bytes].flatMap(byte => (SPECIAL.includes(byte) ? [92, byte] : [byte]))));
+export function around(...parts) {
+  const literal = part => [...bytesOf(part)].flatMap(byte => (SPECIAL.includes(byte) ? [92, byte] : [byte]));
+  return Uint8Array.from(parts.flatMap((part, at) => (at ? [42, ...literal(part)] : literal(part))));
+}
 
 /**
- * The glob for the text of a search field. A text without wildcards matches any part of a name.
+ * The glob for the text of a search field. A text without `*` and `?` matches any part of a name.
  * @param {string} words
  */
-export const globOf = words => unescaped(isGlob(words) ? words : `*${literal(unescaped(words))}*`);
+export const globOf = words => (isGlob(words) ? typed(words) : around('', typed(words), ''));
 
 /**
  * The options of SCAN for a glob and a type. An empty type stands for all.

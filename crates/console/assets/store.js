@@ -2,33 +2,42 @@
 //
 // A script compares and writes in one step, so no write can come between.
 
-import { Failure, bytesOf, shown } from './api.js';
+import { Failure, bytesOf, shown, text } from './api.js';
 import { h, table } from './dom.js';
 import { askDb, t } from './state.js';
 
 // The arguments are the number of checks, the checks, and the writes. A command is its name, the number
 // of its arguments after the key, and those. A check is the expected reply and a command. That reply is
-// empty for nil, or a number after `#`, or bytes after `=`. The script returns the first check that fails.
+// empty for nil, or a number after `#`, or bytes after `=`. Of an array, the last element counts.
+// The script returns the first check that fails. It writes nothing unless the user may run all writes.
 const SCRIPT = `
 local at = 0
 local function word()
   at = at + 1
   return ARGV[at]
 end
-local function run()
+local function command()
   local name, count = word(), tonumber(word())
   at = at + count
-  return redis.call(name, KEYS[1], unpack(ARGV, at - count + 1, at))
+  return {name, KEYS[1], unpack(ARGV, at - count + 1, at)}
 end
 for check = 0, tonumber(word()) - 1 do
   local expected = word()
-  local found = run()
-  if type(found) == 'table' then found = found.ok or found[1] end
+  local found = redis.call(unpack(command()))
+  while type(found) == 'table' do found = found.ok or found[#found] end
   local isNumber = string.sub(expected, 1, 1) == '#'
   local isSame = isNumber and tonumber(found or '') == tonumber(string.sub(expected, 2))
-  if not isSame and expected ~= (found and '=' .. found or '') then return {check, found} end
+  if not isSame and expected ~= (found and '=' .. found or '') then return {check, found or false} end
 end
-while at < #ARGV do run() end`;
+local writes = {}
+while at < #ARGV do
+  local write = command()
+  if not redis.acl_check_cmd(unpack(write)) then
+    return redis.error_reply("NOPERM This user may not run the '" .. string.lower(write[1]) .. "' command on this key")
+  end
+  writes[#writes + 1] = write
+end
+for _, write in ipairs(writes) do redis.call(unpack(write)) end`;
 
 // The bytes that are shown around a difference, and at most of the difference itself.
 const CONTEXT = 40;
@@ -101,5 +110,8 @@ export async function store(key, type, { checks = [], writes }) {
     throw new Failure(`${why} ${t('Nothing was saved.')}`);
   }
   const failure = new Failure(`${t('The server has another value than the one you saw.')} ${t('Nothing was saved.')}`);
-  throw Object.assign(failure, { detail: difference(all[at][1], now) });
+  const [[name], expected] = all[at];
+  // JSON.GET replies with a list of its matches.
+  const bare = it => (name === 'JSON.GET' && it != null ? text(it).slice(1, -1) || null : it);
+  throw Object.assign(failure, { detail: difference(bare(expected), bare(now)) });
 }

@@ -1,16 +1,19 @@
 // Deletion by pattern. It removes exactly the keys that it has counted, and none that were created since.
 
-import { Failure, shown, unescaped } from './api.js';
+import { Failure, shown } from './api.js';
 import { dialog, field, fill, h, mono, number } from './dom.js';
-import { isFinished, matching, scan, searchFor, sortedNames } from './scan.js';
-import { S, askDb, runDb, t } from './state.js';
+import { isFinished, matching, scan, searchFor, sortedNames, typed } from './scan.js';
+import { S, runDb, t } from './state.js';
 
 // The page keeps each name in memory.
 const KEYS_MAX = 1000000;
 const PREVIEW = 20;
+// The server holds files for a deletion of so many keys.
+const MASS_KEYS = 100;
 // The limits of one request.
 const BATCH_KEYS = 1000;
 const BATCH_BYTES = 500000;
+const CAN_STOP = { canStop: true };
 
 /**
  * Splits names into the parts of one request each.
@@ -41,16 +44,17 @@ async function count(words, type) {
   const pattern = field(t('Pattern, such as session:*'), { class: 'm', required: true, value: words });
   const progress = h('p', {});
   let search;
-  const isCounted = await dialog(t('Delete by pattern'), [pattern, progress], t('Count the keys'), async () => {
+  async function act() {
     search = searchFor(pattern.input.value);
-    const options = matching(unescaped(search.words), type);
+    const options = matching(typed(search.words), type);
     while (!isFinished(search) && search.found.size < KEYS_MAX && progress.isConnected) {
       const wanted = Math.min(KEYS_MAX - search.found.size, 50000);
       await scan(search, ['SCAN'], options, wanted, () => progress.isConnected);
       fill(progress, t('{0} keys', number(search.found.size)));
     }
     if (search.found.size === 0) throw new Failure(t('No key matches'));
-  });
+  }
+  const isCounted = await dialog(t('Delete by pattern'), [pattern, progress], t('Count the keys'), act, CAN_STOP);
   return isCounted ? search : null;
 }
 
@@ -64,17 +68,15 @@ async function remove(search, progress) {
   let done = 0;
   for (const batch of batches([...search.found.values()])) {
     if (!progress.isConnected) return;
-    if (S.info.cluster_enabled === '1') {
-      // The keys of one command would have to share a slot.
-      const failure = (await runDb(batch.map(name => ['UNLINK', name]))).find(it => it instanceof Failure);
-      if (failure) throw failure;
-    } else {
-      await askDb(['UNLINK', ...batch]);
-    }
+    let replies = await runDb([['UNLINK', ...batch]]);
+    // In a cluster, the keys of one command must share a slot.
+    if (replies[0]?.message?.startsWith('CROSSSLOT')) replies = await runDb(batch.map(name => ['UNLINK', name]));
+    const failure = replies.find(it => it instanceof Failure);
+    if (failure) throw failure;
     // A second try after an error must not remove a key that has been created again.
     ids.slice(done, done + batch.length).forEach(id => search.found.delete(id));
     done += batch.length;
-    fill(progress, t('{0} keys are left. Cancel stops here.', number(search.found.size)));
+    fill(progress, t('{0} keys are left. Cancel stops after this batch.', number(search.found.size)));
   }
 }
 
@@ -90,6 +92,7 @@ export async function sweep(words, type) {
   // Sorting a million names would take seconds.
   const sample = { ...search, found: new Map([...search.found].slice(0, PREVIEW)) };
   const progress = h('p', {});
+  const canBeUndone = total >= MASS_KEYS && S.info.aof_enabled === '1' && S.info.cluster_enabled === '0';
   const content = [
     h('p', {}, mono(search.words), ` · ${t('db')} ${S.db}`, type && ` · ${type}`),
     h(
@@ -100,8 +103,9 @@ export async function sweep(words, type) {
     total > PREVIEW && h('p', {}, t('And {0} more.', number(total - PREVIEW))),
     !isFinished(search) && h('p', {}, t('More keys match. Repeat the deletion for those.')),
     S.info.cluster_enabled === '1' && h('p', {}, t('The console of each node searches only its own keys.')),
+    !canBeUndone && h('p', { class: 'red' }, t('Do not count on Recovery to undo this.')),
     progress,
   ];
-  await dialog(t('Delete {0} keys?', number(total)), content, t('Delete'), () => remove(search, progress));
+  await dialog(t('Delete {0} keys?', number(total)), content, t('Delete'), () => remove(search, progress), CAN_STOP);
   return true;
 }

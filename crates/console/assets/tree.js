@@ -4,15 +4,17 @@
 // folders need no scan of their own. An unfinished one would miss rare prefixes, so the patterns of
 // MEMORY PREFIXES add to it.
 
-import { Failure, escaped, shown, unescaped } from './api.js';
+import { escaped, shown, unescaped } from './api.js';
 import { big, branch, button, chip, dim, h, mono, number } from './dom.js';
-import { byName, isFinished, keepSearching, literal, matching, scan, searchFor } from './scan.js';
+import { around, byName, isFinished, keepSearching, matching, scan, searchFor } from './scan.js';
 import { runDb, t } from './state.js';
 import { kindOf } from './value.js';
 
 // The names that one scan collects, and the entries of a folder that are shown at first.
 const NAMES = 10000;
 const PAGE = 100;
+// The type of a key with a longer name is not asked for, because a request has at most 1 MB.
+const NAME_MAX = 1000;
 
 /**
  * The button that opens a key.
@@ -82,7 +84,7 @@ export function keyTree(view, groups, list, onOpen) {
   async function scanned(prefix) {
     if (!scans.has(prefix)) scans.set(prefix, searchFor(''));
     const search = scans.get(prefix);
-    const options = matching(unescaped(`${literal(unescaped(prefix))}*`), view.type);
+    const options = matching(around(unescaped(prefix), ''), view.type);
     if (search.wantsMore) await scan(search, ['SCAN'], options, NAMES, () => list.isConnected && !view.search);
     return search;
   }
@@ -108,9 +110,11 @@ export function keyTree(view, groups, list, onOpen) {
       items.push(branch(`folder-${id}`, label, null, inner, toggle));
     }
     const keys = page.filter(it => !it.isFolder).map(it => unescaped(prefix + it.name));
-    const types = keys.length ? await runDb(keys.map(key => ['TYPE', key])) : [];
+    const types = keys.length
+      ? await runDb(keys.map(key => (key.length > NAME_MAX ? ['ECHO', ''] : ['TYPE', key])))
+      : [];
     for (const [at, key] of keys.entries()) {
-      const type = types[at] instanceof Failure ? null : types[at];
+      const type = typeof types[at] === 'string' ? types[at] : null;
       if (type !== 'none') items.push(h('li', {}, keyButton(key, type, onOpen)));
     }
     function showMore() {

@@ -21,7 +21,7 @@ import {
   table,
 } from './dom.js';
 import { jsonTree, prettyJson } from './json.js';
-import { globOf, isFinished, keepSearching, scan, searchField, searchFor, sortedNames } from './scan.js';
+import { globOf, isFinished, keepSearching, scan, searchField, searchFor, sortedNames, typed } from './scan.js';
 import { seriesChart } from './series.js';
 import { askDb, runDb, t } from './state.js';
 import { store } from './store.js';
@@ -42,6 +42,9 @@ export const typeNames = () => ({
   stream: t('stream'),
   sketch: t('other types'),
 });
+
+// The names of the other types that have a view of their own, by the name that TYPE gives.
+export const otherNames = () => ({ 'ReJSON-RL': 'JSON', 'TSDB-TYPE': t('time series') });
 
 /** @param {string} type */
 export const kindOf = type => (Object.hasOwn(typeNames(), type) ? type : 'sketch');
@@ -89,14 +92,12 @@ const pairs = flat => Array.from({ length: flat.length / 2 }, (_, at) => flat.sl
 const firstPage = rows => [rows.slice(0, PAGE), rows[PAGE]?.[0] ?? null];
 
 /**
- * A decoded value. A long one is folded, so that the table stays short.
+ * A decoded value, folded to one line. The bytes follow the text, because MessagePack is only a guess.
  * @param {Decoded} decoded
  */
-function decodedCell({ format, text: words }) {
-  const line = [dim(format), ' ', mono(shown(words.replace(/\n */g, ' '), LINE_BYTES))];
-  return words.length < LINE_BYTES / 3
-    ? line
-    : h('details', {}, h('summary', {}, line), h('pre', { tabindex: 0 }, words));
+function decodedCell({ format, text: words, bytes }) {
+  const line = [dim(format), ' ', mono(shown(words.slice(0, 1000).replace(/\n */g, ' '), LINE_BYTES))];
+  return h('details', {}, h('summary', {}, line), h('pre', { tabindex: 0 }, words, '\n\n', dim(shown(bytes, 100))));
 }
 
 /** @param {Uint8Array | Decoded} value */
@@ -121,7 +122,7 @@ async function withTtls(key, rows) {
  */
 async function foundFields(key, search, start = 0) {
   // A scan may take long to reach the field with exactly this name.
-  const exact = unescaped(search.words);
+  const exact = typed(search.words);
   search.found.set(escaped(exact), exact);
   if (search.wantsMore) await scan(search, ['HSCAN', key], ['MATCH', globOf(search.words), 'NOVALUES'], PAGE);
   const names = sortedNames(search, start + PAGE).slice(start);
@@ -150,11 +151,11 @@ const TYPES = {
         const keepsTtl = isSameField && ttl.input.value === shownTtl;
         const expiry = keepsTtl ? ['KEEPTTL'] : ttl.input.value ? ['EX', ttl.input.value] : [];
         const writes = [['HSETEX', key, ...expiry, 'FIELDS', 1, ...pair]];
-        if (isSameField) return { writes };
-        return {
-          checks: [[['HGET', key, name.read()], null]],
-          writes: row ? [...writes, ['HDEL', key, row[0]]] : writes,
-        };
+        /** @type {Check[]} A TTL that another client has set would be dropped. */
+        const checks = row?.[2] === -1 && !keepsTtl ? [[['HTTL', key, 'FIELDS', 1, row[0]], -1]] : [];
+        if (isSameField) return { checks, writes };
+        checks.push([['HGET', key, name.read()], null]);
+        return { checks, writes: row ? [...writes, ['HDEL', key, row[0]]] : writes };
       }
       return [[name, value, ttl], change];
     },
@@ -266,8 +267,14 @@ const TYPES = {
     form(key) {
       const time = field(t('Milliseconds since 1970; * for now'), { required: true, value: '*' });
       const value = field(t('Value'), { required: true });
-      return [[time, value], () => ({ writes: [['TS.ADD', key, time.input.value, value.input.value]] })];
+      /** @returns {Change} */
+      const change = () => ({
+        checks: time.input.value === '*' ? [] : [[['TS.RANGE', key, time.input.value, time.input.value], null]],
+        writes: [['TS.ADD', key, time.input.value, value.input.value]],
+      });
+      return [[time, value], change];
     },
+    check: (key, [time, value]) => [['TS.RANGE', key, time, time], Number.isNaN(value) ? 'NaN' : value],
     remove: (key, [time]) => [['TS.DEL', key, time, time]],
   },
   vectorset: {
@@ -291,6 +298,7 @@ const TYPES = {
       });
       return [[name, vector], change];
     },
+    check: (key, [name, attributes]) => [['VGETATTR', key, name], attributes],
     remove: (key, [name]) => [['VREM', key, name]],
   },
 };
@@ -417,9 +425,11 @@ function stringValue(key, edit) {
  * @param {Row} row
  * @param {Row[]} rows
  * @param {Edit} edit
+ * @param {Budget} budget
  */
-async function tableRow(key, type, row, rows, edit) {
-  const decoded = await Promise.all(row.map(decode));
+async function tableRow(key, type, row, rows, edit, budget) {
+  const decoded = [];
+  for (const value of row) decoded.push(await decode(value, budget));
   const cells = () =>
     type.cells(
       row.map((it, at) => decoded[at] ?? it),
@@ -470,7 +480,9 @@ function collection(key, type, edit) {
       ? await foundFields(key, current, cursor)
       : await type.rows((await askDb(command))[0], key, cursor);
     const [count] = type.count ? await runDb([[type.count, key]]) : [];
-    const cells = await Promise.all(rows.map(row => tableRow(key, type, row, rows, edit)));
+    const budget = { bytes: DECODED_MAX };
+    const cells = [];
+    for (const row of rows) cells.push(await tableRow(key, type, row, rows, edit, budget));
     return [
       table([...type.columns(), ['', 'tools']], cells),
       current && isFinished(current) && rows.length === 0 && notice(t('No field matches')),
@@ -545,10 +557,12 @@ export const groupTable = groups =>
  * @param {string} type
  * @param {number} ttl
  * @param {?number} bytes
+ * @param {?Check} check
  * @param {OnKey} onChange
  */
-function keyTools(key, type, ttl, bytes, onChange) {
-  const edit = editorOf(key, type);
+function keyTools(key, type, ttl, bytes, check, onChange) {
+  /** @type {Edit} */
+  const edit = (title, form, action) => editorOf(key, type)(title, guarded(check, form), action);
   function expire() {
     const seconds = secondsField(ttl);
     edit(shown(key), [
@@ -568,12 +582,14 @@ function keyTools(key, type, ttl, bytes, onChange) {
       [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => ({ writes: [['UNLINK', key]] })],
       t('Delete'),
     ).then(isDone => isDone && onChange(null));
+  // With an id, a button that has the focus does not stop the refresh.
+  const tool = (id, label, onclick) => Object.assign(button(label, onclick), { id });
   return h(
     'div',
     { class: 'find' },
-    button(t('Set expiry'), expire),
-    button(t('Rename'), rename),
-    button(t('Delete'), remove),
+    tool('expire', t('Set expiry'), expire),
+    tool('rename', t('Rename'), rename),
+    tool('delete', t('Delete'), remove),
   );
 }
 
@@ -604,17 +620,21 @@ function facts(key, type, onChange, onReplaced) {
     if (typeNow !== type) onReplaced();
     if (type === 'none') return notice(t('This key does not exist'));
     const [bytes, count] = await measure(key, type);
+    // A short string may be a lock that has got another holder, so its value must be the one that was shown.
+    const [start] = type === 'string' ? await runDb([['GETRANGE', key, 0, PAGE_BYTES]]) : [];
+    /** @type {?Check} */
+    const check = start?.length <= PAGE_BYTES ? [['GET', key], start] : null;
     const kind = kindOf(type);
     return [
       h(
         'div',
         { class: 'facts' },
-        h('span', {}, kind === 'sketch' ? type : typeNames()[kind]),
+        h('span', {}, kind === 'sketch' ? (otherNames()[type] ?? type) : typeNames()[kind]),
         bytes != null && fact(t('in memory'), size(bytes)),
         TYPES[type]?.count && count != null && fact(t('elements'), number(count)),
         fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
       ),
-      keyTools(key, type, ttl, bytes, onChange),
+      keyTools(key, type, ttl, bytes, check, onChange),
     ];
   }, REFRESH);
 }
