@@ -213,7 +213,7 @@ impl<'a> Node<'a> {
         Self { document, directory: None, start: at as u32, at: at as u32, parent: 0, depth: 0 }
     }
 
-    /// The same value, with the directory of its document.
+    /// Attaches the directory of the value's document.
     pub(crate) fn with(self, directory: Option<&'a Directory>) -> Self {
         Self { directory, ..self }
     }

@@ -1,4 +1,4 @@
-//! What each client does when its connection closes after the server has run a command.
+//! The retries of each client, when its connection closes after the server has run a command.
 //!
 //! This proves the table in docs/java.md. A proxy drops the first reply for each key that begins with
 //! `cut:`, and closes that connection.
@@ -52,7 +52,8 @@ fn proxy(server_port: u16) -> u16 {
     spawn(move || {
         for client in listener.incoming().map(Result::unwrap) {
             let server = TcpStream::connect(("127.0.0.1", server_port)).unwrap();
-            let (requests, replies) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            let requests = client.try_clone().unwrap();
+            let replies = server.try_clone().unwrap();
             let must_cut = Arc::new(AtomicBool::new(false));
             let is_cut = Arc::clone(&must_cut);
             let cut_keys = Arc::clone(&cut_keys);
