@@ -132,6 +132,11 @@ impl Evidence<'_> {
         (Sample::sum(self.last(300)), Sample::sum(before))
     }
 
+    /// The number of keys in all databases.
+    fn keys(&self) -> f64 {
+        self.report.rows(Table::DB).filter_map(|(_, db)| db.part(Part::KEYS)?.number()).sum()
+    }
+
     fn ago(&self, sample: &Sample) -> String {
         duration((self.steady_s - sample.end_s).max(1) as f64)
     }
@@ -146,7 +151,8 @@ impl Evidence<'_> {
 /// Reports commands that the server has refused in the last half minute because of its state.
 fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
     let report = evidence.report;
-    if report.get(Field::LAST_REFUSAL_SECONDS_AGO)?.number()? >= 30.0 {
+    let ago_s = report.get(Field::LAST_REFUSAL_SECONDS_AGO)?.number()?;
+    if ago_s >= 30.0 {
         return None;
     }
     let code = report.text(Field::LAST_REFUSAL_CODE);
@@ -171,10 +177,11 @@ fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
             (phrase!("A snapshot or the AOF cannot be written. Do not restart."), "recovery")
         }
         "LOADING" => (phrase!("The server has been loading its data."), "overview"),
-        "BUSY" => (phrase!("A script has run for longer than busy-reply-threshold."), "latency"),
+        "BUSY" => (phrase!("A script has run for longer than busy-reply-threshold."), "overview"),
         _ => (phrase!("This server cannot reach the other nodes that it needs."), "nodes"),
     };
-    Some(Advice::new(Action, phrase!("Commands are refused with {0}", code), detail, link.into()))
+    let title = phrase!("Commands were refused with {0}, last {1} s ago", code, ago_s);
+    Some(Advice::new(Action, title, detail, link.into()))
 }
 
 /// Reports a script or a pause that holds commands back now.
@@ -186,7 +193,7 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
             Action,
             phrase!("A script does not end"),
             detail,
-            "latency".into(),
+            "overview".into(),
         ));
     }
     // The pause at the end of a slot migration lasts for milliseconds, and ends by itself.
@@ -208,17 +215,13 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
     } else {
         phrase!("Writes wait in a pause")
     };
-    Some(Advice::new(Action, title, detail, "nodes".into()))
+    Some(Advice::new(Action, title, detail, "overview".into()))
 }
 
 /// Reports a flush, or a deletion of a tenth of the keys or more.
 /// Applications make smaller ones all day.
 fn mass_deletion(evidence: &Evidence<'_>) -> Option<Advice> {
-    let keys = evidence
-        .report
-        .rows(Table::DB)
-        .filter_map(|(_, db)| db.part(Part::KEYS)?.number())
-        .sum::<f64>();
+    let keys = evidence.keys();
     let matters = |deletion: &&Deletion| {
         // `keys` are those that are left, so a ninth of them is a tenth of all.
         (deletion.verb != Verb::Del || deletion.keys as f64 * 9.0 >= keys)
@@ -453,23 +456,30 @@ fn set_aside(evidence: &Evidence<'_>) -> Option<Advice> {
     if lacked_s.is_some_and(|ago_s| ago_s < HOUR_S as f64) && !is_waiting {
         let title = phrase!("This primary has restarted without writes that a replica had");
         let detail = phrase!(
-            "The replica drops them when it synchronizes. Look for dump.rdb.before-resync in its directory."
+            "If it has not synchronized yet, run REPLICAOF NO ONE on it. Otherwise look for dump.rdb.before-resync in its directory."
         );
         return Some(Advice::new(Action, title, detail, "nodes".into()));
     }
     let file = evidence.report.get(Field::SET_ASIDE_FILE)?;
-    if evidence.unix_s as f64 - evidence.report.number(Field::SET_ASIDE_TIME) > DAY_S {
+    let age_s = evidence.unix_s as f64 - evidence.report.number(Field::SET_ASIDE_TIME);
+    if age_s > DAY_S {
         return None;
     }
-    let title = phrase!("A full synchronization may have dropped writes");
     let detail = phrase!("The data before a full synchronization is kept in {0}", file);
-    Some(Advice::new(Look, title, detail, "nodes".into()))
+    let is_wiped = 2.0 * evidence.keys() < evidence.report.number(Field::SET_ASIDE_KEYS);
+    let (severity, title) = if is_wiped && age_s < HOUR_S as f64 {
+        (Action, phrase!("A full synchronization has removed most keys"))
+    } else {
+        (Look, phrase!("A full synchronization may have dropped writes"))
+    };
+    Some(Advice::new(severity, title, detail, "nodes".into()))
 }
 
 /// Reports a primary without replicas, unless it never had any.
 fn no_replica(evidence: &Evidence<'_>) -> Option<Advice> {
     let report = evidence.report;
-    let has_served = report.number(Field::SYNC_FULL) + report.number(Field::SYNC_PARTIAL_OK) > 0.0;
+    let has_served =
+        report.number(Field::HAS_SYNCED_A_REPLICA) + report.number(Field::SYNC_PARTIAL_OK) > 0.0;
     let expects_replica = has_served || report.number(Field::SENTINELS_WATCHING) > 0.0;
     let is_alone =
         report.text(Field::ROLE) == "master" && report.number(Field::CONNECTED_SLAVES) == 0.0;
@@ -616,7 +626,7 @@ fn clients(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(Action, phrase!("maxclients is almost reached"), detail, "nodes".into()))
 }
 
-/// The pending output in bytes from which a client is a finding. `limit` is its hard limit, or 0.
+/// The pending output in bytes from which a client is a finding. `limit` is its lowest limit, or 0.
 pub fn output_warning(limit: u64) -> u64 {
     if limit == 0 { 64 << 20 } else { limit.div_ceil(2) }
 }

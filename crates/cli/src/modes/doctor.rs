@@ -76,10 +76,14 @@ pub(super) fn each_server(options: &Options, visit: impl Fn(&Target) -> Result<(
     if !options.follows_redirects {
         return visit(&options.target);
     }
+    each_of(&primaries(&options.target)?, visit)
+}
+
+fn each_of(targets: &[Target], visit: impl Fn(&Target) -> Result<()>) -> Result<()> {
     let mut result = Ok(());
-    for target in primaries(&options.target)? {
+    for target in targets {
         say!("== {}", target.address());
-        if crate::finish(visit(&target)) != std::process::ExitCode::SUCCESS {
+        if crate::finish(visit(target)) != std::process::ExitCode::SUCCESS {
             result = Err(Reported.into());
         }
     }
@@ -88,14 +92,27 @@ pub(super) fn each_server(options: &Options, visit: impl Fn(&Target) -> Result<(
 
 /// Runs `--doctor`. Fails if a finding needs action.
 pub(super) fn run(options: &Options) -> Result<()> {
-    each_server(options, examine)
+    // A pause holds back SELECT, HELLO and CLIENT SETNAME. A stopped process still accepts connections.
+    let mut target = options.target.clone();
+    target.db = 0;
+    target.resp3 = false;
+    target.name = None;
+    target.patience = target.patience.or(Some(PATIENCE));
+    if !options.follows_redirects {
+        return examine(&target);
+    }
+    match primaries(&target) {
+        Ok(all) => each_of(&all, examine),
+        // A node that cannot list the others may still say why.
+        Err(error) => {
+            crate::warn!("{error}");
+            examine(&target).and(Err(Reported.into()))
+        }
+    }
 }
 
 /// Prints the findings and the latest events of one server.
 fn examine(target: &Target) -> Result<()> {
-    // A stopped process still accepts connections.
-    let mut target = target.clone();
-    target.patience = target.patience.or(Some(PATIENCE));
     let connection = &mut target.connect()?;
     let findings = Record::list(connection, &["RECORDER", "FINDINGS"])?;
     for finding in &findings {

@@ -56,6 +56,13 @@ fn prefixes_slow_commands_and_hot_keys_are_tables() {
 }
 
 #[test]
+fn the_doctor_names_a_pause_of_all_commands() {
+    let server = Server::ochre(&[]);
+    server.client().line("CLIENT PAUSE 600000 ALL");
+    cli(&server, "-n 1 -3 --doctor").ends(1, &["All commands wait in a pause"]);
+}
+
+#[test]
 fn keys_are_ranked() {
     let server = Server::ochre(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
     let fill = String::from_iter(

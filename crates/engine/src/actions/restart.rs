@@ -16,6 +16,7 @@ use ochre_os::simulation::is_planted;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::history;
+use crate::actions::survey::{Reach, survey};
 use crate::engine::Engine;
 use crate::state::history::{Descent, SetAside, Start};
 
@@ -92,7 +93,12 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     } else if let Point::Logged(offset) = replica.current.end {
         start.cleared_offset = start.cleared_offset.max(offset);
         drop(descent);
-        if is_outweighed && holds_out {
+        if is_ahead && !holds_out {
+            engine.host.log(
+                "A replica has writes that this primary has restarted without. It drops them when it \
+                 synchronizes, and keeps a copy if it is Ochre.",
+            );
+        } else if is_outweighed && holds_out {
             engine.host.log(
                 "A replica has writes that this primary has restarted without. No failover follows, \
                  because it would lose the writes since the start, and those weigh more.",
@@ -135,5 +141,6 @@ pub(crate) fn cleared_offset(engine: &Engine) -> Option<u64> {
 pub fn note_copy(engine: &Engine, file: String, unix_s: i64) {
     let text = phrase!("The data before a full synchronization is kept in {0}", file);
     engine.past.events.lock().add(unix_s, Kind::Replication, text, Who::default());
-    *engine.history.set_aside.lock() = Some(SetAside { file, unix_s });
+    let keys = survey(engine, Reach::Within(0)).counts.keys();
+    *engine.history.set_aside.lock() = Some(SetAside { file, keys, unix_s });
 }

@@ -82,7 +82,14 @@ fn symptoms(server: &Observed, out: &mut Report) {
 /// Reports what the replicas have gone through lately.
 fn replication(server: &Observed, out: &mut Report) {
     let now_ms = server.now.steady_ms;
-    fields!(out, FULL_SYNCS_LAST_HOUR: server.engine.past.full_syncs_since(now_ms - 3_600_000));
+    let past = &server.engine.past;
+    fields!(out,
+        FULL_SYNCS_LAST_HOUR: past.full_syncs_since(now_ms - 3_600_000),
+        HAS_SYNCED_A_REPLICA: i64::from(past.full_syncs_since(i64::MIN) > 0),
+    );
+    if let Some(copy) = &*server.engine.history.set_aside.lock() {
+        fields!(out, SET_ASIDE_KEYS: copy.keys);
+    }
     if let Some(at_ms) = restart::found_lacking_ms(server.engine) {
         fields!(out, LACKED_WRITES_SECONDS_AGO: (now_ms - at_ms).max(0) / 1000);
     }
@@ -98,7 +105,8 @@ fn fullest_output(server: &Observed, out: &mut Report) {
         } else {
             CLASS_NORMAL
         };
-        server.runtime.settings.output_limits[class].hard_bytes
+        let limit = &server.runtime.settings.output_limits[class];
+        [limit.hard_bytes, limit.soft_bytes].into_iter().filter(|it| *it > 0).min().unwrap_or(0)
     };
     let percent =
         |info: &ClientInfo| 100 * info.output_bytes.load(Relaxed) / output_warning(limit(info));

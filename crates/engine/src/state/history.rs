@@ -57,6 +57,8 @@ pub(crate) struct Start {
 #[derive(Debug, Clone)]
 pub(crate) struct SetAside {
     pub(crate) file: String,
+    /// The number of keys that the server had when it noted the copy.
+    pub(crate) keys: usize,
     /// The time of the copy, in Unix seconds.
     pub(crate) unix_s: i64,
 }

@@ -112,8 +112,8 @@ fn faults_of_the_cluster_and_of_replication_are_reported() {
     };
     assert_eq!(replica("online", 10), "Replica h:1 is behind");
     assert_eq!([replica("online", 1), replica("wait_bgsave", 50)], ["", ""]);
-    assert_eq!(with_fields!(SYNC_FULL: 1), "No replica is connected");
-    assert_eq!(with_fields!(SYNC_FULL: 1, CONNECTED_SLAVES: 1), "");
+    assert_eq!(with_fields!(HAS_SYNCED_A_REPLICA: 1), "No replica is connected");
+    assert_eq!(with_fields!(HAS_SYNCED_A_REPLICA: 1, CONNECTED_SLAVES: 1), "");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn a_group_is_reported_unless_it_is_whole() {
 #[test]
 fn a_refusal_is_reported_for_half_a_minute() {
     let found = with_fields!(LAST_REFUSAL_CODE: "OOM", LAST_REFUSAL_SECONDS_AGO: 29);
-    assert_eq!(found, "Commands are refused with OOM");
+    assert_eq!(found, "Commands were refused with OOM, last 29 s ago");
     assert_eq!(with_fields!(LAST_REFUSAL_CODE: "OOM", LAST_REFUSAL_SECONDS_AGO: 30), "");
 }
 

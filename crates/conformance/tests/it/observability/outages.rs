@@ -43,7 +43,7 @@ fn every_refusal_of_a_write_is_a_finding() {
         let mut doctor = Doctor::of(server.client());
         assert_eq!(client.shown(cause), "OK");
         assert!(client.shown("SET k v").contains(code));
-        doctor.finds("refused", &format!("Commands are refused with {code}"));
+        doctor.finds("refused", &format!("Commands were refused with {code}"));
     }
 }
 
@@ -70,6 +70,18 @@ fn a_data_directory_that_cannot_be_written_is_found_before_the_first_save() {
     std::fs::remove_dir_all(folder.path()).unwrap();
     doctor.finds("persistence", "The data directory is not writable");
     std::fs::create_dir(folder.path()).unwrap();
+}
+
+#[test]
+fn downloads_of_the_snapshot_are_no_replicas() {
+    let server = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    for _ in 0..3 {
+        let mut download = server.client();
+        assert_eq!(download.shown("REPLCONF rdb-only 1"), "OK");
+        download.send(&["SYNC"]);
+        download.until_closed();
+    }
+    assert_eq!(server.client().shown("RECORDER FINDINGS"), "[]");
 }
 
 #[test]

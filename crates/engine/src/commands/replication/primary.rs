@@ -170,7 +170,10 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
         return Err(ReplyError::fixed("NOMASTERLINK Can't SYNC while I lack a write of my master"));
     }
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
-    cx.engine.past.note_full_sync(cx.worker.now.steady_ms);
+    // A download of the snapshot, as by `ochre-cli --rdb`, makes no replica.
+    if !cx.session.replica_says.rdb_only {
+        cx.engine.past.note_full_sync(cx.worker.now.steady_ms);
+    }
     let epoch = cx.engine.history.epoch();
     become_replica(cx, None, announces, epoch)?;
     let says = &cx.session.replica_says;

@@ -142,7 +142,7 @@ fn refusal(row: &Row, code: &str, cause: &str) {
     let mut witness = row.watch(server.client());
     ok(&server, cause);
     assert!(server.client().shown("SET k v").contains(code));
-    witness.finds(&format!("Commands are refused with {code}"));
+    witness.finds(&format!("Commands were refused with {code}"));
 }
 
 fn growing_prefix(row: &Row) {
@@ -319,7 +319,7 @@ fn wiped_replica(row: &Row) {
     let mut witness = row.watch(replica.client());
     empty_restart(&mut primary, &replica);
     eventually("the replica is empty", || replica.client().line("DBSIZE").integer() == Some(0));
-    witness.finds("dump.rdb.before-resync");
+    witness.finds("has removed most keys");
     row.watch(primary.client()).finds("restarted without writes that a replica had");
 }
 
@@ -427,6 +427,7 @@ fn lossy_failover(row: &Row) {
     let new = replica_of(&old);
     let mut witness = row.watch(old.client());
     ok(&new, "REPLICAOF NO ONE");
+    ok(&new, "SET seen v");
     ok(&old, "SET unseen v");
     follow(&mut old.client(), &new);
     witness.finds("may have dropped writes");
