@@ -28,7 +28,7 @@ groups:
           description: *next
       - alert: OchreDelayed
         expr: ochre_finding_level{rule="delayed"} > 0
-        for: 5s
+        for: 0m
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} holds commands back'

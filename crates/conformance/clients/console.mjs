@@ -576,6 +576,16 @@ if (kind === 'sentinel' || kind === 'cluster') {
     await reader.context().close();
   }
   await show(page, 'overview');
+  if (kind === 'all') {
+    await redis.client('PAUSE', 600000, 'ALL');
+    await sees(page.locator('.finds'), 'All commands wait in a pause');
+    await redis.client('UNPAUSE');
+    await page.locator('#lost').waitFor({ state: 'hidden' });
+    const pid = Number((await redis.info('server')).match(/process_id:(\d+)/)[1]);
+    process.kill(pid, 'SIGSTOP');
+    await sees(page, 'Showing data from').finally(() => process.kill(pid, 'SIGCONT'));
+    await page.locator('#lost').waitFor({ state: 'hidden' });
+  }
   page.isExpected = words => words.includes('net::ERR_');
   await redis.config('SET', 'console-port', 0);
   await sees(page, 'Showing data from');

@@ -72,7 +72,12 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
         Relation::Unknown => is_worth_it && was_ahead,
     };
     let is_outweighed = was_ahead && !is_ahead && relation == Relation::Unknown;
-    if is_ahead || is_outweighed {
+    // A replica that has followed this process, or that comes long after the start, has writes of its own.
+    let mut ids = replica.ancestors.iter().chain([&replica.current]);
+    let has_followed = ids.any(|it| it.id == lineage.current.id);
+    let is_recent = now_ms - start.at_ms < RECENT_MS;
+    let is_lacking = !has_followed && (is_ahead || (is_outweighed && is_recent));
+    if is_lacking {
         start.found_lacking_ms = Some(now_ms);
     }
     if is_planted("OnlyLastId") {
@@ -93,7 +98,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     } else if let Point::Logged(offset) = replica.current.end {
         start.cleared_offset = start.cleared_offset.max(offset);
         drop(descent);
-        if is_ahead && !holds_out {
+        if is_lacking && !holds_out {
             engine.host.log(
                 "A replica has writes that this primary has restarted without. It drops them when it \
                  synchronizes, and keeps a copy if it is Ochre.",

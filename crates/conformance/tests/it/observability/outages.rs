@@ -5,6 +5,7 @@ use ochre_testkit::{Client, Folder, Program, Server};
 
 use super::{get, open_port};
 use crate::cluster::nodes::Cluster;
+use crate::replication::replica::{await_link, follow, ochre};
 
 /// A client that can see the findings of a server.
 struct Doctor {
@@ -82,6 +83,21 @@ fn downloads_of_the_snapshot_are_no_replicas() {
         download.until_closed();
     }
     assert_eq!(server.client().shown("RECORDER FINDINGS"), "[]");
+}
+
+#[test]
+fn a_replica_that_returns_with_writes_of_its_own_does_not_accuse_its_primary() {
+    let [primary, replica] = [(); 2].map(|()| ochre(&["--repl-diskless-sync-delay", "0"]));
+    let mut client = replica.client();
+    primary.client().line("SET first v");
+    follow(&mut client, &primary);
+    await_link(&mut client);
+    client.line("REPLICAOF NO ONE");
+    client.line("SET own v");
+    follow(&mut client, &primary);
+    await_link(&mut client);
+    assert!(client.shown("RECORDER FINDINGS").contains("set-aside"));
+    assert_eq!(primary.client().shown("RECORDER FINDINGS"), "[]");
 }
 
 #[test]
