@@ -19,8 +19,8 @@ import { S, chooseDb, go, store, t } from './state.js';
 import { streams } from './streams.js';
 import { paint, sampleOf, step, strip } from './timeline.js';
 
-// Findings, events and INFO are asked for in every fifth poll.
-const SLOW_EVERY = 5;
+// Findings, events and INFO are asked for in every third poll.
+const SLOW_EVERY = 3;
 const MAIN_SCREENS = 5;
 // The time without an answer after which the server counts as lost.
 const SILENCE_MS = 5000;
