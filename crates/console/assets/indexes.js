@@ -34,11 +34,11 @@ function indexTable(indexes, choose) {
   ];
   const columns = [
     [t('Name'), 'name'],
-    [t('Keys'), 'cell'],
-    [t('Fields'), 'cell'],
+    [t('Keys'), 'hide'],
+    t('Fields'),
     [t('Documents'), 'num'],
     [t('Failures'), 'num'],
-    [t('Size'), 'num'],
+    [t('Size'), 'num hide'],
   ];
   return wide(t('Indexes'), columns, indexes.map(row));
 }
