@@ -1,4 +1,4 @@
-// Deletion by pattern. It removes exactly the keys that it has counted, and none that were created since.
+// Deletion by pattern. It removes exactly the names that it has counted, whatever they hold by then.
 
 import { Failure, shown } from './api.js';
 import { dialog, field, fill, h, mono, number } from './dom.js';
