@@ -4,6 +4,9 @@
 //! the selector that got furthest: channel over key, key over command, command over database, and a
 //! later argument over an earlier one.
 //!
+//! Sentinels obey the messages on their hello channel, and log in at the addresses in them. So a
+//! PUBLISH there also needs the right to REPLICAOF or SLAVEOF, or on a sentinel to SENTINEL SET.
+//!
 //! Cost: O(selectors * (keys * patterns)); callers skip the check for unrestricted users.
 
 use ochre_base::glob::{Case, matches};
@@ -15,6 +18,9 @@ use crate::commands::RowId;
 use crate::selector::KeyPattern;
 use crate::selector::{ON_DATABASE, Selector};
 use crate::user::User;
+
+/// The channel on which sentinels announce themselves and their primaries.
+const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 /// A command to authorize.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +35,13 @@ pub struct Request<'a> {
     pub db: u32,
     /// The server's number of databases.
     pub databases: u32,
+}
+
+impl Request<'_> {
+    /// Whether the command publishes on the sentinels' channel.
+    fn is_hello(&self) -> bool {
+        matches!(self.spec.channels, Channels::First) && self.args.get(1) == Some(&HELLO_CHANNEL)
+    }
 }
 
 /// The reason for a denial, with the offending argument. Later variants take precedence in reports.
@@ -54,6 +67,9 @@ impl User {
         let mut furthest = Denied::Database(0);
         for selector in self.all_selectors() {
             match selector.check(request) {
+                Ok(()) if request.is_hello() && !self.may_change_primary => {
+                    return Err(Denied::Channel(1));
+                }
                 Ok(()) => return Ok(()),
                 Err(denied) => furthest = furthest.max(denied),
             }

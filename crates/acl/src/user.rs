@@ -10,6 +10,9 @@ use crate::error::RuleError;
 use crate::password::Digest;
 use crate::selector::Selector;
 
+/// The commands that control replication: two of a server, and one of a sentinel.
+const PRIMARY_COMMANDS: [&[u8]; 3] = [b"replicaof", b"slaveof", b"sentinel|set"];
+
 /// The context for parsing rules.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
@@ -43,6 +46,8 @@ pub struct User {
     root: Selector,
     selectors: Vec<Selector>,
     unrestricted: bool,
+    /// The user may run one of the [`PRIMARY_COMMANDS`].
+    pub(crate) may_change_primary: bool,
 }
 
 impl User {
@@ -58,6 +63,7 @@ impl User {
             root: Selector::new(context.commands, context.all_channels),
             selectors: Vec::new(),
             unrestricted: false,
+            may_change_primary: false,
         }
     }
 
@@ -124,6 +130,9 @@ impl User {
         let done = self.apply_rule(rule, context);
         let unrestricted = self.all_selectors().any(Selector::is_unrestricted);
         self.unrestricted = unrestricted;
+
+        let mut rows = PRIMARY_COMMANDS.iter().filter_map(|name| context.commands.by_name(name));
+        self.may_change_primary = rows.any(|row| self.all_selectors().any(|it| it.allows_row(row)));
         done
     }
 

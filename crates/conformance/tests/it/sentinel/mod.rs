@@ -3,10 +3,12 @@
 //! - here: failovers, by real sentinels, by ours and by mixed sets; what sentinels must not do;
 //! - [`commands`]: replies and texts compared with redis-sentinel 7.0.15;
 //! - [`failover_load`]: downtime and lost writes in failovers while clients write;
+//! - [`rights`]: the users who may send a hello message;
 //! - [`watch`]: how sentinels are started.
 
 mod commands;
 mod failover_load;
+mod rights;
 pub(crate) mod watch;
 
 use std::fs;
