@@ -83,6 +83,14 @@ impl User {
         self.is_unrestricted() || self.granting(request).any(Selector::reads_all_keys)
     }
 
+    /// Whether a selector has a pattern that grants reading this key in this database.
+    pub fn may_read(&self, key: &[u8], db: u32) -> bool {
+        self.all_selectors().any(|selector| {
+            selector.databases.as_ref().is_none_or(|allowed| allowed.contains(&db))
+                && (selector.all_keys || selector.allows_key(key, KeyFlags::ACCESS))
+        })
+    }
+
     /// The selectors that permit all of a command. No other selector gives that command any right.
     fn granting(&self, request: &Request<'_>) -> impl Iterator<Item = &Selector> {
         self.all_selectors().filter(|selector| selector.check(request).is_ok())

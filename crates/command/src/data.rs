@@ -213,7 +213,7 @@ impl<'a> Data<'a> {
             self.work.effects.push_expired(env.log, self.db, key.name);
         }
         if env.interest.has_prefixes() {
-            self.work.pushes().removed_keys.push(key.name.to_vec());
+            self.work.pushes().removed_keys.push((key.name.to_vec(), self.db));
         }
         let mut readers = self.locked.shard_mut(key.hash).take_readers(key.name);
         if !readers.is_empty() {
@@ -461,7 +461,7 @@ impl<'a> Data<'a> {
     fn publish(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         self.announce(key, class, event);
         if self.env.interest.has_prefixes() {
-            self.work.pushes().changed_keys.push(key.name.to_vec());
+            self.work.pushes().changed_keys.push((key.name.to_vec(), self.db));
         }
     }
 

@@ -121,10 +121,10 @@ pub struct Pushes {
     /// Changed keys to invalidate, each with its tracking clients.
     pub stale: Vec<(Vec<u8>, Vec<Reader>)>,
     /// Keys that the command changed, collected only while broadcast tracking is active.
-    pub changed_keys: Vec<Vec<u8>>,
+    pub changed_keys: Vec<(Vec<u8>, DbIndex)>,
     /// Keys that expired or were evicted, collected only while broadcast tracking is active. NOLOOP
     /// does not hide them.
-    pub removed_keys: Vec<Vec<u8>>,
+    pub removed_keys: Vec<(Vec<u8>, DbIndex)>,
     /// Whether at least one database was flushed.
     pub flushed: bool,
 }

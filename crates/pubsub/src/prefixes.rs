@@ -57,15 +57,16 @@ impl Prefixes {
     }
 
     /// Visits each matching prefix with its keys and clients, skipping `writer` if it has NOLOOP.
+    /// Each key comes with its database.
     pub fn each_match(
         &self,
-        keys: &[Vec<u8>],
+        keys: &[(Vec<u8>, u16)],
         writer: u64,
-        mut tell: impl FnMut(&[&[u8]], &[(u16, u64)]),
+        mut tell: impl FnMut(&[(&[u8], u16)], &[(u16, u64)]),
     ) {
         for (prefix, clients) in &*self.table() {
-            let mut names: Vec<&[u8]> =
-                keys.iter().map(Vec::as_slice).filter(|key| key.starts_with(prefix)).collect();
+            let matching = keys.iter().filter(|(name, _)| name.starts_with(prefix));
+            let mut names = Vec::from_iter(matching.map(|(name, db)| (name.as_slice(), *db)));
             names.sort_unstable();
             names.dedup();
             let targets: Vec<(u16, u64)> = clients
@@ -94,10 +95,10 @@ mod tests {
         prefixes.add(b"", 7, all);
         prefixes.add(b"none", 8, all);
         assert_eq!(prefixes.count(), 3);
-        let keys = [b"user:2".to_vec(), b"user:1".to_vec(), b"x".to_vec(), b"user:1".to_vec()];
+        let keys = ["user:2", "user:1", "x", "user:1"].map(|name| (Vec::from(name), 0));
         let mut told = Vec::new();
         prefixes.each_match(&keys, 5, |names, targets| {
-            told.push((names.iter().map(|name| name.to_vec()).collect(), targets.to_vec()));
+            told.push((names.iter().map(|(name, _)| name.to_vec()).collect(), targets.to_vec()));
         });
         let names = |list: &[&str]| list.iter().map(|name| name.as_bytes().to_vec()).collect();
         let expected: [(Vec<Vec<u8>>, _); 2] = [

@@ -9,7 +9,7 @@
 //!
 //! **By prefix** (BCAST). Nothing is registered: every changed key is matched against all prefixes,
 //! once per command or transaction, and each client gets the names that match one of its prefixes
-//! in one message.
+//! in one message. It gets only the names of keys that its user may read at that time (`readable`).
 //!
 //! An invalidation goes to the client itself as a push, or to the one it redirects to: as a push in
 //! RESP3, as a message of the channel `__redis__:invalidate` in RESP2. A client that has
@@ -23,6 +23,7 @@ use ochre_command::spec::Flags;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::notify::{Interest, Reader};
+use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Target;
 use ochre_resp::{Protocol, Reply};
 
@@ -30,7 +31,7 @@ use crate::actions::inbox;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::{Session, Tracking};
-use crate::state::clients::{FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN};
+use crate::state::clients::{ClientInfo, FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN};
 use crate::state::mailbox::Push;
 use crate::state::registry::Row;
 use crate::state::tracking::{Cause, NameList, Names};
@@ -181,7 +182,13 @@ pub(crate) fn receive(
         return;
     }
     if tracking.redirect == 0 {
-        return write_invalidation(session, names, false, out);
+        let access = &session.access;
+        if access.unrestricted && access.version == engine.acl.version() {
+            write_invalidation(session, names, false, out);
+        } else if let Some(names) = readable(engine, &session.info, names, cause) {
+            write_invalidation(session, &names, false, out);
+        }
+        return;
     }
     if engine.clients.receiver(tracking.redirect).is_some() {
         // The redirection began after the invalidation was posted.
@@ -195,6 +202,22 @@ pub(crate) fn receive(
         reply.bulk("tracking-redir-broken");
         reply.integer(tracking.redirect as i64);
     }
+}
+
+/// The part of an invalidation that a tracking client may see; `None` if no name is left.
+fn readable(engine: &Engine, client: &ClientInfo, names: &Names, cause: Cause) -> Option<Names> {
+    // Without BCAST, the client has named the key itself.
+    let (Some(list), Cause::Prefix) = (names, cause) else { return Some(names.clone()) };
+
+    let user_name = client.user();
+    let user = engine.acl.users().find(&user_name).cloned()?;
+    if user.is_unrestricted() {
+        return Some(names.clone());
+    }
+
+    let keys = list.keys.iter().map(|(name, db)| (&**name, *db));
+    let allowed = Vec::from_iter(keys.filter(|&(name, db)| user.may_read(name, db.into())));
+    (!allowed.is_empty()).then(|| Some(NameList::of(&allowed)))
 }
 
 /// Writes an invalidation if the client can receive it. `redirected` means that it is on behalf of
@@ -214,8 +237,8 @@ fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &
     match names {
         None => reply.null_array(),
         Some(list) => {
-            reply.array(list.names.len());
-            for name in &list.names {
+            reply.array(list.names().count());
+            for name in list.names() {
                 reply.bulk(name);
             }
         }
@@ -247,11 +270,11 @@ fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
         .filter(|reader| !(reader.noloop && reader.client == writer))
         .map(|reader| (reader.event_loop, reader.client))
         .collect();
-    post(engine, targets, &Some(NameList::of(&[name])), Cause::Read);
+    post(engine, targets, &Some(NameList::of(&[(name, 0)])), Cause::Read);
 }
 
 /// Sends invalidations to the BCAST clients whose prefixes match.
-fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
+fn broadcast(engine: &Engine, keys: &[(Vec<u8>, DbIndex)], writer: u64) {
     engine.tracking.prefixes.each_match(keys, writer, |names, targets| {
         post(engine, targets.to_vec(), &Some(NameList::of(names)), Cause::Prefix);
     });
@@ -286,9 +309,10 @@ fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cau
             let Some(target) = redirect.and_then(|id| engine.clients.receiver(id)) else {
                 return true;
             };
-            if cause.concerns(info.has_flag(FLAG_TRACKING_BCAST)) {
-                let push =
-                    Push::Invalidate(names.clone(), Cause::Redirect).held_in(tenure.as_ref());
+            if cause.concerns(info.has_flag(FLAG_TRACKING_BCAST))
+                && let Some(names) = readable(engine, &info, names, cause)
+            {
+                let push = Push::Invalidate(names, Cause::Redirect).held_in(tenure.as_ref());
                 inbox::post(engine, [(target.event_loop, target.id)].into_iter(), &push);
             }
             false

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
 use ochre_base::memory::Uncounted;
+use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Prefixes;
 
 /// The tracking state shared by all event loops.
@@ -54,15 +55,22 @@ pub type Names = Option<Arc<NameList>>;
 /// Key names on their way to tracking clients. They do not count towards `maxmemory`.
 #[derive(Debug)]
 pub struct NameList {
-    pub(crate) names: Vec<Box<[u8]>>,
+    /// The sorted names, each with the database of its change. Tracking by key knows no databases,
+    /// and gives 0.
+    pub(crate) keys: Vec<(Box<[u8]>, DbIndex)>,
     _size: Uncounted,
 }
 
 impl NameList {
-    pub(crate) fn of(names: &[&[u8]]) -> Arc<Self> {
+    pub(crate) fn of(keys: &[(&[u8], DbIndex)]) -> Arc<Self> {
         Arc::new(Self {
-            _size: Uncounted::new(names.iter().map(|name| name.len()).sum()),
-            names: names.iter().map(|name| Box::from(*name)).collect(),
+            _size: Uncounted::new(keys.iter().map(|(name, _)| name.len()).sum()),
+            keys: keys.iter().map(|&(name, db)| (Box::from(name), db)).collect(),
         })
+    }
+
+    /// The distinct names.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.keys.chunk_by(|one, next| one.0 == next.0).map(|same| &*same[0].0)
     }
 }

@@ -72,3 +72,33 @@ fn a_replica_cannot_inject_a_line_into_info() {
     server.client().cmd(&["REPLICAOF", "a\r\nforged:1", "1"]);
     assert!(!crate::support::reply_text(&mut server.client(), &["INFO"]).contains("\nforged"));
 }
+
+#[test]
+fn broadcast_tracking_names_only_the_keys_that_the_user_may_read() {
+    for is_redirected in [false, true] {
+        let server = Server::ochre(&[]);
+        let mut admin = server.client();
+        let mut eve = user(&server, "db=0 ~a:* %W~w:* +@all (db=1 %R~b:*)");
+        let mut other = server.client();
+        let redirect = format!("REDIRECT {}", other.integer("CLIENT ID"));
+        let option = if is_redirected { &redirect } else { "" };
+        assert_eq!(eve.shown(&format!("CLIENT TRACKING ON BCAST {option}")), "OK");
+
+        let receiver = if is_redirected { &mut other } else { &mut eve };
+        receiver.line("HELLO 3");
+
+        for (commands, names) in [
+            ("SET secret 1; SET w:1 1; MSET a:1 1 b:1 1 secret 2", "a:1"),
+            ("SELECT 1; MSET a:2 1 b:2 1", "b:2"),
+            ("MOVE a:2 0", "a:2"),
+            ("ACL SETUSER eve alldbs allkeys; MOVE b:2 0", "b:2"),
+            ("ACL SETUSER eve resetkeys ~c:*; MSET a:3 1 c:3 1", "c:3"),
+        ] {
+            for command in commands.split("; ") {
+                assert_eq!(admin.line(command).error(), None, "{command}");
+            }
+            let push = crate::support::text_of(&receiver.reply());
+            assert_eq!(push, format!("invalidate {names}"), "{commands}");
+        }
+    }
+}
