@@ -33,6 +33,11 @@ pub trait Server: Sync {
     /// Logs a message for the operator about a client's input.
     fn report(&self, _text: &str) {}
 
+    /// Whether payloads of unknown RDB versions are refused (`rdb-version-check strict`).
+    fn refuses_unknown_versions(&self) -> bool {
+        false
+    }
+
     /// Whether payload checksums are ignored (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     fn skips_checksums(&self) -> bool {
         false

@@ -574,6 +574,10 @@ impl ochre_command::server::Server for Engine {
         self.cluster.imports_key(name)
     }
 
+    fn refuses_unknown_versions(&self) -> bool {
+        !self.runtime().0.settings.rdb_relaxed
+    }
+
     fn skips_checksums(&self) -> bool {
         self.skips_checksums.load(Ordering::Relaxed)
     }

@@ -15,11 +15,12 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::{Class, Env};
 use ochre_command::outcome::{self, ReplyError, Result};
+use ochre_command::server::Server;
 use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Stored};
 use ochre_keyspace::entry::Kind;
 use ochre_rdb::dump::{RestoreError, dump_without_field_expiry};
-use ochre_rdb::{Content, Dialect, Family, LoadedValue, ValueRef};
+use ochre_rdb::{Content, Dialect, Family, LoadError, LoadedValue, ValueRef};
 use ochre_types::value::Value;
 
 const BUSY_KEY: ReplyError = ReplyError::fixed("BUSYKEY Target key name already exists.");
@@ -247,6 +248,14 @@ impl Options {
     }
 }
 
+/// Refuses a payload of an unknown RDB version under `rdb-version-check strict`.
+pub fn check_version(payload: &[u8], server: &dyn Server) -> Result {
+    if ochre_rdb::dump::has_unknown_version(payload) && server.refuses_unknown_versions() {
+        return Err(BAD_FOOTER);
+    }
+    Ok(())
+}
+
 fn restore(ctx: &mut Ctx<'_>) -> Result {
     let given = Options::parse(ctx.args)?;
     let key = ctx.key(1);
@@ -266,8 +275,12 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ochre_rdb::restore
     };
     let payload = ctx.args[3];
+    check_version(payload, server)?;
     let value = token::stoppable(|| restore(payload, ctx.data.env.limits))?.map_err(|error| {
         let RestoreError::Value(why) = error else { return BAD_FOOTER };
+        if matches!(why, LoadError::ValkeyType { .. }) {
+            return ReplyError::new(format!("{BAD_VALUE}: {why}"));
+        }
         let name = ochre_rdb::dump::kind_name(payload);
         server.report(&format!("{name} integrity check failed in RESTORE: {why}"));
         BAD_VALUE

@@ -1,5 +1,7 @@
 //! The payloads of DUMP and RESTORE: one value with its type before it, and the version and a
 //! checksum after it.
+//!
+//! As with a file, a payload of an unknown version loads if its type is known.
 
 use ochre_types::limits::Limits;
 
@@ -61,7 +63,7 @@ pub fn check_footer(payload: &[u8]) -> Result<u16, RestoreError> {
     let (value, version) = summed.split_last_chunk::<2>().ok_or(RestoreError::Footer)?;
     let version = u16::from_le_bytes(*version);
     let sum = u64::from_le_bytes(*sum);
-    let right = !value.is_empty() && is_known_version(version);
+    let right = !value.is_empty() && version > 0;
     if right && sum == Crc64::of(summed) { Ok(version) } else { Err(RestoreError::Footer) }
 }
 
@@ -71,7 +73,12 @@ fn version_of(payload: &[u8]) -> Result<u16, RestoreError> {
     let at = payload.len().checked_sub(FOOTER).filter(|at| *at > 0).ok_or(RestoreError::Footer)?;
     let version = payload[at..].first_chunk::<2>().ok_or(RestoreError::Footer)?;
     let version = u16::from_le_bytes(*version);
-    if is_known_version(version) { Ok(version) } else { Err(RestoreError::Footer) }
+    if version > 0 { Ok(version) } else { Err(RestoreError::Footer) }
+}
+
+/// Whether a payload has a version that `rdb-version-check strict` refuses.
+pub fn has_unknown_version(payload: &[u8]) -> bool {
+    version_of(payload).is_ok_and(|version| !is_known_version(version))
 }
 
 /// Whether an old Redis knows a payload's version and type: 7.0 if `dialect` has listpacks,
@@ -121,6 +128,9 @@ pub fn restore_unchecked(payload: &[u8], limits: &Limits) -> Result<LoadedValue,
 fn value_of(body: &[u8], version: u16, limits: &Limits) -> Result<LoadedValue, LoadError> {
     let mut input = Input::of_slice(body);
     let kind = input.byte()?;
-    let value = load::value(&mut input, kind, Family::of_version(version), limits)?;
+    let family = Family::of_version(version);
+    family.check_kind(version, kind)?;
+
+    let value = load::value(&mut input, kind, family, limits)?;
     if input.is_done() { Ok(value) } else { Err(LoadError::Corrupt("bytes behind the value")) }
 }

@@ -14,6 +14,12 @@ pub enum LoadError {
     /// The file has neither the Redis nor the Valkey magic.
     #[error("wrong signature, not an RDB file")]
     Signature,
+    /// A file that Valkey has compressed as a whole.
+    #[error(
+        "this is a compressed file of Valkey (VCS), which Ochre cannot read. Set `rdbcompression \
+         yes` in Valkey, and save again"
+    )]
+    Compressed,
     /// An unsupported RDB version.
     #[error("can't handle RDB format version {version} of {family:?}")]
     Version {
@@ -33,6 +39,12 @@ pub enum LoadError {
     /// An unknown value type byte.
     #[error("unknown type or opcode {0}")]
     UnknownType(u8),
+    /// A type that only Valkey has. Redis may use its number for another type.
+    #[error("type {kind} of Valkey ({}) is not supported", valkey_type_name(*.kind))]
+    ValkeyType {
+        /// The type byte.
+        kind: u8,
+    },
     /// A value of an unsupported module type, with the type's name.
     #[error("the value belongs to module type '{0}', which is not there")]
     Module(String),
@@ -51,6 +63,15 @@ pub enum LoadError {
     /// Malformed data, with a description.
     #[error("corrupt {0}")]
     Corrupt(&'static str),
+}
+
+/// Source: the list of types in Valkey's rdb.h.
+fn valkey_type_name(kind: u8) -> &'static str {
+    match kind {
+        23 => "path hash",
+        24 => "set with member TTLs",
+        _ => "unknown",
+    }
 }
 
 /// The result of a load operation.

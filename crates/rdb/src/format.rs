@@ -19,7 +19,7 @@
 //! ```
 //!
 //! Numbers are little-endian unless noted. The checksum is CRC-64/REDIS (Jones' polynomial,
-//! reflected, initial value 0). Types 22 and 23 mean different things in the two families, which is
+//! reflected, initial value 0). Types from 22 on mean different things in the two families, which is
 //! why a value is read together with the version of its file or payload.
 //!
 //! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6, 8.6.3, 8.8.0 and
@@ -27,6 +27,11 @@
 
 use ochre_base::backlen::Backlen;
 use ochre_base::compat::{Compat, Predecessor, Readers};
+
+use crate::error::{LoadError, Result};
+
+/// The first bytes of a file that Valkey has compressed as a whole.
+pub const COMPRESSED_MAGIC: &[u8] = b"VCS";
 
 /// Opcodes, which appear in place of a type byte.
 pub mod opcode {
@@ -158,6 +163,16 @@ impl Family {
         }
     }
 
+    /// Refuses a type of Valkey that would be decoded as the Redis type with the same number.
+    pub(crate) fn check_kind(self, version: u16, kind: u8) -> Result<()> {
+        // Ochre writes arrays in every dialect. Valkey's version 80 does not use their number.
+        let is_own_array = kind == kind::ARRAY && version <= VALKEY_VERSION;
+        if self == Self::Valkey && kind > kind::VALKEY_HASH_EXPIRY && !is_own_array {
+            return Err(LoadError::ValkeyType { kind });
+        }
+        Ok(())
+    }
+
     /// The RDB variant (Redis or Valkey) that uses this version number.
     pub fn of_version(version: u16) -> Self {
         if version >= VALKEY_VERSION { Self::Valkey } else { Self::Redis }
@@ -169,7 +184,7 @@ pub const REDIS_VERSION_MAX: u16 = 14;
 /// The Valkey RDB version that can be read and written.
 pub const VALKEY_VERSION: u16 = 80;
 
-/// Whether a file or payload of this version can be read.
+/// Whether all types of this version are known.
 pub fn is_known_version(version: u16) -> bool {
     (1..=REDIS_VERSION_MAX).contains(&version) || version == VALKEY_VERSION
 }

@@ -19,7 +19,7 @@ use ochre_types::stream::Idempotence;
 use ochre_types::value::Value;
 
 use crate::error::{LoadError, Result};
-use crate::format::{Family, is_known_version, kind, opcode};
+use crate::format::{COMPRESSED_MAGIC, Family, is_known_version, kind, opcode};
 use crate::idempotence;
 use crate::load::{self, Input, LoadedValue};
 use crate::module;
@@ -269,6 +269,7 @@ impl<R: Read> RdbReader<R> {
         let (family, digits) = match &magic {
             [b'R', b'E', b'D', b'I', b'S', digits @ ..] => (Family::Redis, &digits[..]),
             [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..] => (Family::Valkey, &digits[..]),
+            _ if magic.starts_with(COMPRESSED_MAGIC) => return Err(LoadError::Compressed),
             _ => return Err(LoadError::Signature),
         };
         let version = digits.iter().try_fold(0_u16, |n, byte| {
@@ -397,7 +398,9 @@ impl<R: Read> RdbReader<R> {
         self.kind = Some(kind);
         let key = self.input.string()?;
         self.stage = Stage::Value;
-        match load::value(&mut self.input, kind, self.family, &self.options.limits) {
+        let known = self.family.check_kind(self.version, kind);
+        let limits = &self.options.limits;
+        match known.and_then(|()| load::value(&mut self.input, kind, self.family, limits)) {
             Ok(mut value) => {
                 if let Some(seen) = seen {
                     let LoadedValue::Whole(Value::Stream(stream)) = &mut value else {
@@ -478,6 +481,7 @@ impl<R: Read> RdbReader<R> {
                     self.stage = Stage::Key;
                     input.skip_string()?;
                     self.stage = Stage::Value;
+                    self.family.check_kind(self.version, kind)?;
                     return skip::value(input, kind, self.family).map(|()| Walked::Record);
                 }
             }

@@ -260,8 +260,7 @@ fn footers_are_checked() {
         }
         assert!(matches!(restore(&payload[..at], &limits), Err(RestoreError::Footer)));
     }
-    for (version, known) in
-        [(0, false), (1, true), (14, true), (15, false), (79, false), (80, true)]
+    for (version, known) in [(0, false), (1, true), (14, true), (15, true), (80, true), (81, true)]
     {
         let found = restore(&with_footer(&payload[..payload.len() - 10], version), &limits);
         assert_eq!(found.is_ok(), known, "{version}");

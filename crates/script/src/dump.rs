@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The checksum covers all preceding bytes: polynomial ad93d23594c935a9 (Jones), reflected,
-//! start 0. A version above what this reader knows is refused, as Redis and Valkey do.
+//! start 0. The caller checks the version.
 //!
 //! Source: rdb.h and the DUMP format of Redis 7; payloads of redis-server 7.0.15.
 
@@ -16,9 +16,6 @@ const FUNCTION2: u8 = 245;
 
 /// The RDB version written. It is that of Redis 7.0, which all newer servers can read.
 const VERSION: u16 = 10;
-
-/// The highest RDB version accepted in a payload.
-const VERSION_MAX: u16 = 80;
 
 /// Size of the version and checksum footer, in bytes.
 const FOOTER: usize = 10;
@@ -56,7 +53,7 @@ pub fn encode<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
 /// The reason a payload is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Error {
-    /// The payload's version or checksum is invalid.
+    /// The payload's checksum is invalid.
     Checksum,
     /// The payload does not contain libraries.
     Content,
@@ -66,9 +63,8 @@ pub enum Error {
 pub fn decode(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let end = payload.len().checked_sub(FOOTER).ok_or(Error::Checksum)?;
     let (body, footer) = payload.split_at(end);
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
     let sum = crc64(&payload[..end + 2]).to_le_bytes();
-    if version > VERSION_MAX || footer[2..] != sum {
+    if footer[2..] != sum {
         return Err(Error::Checksum);
     }
     let mut reader = Reader { bytes: body };

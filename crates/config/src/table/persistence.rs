@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Directive] = &[
         "rdb-version-check",
         Kind::Choice(&[("strict", 0), ("relaxed", 1)]),
         "relaxed",
-        "Whether a snapshot of an unknown version is refused, or loaded if all its types are known.",
+        "Whether a snapshot or payload of an unknown version is refused, or loaded if all its types are known.",
     ),
     row(
         "unknown-module-data",

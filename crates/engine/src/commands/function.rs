@@ -407,6 +407,7 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             )));
         }
     };
+    ochre_families::dump::check_version(args[2], cx.engine)?;
     let codes = dump::decode(args[2]).map_err(|error| match error {
         dump::Error::Checksum => {
             ReplyError::fixed("ERR DUMP payload version or checksum are wrong")

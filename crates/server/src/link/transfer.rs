@@ -182,7 +182,11 @@ fn check_start(start: &[u8]) -> Result<(), Broken> {
     };
     match parse() {
         Err(
-            error @ (LoadError::Signature | LoadError::Version { .. } | LoadError::UnknownType(_)),
+            error @ (LoadError::Signature
+            | LoadError::Version { .. }
+            | LoadError::Compressed
+            | LoadError::UnknownType(_)
+            | LoadError::ValkeyType { .. }),
         ) => Err(Broken::NoSnapshot(error)),
         // The load reports any other error.
         _ => Ok(()),

@@ -533,11 +533,57 @@ fn a_refused_payload_is_logged() {
     assert_eq!(reply_text(&mut client, &["DEBUG", "SET-SKIP-CHECKSUM-VALIDATION", "1"]), "OK");
     assert_eq!(text_of(&client.cmd(&restore)), "ERR Bad data format");
     assert!(server.log().contains("Quicklist ziplist integrity check failed"), "{}", server.log());
-    // Too short, or of a version that is not known.
-    for broken in [&b"\x00\x01"[..], b"\x00\x01a\xFF\xFF\0\0\0\0\0\0\0\0"] {
+    // Too short, or of version 0.
+    for broken in [&b"\x00\x01"[..], b"\x00\x01a\0\0\0\0\0\0\0\0\0\0"] {
         let reply = text_of(&client.cmd(&[&b"RESTORE"[..], b"k", b"0", broken]));
         assert!(reply.contains("version or checksum"), "{reply}");
     }
     assert_eq!(reply_text(&mut client, &["DEBUG", "SET-SKIP-CHECKSUM-VALIDATION", "0"]), "OK");
     assert!(text_of(&client.cmd(&restore)).contains("version or checksum"));
+}
+
+/// Appends a version and the checksum to a value.
+fn with_footer(body: &[u8], version: u16) -> Vec<u8> {
+    let summed = [body, &version.to_le_bytes()].concat();
+    [&summed[..], &crc64(&summed).to_le_bytes()].concat()
+}
+
+#[test]
+fn a_payload_of_a_newer_version_loads_unless_the_check_is_strict() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let code = b"#!lua name=l\nredis.register_function('f', function() end)";
+    let library = [&[245, code.len() as u8][..], code].concat();
+
+    for (check, reply) in
+        [("relaxed", "OK"), ("strict", "ERR DUMP payload version or checksum are wrong")]
+    {
+        client.cmd(&["CONFIG", "SET", "rdb-version-check", check]);
+        for version in [15, 81] {
+            let value = with_footer(b"\0\x01v", version);
+            let restored = client.cmd(&[&b"RESTORE"[..], b"k", b"0", &value, b"REPLACE"]);
+            assert_eq!(text_of(&restored), reply);
+
+            let library = with_footer(&library, version);
+            let restored = client.cmd(&[&b"FUNCTION"[..], b"RESTORE", &library, b"FLUSH"]);
+            assert_eq!(text_of(&restored), reply);
+        }
+    }
+    assert_eq!(client.shown("GET k"), r#""v""#);
+}
+
+#[test]
+fn a_type_of_valkey_is_not_decoded_as_a_type_of_redis() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+
+    for kind in 23..=29 {
+        // With Redis' type 24, this is a valid hash.
+        let body = [&[kind][..], &[0; 8], b"\x01\0\x01f\x01v"].concat();
+        let reply = text_of(&client.cmd(&[&b"RESTORE"[..], b"k", b"0", &with_footer(&body, 81)]));
+        assert!(
+            reply.starts_with(&format!("ERR Bad data format: type {kind} of Valkey")),
+            "{reply}"
+        );
+    }
 }

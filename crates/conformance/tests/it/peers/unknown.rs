@@ -320,3 +320,35 @@ fn a_new_type_under_an_old_version_reaches_an_old_replica() {
     assert_eq!(source.cmd(&[&b"RESTORE"[..], b"set", b"0", payload]).error(), None);
     eventually("it arrives", || target.shown("SMEMBERS set") == r#"["a"]"#);
 }
+
+#[test]
+fn the_types_and_compressed_files_of_valkey_are_named_in_the_error() {
+    for (bytes, expected) in [
+        (
+            &b"VALKEY081\xFE\0\x17\x01k\x01a\xFF\0\0\0\0\0\0\0\0"[..],
+            "type 23 of Valkey (path hash)",
+        ),
+        (b"VCS\x01\x01\0\x01\x04\x22\x4D\x18", "compressed file of Valkey (VCS)"),
+    ] {
+        for (name, is_aof) in [("dump.rdb", "no"), ("appendonly.aof", "yes")] {
+            let folder = Folder::new("valkey");
+            std::fs::write(folder.join(name), bytes).unwrap();
+
+            let (code, log) =
+                crate::persistence::loading::try_start(folder.path(), &["--appendonly", is_aof]);
+            assert!(code == Some(1) && log.contains(expected), "{code:?}: {log}");
+        }
+    }
+}
+
+#[test]
+fn an_array_is_read_back_from_the_format_of_valkey() {
+    let server = crate::support::debug_server(&["--compat", "valkey-9"]);
+    let mut client = server.client();
+    for line in ["HSETEX h EX 1000 FIELDS 1 f v", "ARSET a 0 v", "DEBUG RELOAD"] {
+        assert_eq!(client.line(line).error(), None, "{line}");
+    }
+
+    assert!(std::fs::read(server.dir().join("dump.rdb")).unwrap().starts_with(b"VALKEY"));
+    assert_eq!(client.shown("ARGET a 0"), r#""v""#);
+}

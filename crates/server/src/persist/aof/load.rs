@@ -18,6 +18,7 @@ use ochre_config::Settings;
 use ochre_disk::File;
 use ochre_engine::actions::group;
 use ochre_engine::engine::Engine;
+use ochre_rdb::format::COMPRESSED_MAGIC;
 
 use super::command_base::Head;
 use super::directory::sizes;
@@ -94,7 +95,7 @@ pub(crate) fn begins_with_snapshot(file: &mut File) -> io::Result<bool> {
     let mut magic = Vec::new();
     file.take(6).read_to_end(&mut magic)?;
     file.rewind()?;
-    Ok(magic.starts_with(b"REDIS") || magic.starts_with(b"VALKEY"))
+    Ok([&b"REDIS"[..], b"VALKEY", COMPRESSED_MAGIC].iter().any(|it| magic.starts_with(it)))
 }
 
 /// Loads one file: an RDB, commands, or an RDB preamble followed by commands.
