@@ -132,7 +132,7 @@ impl Config {
             let given = pair[0].as_ref();
             let (name, id) = find(given).ok_or_else(|| SetError::Unknown(given.to_vec()))?;
             self.may_set(name, id, context)?;
-            if targets.iter().any(|(other, _)| *other == name) {
+            if targets.iter().any(|(_, other)| *other == id) {
                 return Err(SetError::Failed { name, message: "duplicate parameter".into() });
             }
             targets.push((name, id));
@@ -188,8 +188,7 @@ impl Config {
 
     /// Undoes a change.
     pub fn roll_back(&mut self, change: Change) {
-        // Restore in reverse order, in case a directive was set under two of its names.
-        for (id, value) in change.previous.into_iter().rev() {
+        for (id, value) in change.previous {
             self.replace(id, value);
         }
     }

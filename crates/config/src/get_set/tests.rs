@@ -151,20 +151,11 @@ fn set_applies_all_values_or_none() {
     let mut config = fresh();
     error_of(&mut config, &["maxmemory", "1gb", "port", "abc"], HERE);
     assert_eq!(get(&config, &["maxmemory"])[0].1, "0");
-    let words = [
-        "maxmemory",
-        "1gb",
-        "hz",
-        "10",
-        "list-max-ziplist-size",
-        "5",
-        "list-max-listpack-size",
-        "6",
-    ];
+    let words = ["maxmemory", "1gb", "hz", "10", "list-max-ziplist-size", "6"];
     let change = config.set(&words, HERE).unwrap();
     let names: Vec<&str> = change.changed.iter().map(|id| id.directive().name).collect();
-    // `hz` is unchanged. The list size was set under two names, and the last value wins.
-    assert_eq!(names, ["maxmemory", "list-max-listpack-size", "list-max-listpack-size"]);
+    // `hz` is unchanged.
+    assert_eq!(names, ["maxmemory", "list-max-listpack-size"]);
     assert_eq!(get(&config, &["list-max-ziplist-size"])[0].1, "6");
     config.roll_back(change);
     assert_eq!(get(&config, &["maxmemory"])[0].1, "0");
@@ -237,4 +228,11 @@ proptest! {
         prop_assert!(unchanged, "{} {:?}", name, shown);
         prop_assert_eq!(get(&config, &[name]), before);
     }
+}
+
+#[test]
+fn a_name_together_with_its_alias_is_a_duplicate() {
+    let words = ["busy-reply-threshold", "100", "lua-time-limit", "200"];
+    let text = error_of(&mut fresh(), &words, HERE);
+    assert!(text.ends_with("'lua-time-limit') - duplicate parameter"), "{text}");
 }
