@@ -59,7 +59,7 @@ stop
 
 inside ochre-cli install-links --as redis /usr/bin 2>/dev/null && expect 'replaced a file' 'a refusal'
 inside ochre-cli install-links --as valkey >/dev/null
-expect "$(inside valkey-server --version | cut -d' ' -f1)" Ochre
+expect "$(inside valkey-server --version | cut -d' ' -f1)" Valkey
 
 inside dpkg --purge ochre 2>/dev/null
 expect "$(ls "$root/var/lib/ochre")" dump.rdb

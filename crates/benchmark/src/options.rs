@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use ochre_cli::target::{self, Arguments, Target};
 use ochre_cli::words::Word;
-use ochre_cli::{out, say};
+use ochre_cli::{FLAVOR, out, say};
 
 /// The nodes of a cluster that get requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Options {
                     std::process::exit(0);
                 }
                 "-v" | "--version" => {
-                    say!("ochre-benchmark {}", env!("CARGO_PKG_VERSION"));
+                    say!("{}", FLAVOR.version_line("benchmark"));
                     std::process::exit(0);
                 }
                 "-n" => requests = Some(args.parsed()?),

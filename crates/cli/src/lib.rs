@@ -32,6 +32,7 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use anyhow::Result;
+use ochre_base::compat::Compat;
 
 use options::{Mode, Options};
 
@@ -45,6 +46,18 @@ pub enum Flavor {
     Redis,
     /// Invoked as `valkey-*`.
     Valkey,
+}
+
+impl Flavor {
+    /// The output of `--version` for the tool `cli` or `benchmark`. Start scripts choose directives
+    /// by its number.
+    pub fn version_line(self, tool: &str) -> String {
+        match self {
+            Self::Ochre => format!("ochre-{tool} {}", env!("CARGO_PKG_VERSION")),
+            Self::Redis => format!("redis-{tool} {}", Compat::Redis8.server_version()),
+            Self::Valkey => format!("valkey-{tool} {}", Compat::Valkey9.server_version()),
+        }
+    }
 }
 
 /// The flavor of this process.

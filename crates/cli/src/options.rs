@@ -165,7 +165,7 @@ impl Options {
                     std::process::exit(0);
                 }
                 "-v" | "--version" => {
-                    say!("ochre-cli {}", env!("CARGO_PKG_VERSION"));
+                    say!("{}", crate::FLAVOR.version_line("cli"));
                     std::process::exit(0);
                 }
                 "--askpass" => asks_password = true,

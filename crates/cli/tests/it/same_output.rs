@@ -143,3 +143,13 @@ fn the_output_equals_that_of_redis_cli_8_8() {
         compare(&peer.unwrap(), NEWER);
     }
 }
+
+#[test]
+fn the_version_has_the_form_of_the_name_that_the_client_runs_under() {
+    use std::os::unix::process::CommandExt;
+
+    for (name, version) in [("redis-cli", "8.8.0"), ("valkey-cli", "9.1.2")] {
+        let ran = run(command(CLI, "--version").arg0(name), b"");
+        assert_eq!(ran.output, format!("{name} {version}\n"));
+    }
+}

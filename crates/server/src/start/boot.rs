@@ -4,10 +4,11 @@
 //! log. Both exit with code 1.
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail};
-use ochre_config::Settings;
+use ochre_config::{Settings, VALKEY};
 use ochre_engine::version::{OCHRE, REPORTED};
 
 use crate::check;
@@ -36,20 +37,24 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
     // Run this before spawning threads, or their first allocations would get huge pages.
     HugePages::begin();
     ochre_modules::register_types();
-    if let Some(code) = container::enter(&args).or_else(|| check::dispatch(&args)) {
+    if let Some(code) = container::enter(&args) {
         return code;
     }
+
+    if let [program, option, ..] = &args[..]
+        && (option == "-v" || option == "--version")
+    {
+        println!("{}", version_line(Path::new(program)));
+        return ExitCode::SUCCESS;
+    }
+
+    if let Some(code) = check::dispatch(&args) {
+        return code;
+    }
+
     let as_sentinel = crate::sentinel::is_asked_for(&args);
     args.drain(..args.len().min(1));
     match args.first().and_then(|arg| arg.to_str()) {
-        Some("-v" | "--version") => {
-            println!(
-                // Client libraries read the first dotted number as the Redis version.
-                "Ochre server v={REPORTED} malloc=jemalloc bits={} ochre={OCHRE}",
-                usize::BITS
-            );
-            return ExitCode::SUCCESS;
-        }
         Some("-h" | "--help") => {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
@@ -67,6 +72,20 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
         return run_sentinel(&args);
     }
     run_server(args).unwrap_or_else(report)
+}
+
+/// The output of `--version`. Under a name of Redis or Valkey it has their form, and no second
+/// version number, because start scripts search it for one.
+fn version_line(program: &Path) -> String {
+    let name = program.file_name().unwrap_or_default().to_string_lossy();
+    let build = format!("malloc=jemalloc bits={}", usize::BITS);
+
+    match name.split_once('-') {
+        Some(("redis", _)) => format!("Redis server v={REPORTED} sha=00000000:0 {build} build=0"),
+        Some(("valkey", _)) => format!("Valkey server v={VALKEY} sha=00000000:0 {build} build=0"),
+        // Client libraries read the first dotted number as the Redis version.
+        _ => format!("Ochre server v={REPORTED} {build} ochre={OCHRE}"),
+    }
 }
 
 /// Prints an error that occurs before the log is open.

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -196,5 +197,21 @@ fn the_process_title_shows_the_address() {
         assert_eq!(shown.trim_end_matches('\0'), expected);
         // The other arguments are in force.
         assert_eq!(server.client().shown("CONFIG GET bind"), "[\"bind\", \"127.0.0.1\"]");
+    }
+}
+
+#[test]
+fn the_version_has_the_form_of_the_name_that_the_server_runs_under() {
+    for (name, start) in [
+        ("/usr/bin/redis-server", "Redis server v=8.8.0"),
+        ("redis-sentinel", "Redis server v=8.8.0"),
+        ("redis-check-aof", "Redis server v=8.8.0"),
+        ("valkey-server", "Valkey server v=9.1.2"),
+    ] {
+        let mut command = Command::new(Program::Ochre.find().unwrap());
+        let output = command.arg0(name).arg("--version").output().unwrap();
+
+        let expected = format!("{start} sha=00000000:0 malloc=jemalloc bits=64 build=0");
+        assert_eq!(text(&output).trim_end(), expected);
     }
 }
