@@ -347,11 +347,18 @@ pub fn refusal_of_wait(
     Some(moved(view, slot, session))
 }
 
-/// The redirection for a blocked client whose key is missing; `None` unless the slot moves key by key.
-pub(crate) fn ask_of_waiter(engine: &Engine, client: u64, key: &[u8]) -> Option<String> {
+/// The redirection for a blocked client whose key is missing; `None` unless its slot has moved, or
+/// moves key by key. The keys of a lost slot may be deleted before [`refusal_of_wait`] runs.
+pub(crate) fn redirection_of_waiter(engine: &Engine, client: u64, key: &[u8]) -> Option<String> {
     let view = engine.cluster.handle()?.view();
     let info = engine.clients.by_id(client)?;
-    view.ask(slot_of(key), client_of(&info))
+    let slot = slot_of(key);
+
+    if view.elsewhere.contains(slot) {
+        view.moved(slot, client_of(&info))
+    } else {
+        view.ask(slot, client_of(&info))
+    }
 }
 
 /// Unsubscribes a client from shard channels that moved away, and notifies it. Returns false if

@@ -219,10 +219,10 @@ fn serve_readers(
             continue;
         }
         if data.find(key).is_none()
-            && let Some(ask) = route::ask_of_waiter(engine, waiter.client, key.name)
+            && let Some(error) = route::redirection_of_waiter(engine, waiter.client, key.name)
         {
             let mut reply = Vec::new();
-            Reply::new(&mut reply, Protocol::Resp2).error(ask.as_bytes());
+            Reply::new(&mut reply, Protocol::Resp2).error(error.as_bytes());
             replies.push((waiter.event_loop, Message::reply(waiter.client, reply)));
             continue;
         }

@@ -200,3 +200,34 @@ fn field_ttls_move_between_ochre_and_valkey() {
         });
     }
 }
+
+/// Loop 0 deletes the stream, while each reader's own loop learns of the new owner.
+#[test]
+fn blocked_readers_of_a_group_are_sent_to_the_new_owner() {
+    let cluster = Cluster::start_with(&[&Program::Ochre; 2], 2, "io-threads 4\n");
+    cluster.0[0].ok("XGROUP CREATE {hello}x g $ MKSTREAM");
+
+    for (from, to) in [(0, 1), (1, 0)].repeat(4) {
+        let mut readers = [(); 8].map(|()| cluster.0[from].client());
+        for reader in &mut readers {
+            reader.send(&[
+                "XREADGROUP",
+                "GROUP",
+                "g",
+                "c",
+                "BLOCK",
+                "0",
+                "STREAMS",
+                "{hello}x",
+                ">",
+            ]);
+        }
+        crate::support::await_blocked(&mut cluster.0[from].client(), readers.len());
+
+        migrate(&cluster, "866 866", from, to);
+        let moved = format!("MOVED 866 {}", cluster.0[to].address());
+        for reader in &mut readers {
+            assert_eq!(crate::support::text_of(&reader.reply()), moved);
+        }
+    }
+}
