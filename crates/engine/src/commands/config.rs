@@ -21,6 +21,7 @@ use crate::state::registry::Row;
 const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
 const DIR: Id = table::id("dir");
+const REPLICAOF: Id = table::id("replicaof");
 
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
@@ -57,10 +58,22 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 )];
 
 fn get(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let pairs = {
+    let mut pairs = {
         let config = cx.engine.config.lock();
         config.get(&args[2..])
     };
+
+    // A cluster node keeps its primary in nodes.conf. CONFIG REWRITE must not find it in the store.
+    if cx.runtime().settings.cluster.enabled
+        && let Some(primary) = cx.engine.primary_link.primary()
+    {
+        for (name, value) in &mut pairs {
+            if table::find(name).is_some_and(|(_, id)| id == REPLICAOF) {
+                *value = format!("{} {}", primary.host, primary.port).into_bytes();
+            }
+        }
+    }
+
     let mut reply = cx.reply();
     reply.map(pairs.len());
     for (name, value) in pairs {

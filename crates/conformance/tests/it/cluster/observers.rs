@@ -77,3 +77,19 @@ fn clients_see_a_slot_move_as_on_valkey() {
         assert_eq!(seen(&Program::Ochre, is_atomic), theirs, "atomic: {is_atomic}");
     }
 }
+
+#[test]
+fn config_get_shows_the_primary_of_a_replica_and_config_rewrite_omits_it() {
+    simulate!();
+    let cluster = Cluster::start(&[&Program::Ochre; 2], 1);
+    let mut replica = cluster.0[1].client();
+    for name in ["replicaof", "slaveof"] {
+        let expected = format!(r#"["{name}", "127.0.0.1 {}"]"#, cluster.0[0].port());
+        assert_eq!(replica.shown(&format!("CONFIG GET {name}")), expected);
+    }
+    assert_eq!(cluster.0[0].client().shown("CONFIG GET replicaof"), r#"["replicaof", ""]"#);
+
+    cluster.0[1].ok("CONFIG REWRITE");
+    let file = std::fs::read_to_string(replica.info("server", "config_file")).unwrap();
+    assert!(!file.contains("replicaof"), "{file}");
+}
