@@ -42,6 +42,13 @@ pub(crate) fn await_blocked(client: &mut Client, count: usize) {
     wait_until("clients wait", || client.info("clients", "blocked_clients") == count.to_string());
 }
 
+/// Whether the AOF is on, and no rewrite runs or waits.
+pub(crate) fn has_complete_aof(client: &mut Client) -> bool {
+    let info = reply_text(client, &["INFO", "persistence"]);
+    let lines = ["aof_enabled:1", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
+    lines.iter().all(|line| info.contains(line))
+}
+
 /// Creates an executable shell script that runs `line`.
 ///
 /// A child process writes the file. If this process did, a fork by another test could inherit the

@@ -15,13 +15,20 @@ use crate::state::snapshots::Work;
 
 pub(super) fn persistence(server: &Observed, out: &mut Report) {
     let engine = server.engine;
+    // A rewrite turns the AOF on. In this order, that rewrite cannot be missed.
+    let aof = engine.host.aof_facts(engine);
     let saves = engine.saves.state();
     let under_way = saves.running().is_some();
     let is_rewrite = saves.running() == Some(Work::Rewrite);
     let now_s = server.now.steady_ms / 1000;
-    let aof = engine.host.aof_facts(engine);
     let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
     let under_way = under_way && !is_rewrite;
+
+    // After a full synchronization or CONFIG SET, the AOF waits for its first rewrite.
+    let is_starting = server.runtime.settings.append_only && !aof.is_on && !engine.loading.is_on();
+    let is_enabled = aof.is_on || is_starting;
+    let is_scheduled = saves.rewrite_scheduled || (is_starting && !is_rewrite);
+
     fields!(out,
         LOADING: engine.loading.is_on(),
         ASYNC_LOADING: engine.loading.is_aside(),
@@ -41,9 +48,9 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
         RDB_LAST_COW_SIZE: 0,
         RDB_LAST_LOAD_KEYS_EXPIRED: saves.expired_keys,
         RDB_LAST_LOAD_KEYS_LOADED: saves.loaded_keys,
-        AOF_ENABLED: aof.is_on,
+        AOF_ENABLED: is_enabled,
         AOF_REWRITE_IN_PROGRESS: is_rewrite,
-        AOF_REWRITE_SCHEDULED: saves.rewrite_scheduled,
+        AOF_REWRITE_SCHEDULED: is_scheduled,
         AOF_LAST_REWRITE_TIME_SEC: saves.rewrite_took_s.unwrap_or(-1),
         AOF_CURRENT_REWRITE_TIME_SEC: if is_rewrite { now_s - saves.began_s } else { -1 },
         AOF_LAST_BGREWRITE_STATUS: if saves.failed_rewrites > 0 { "err" } else { "ok" },
@@ -68,11 +75,11 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
         BACKUP_LAST_URL: backup.last_url,
         BACKUP_NEXT_TIME: backup.next_s,
     );
-    if aof.is_on {
+    if is_enabled {
         fields!(out,
             AOF_CURRENT_SIZE: aof.bytes,
             AOF_BASE_SIZE: aof.base_bytes,
-            AOF_PENDING_REWRITE: saves.rewrite_scheduled,
+            AOF_PENDING_REWRITE: is_scheduled,
             AOF_BUFFER_LENGTH: aof.unwritten_bytes,
             AOF_PENDING_BIO_FSYNC: saves.is_syncing,
             AOF_DELAYED_FSYNC: saves.delayed_fsyncs,

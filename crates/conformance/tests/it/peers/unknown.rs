@@ -124,9 +124,8 @@ fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
     let mut client = replica.client();
     let mut link = serve(&listener, &rdb("0014", STRING));
     wait_until("the AOF is on", || {
-        let states = ["aof_enabled", "aof_rewrite_in_progress", "loading"];
         let is_linked = client.info("replication", "master_link_status") == "up";
-        is_linked && states.map(|it| client.info("persistence", it)) == ["1", "0", "0"]
+        is_linked && crate::support::has_complete_aof(&mut client)
     });
     let good = command("SET a 1");
     let rest = [command("GRAPH.QUERY g x"), command("SET b 1")].concat();

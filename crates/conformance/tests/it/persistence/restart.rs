@@ -278,9 +278,7 @@ fn the_append_only_file_is_switched_on_and_off() {
     let mut client = server.client();
     fill(&mut client);
     client.cmd(&["CONFIG", "SET", "appendonly", "yes"]);
-    while info(&mut client, "aof_enabled") != "1"
-        || info(&mut client, "aof_rewrite_in_progress") != "0"
-    {
+    while !crate::support::has_complete_aof(&mut client) {
         client.cmd(&["INCR", "meanwhile"]);
         sleep(Duration::from_millis(1));
     }

@@ -340,10 +340,7 @@ fn the_append_only_file_of_a_replica_has_its_data() {
     a.cmd(&["SELECT", "1"]);
     a.cmd(&["INCR", "n"]);
     // The AOF restarts while the stream has another database selected.
-    wait_until("the file is on again", || {
-        b.info("persistence", "aof_enabled") == "1"
-            && b.info("persistence", "aof_rewrite_in_progress") == "0"
-    });
+    wait_until("the file is on again", || crate::support::has_complete_aof(&mut b));
     a.cmd(&["INCR", "n"]);
     write(&mut a, seed ^ 1, 200);
     same(&mut a, &mut [&mut b]);
@@ -484,10 +481,7 @@ fn wait_counts_replicas() {
     let mut d = third.client();
     follow(&mut d, &primary);
     await_link(&mut d);
-    wait_until("its file is on", || {
-        d.info("persistence", "aof_rewrite_in_progress") == "0"
-            && d.info("persistence", "aof_enabled") == "1"
-    });
+    wait_until("its file is on", || crate::support::has_complete_aof(&mut d));
     a.cmd(&["INCR", "n"]);
     assert_eq!(a.shown("WAITAOF 1 1 20000"), "[(int) 1, (int) 1]");
     assert!(refusal(&a.cmd(&["WAITAOF", "2", "0", "0"])).starts_with("ERR value is out of range"));
@@ -602,4 +596,22 @@ fn killing_a_users_clients_spares_the_link_to_the_primary() {
     wait_until("the link", || client.info("replication", "master_link_status") == "up");
     assert_eq!(client.integer("CLIENT KILL USER default TYPE master"), 0);
     assert_eq!(client.integer("CLIENT KILL TYPE master"), 1);
+}
+
+#[test]
+fn the_aof_shows_as_enabled_as_soon_as_a_full_synchronization_ends() {
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let replica = crate::support::debug_server(&["--appendonly", "yes"]);
+    let mut client = replica.client();
+    wait_until("it has loaded", || crate::support::has_complete_aof(&mut client));
+
+    // The periodic work would start the AOF again.
+    assert_eq!(client.shown("DEBUG PAUSE-CRON 1"), "OK");
+    follow(&mut client, &primary);
+    await_link(&mut client);
+    assert_eq!(client.info("persistence", "aof_enabled"), "1");
+    assert_eq!(client.info("persistence", "aof_rewrite_scheduled"), "1");
+
+    client.line("DEBUG PAUSE-CRON 0");
+    wait_until("the AOF is complete", || crate::support::has_complete_aof(&mut client));
 }

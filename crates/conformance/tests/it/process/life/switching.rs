@@ -23,11 +23,13 @@ const ROUNDS: [(&str, End); 7] = [
 
 fn switch(client: &mut Client, value: &str) {
     assert_eq!(client.shown(&format!("CONFIG SET appendonly {value}")), "OK");
-    let expected = if value == "yes" { ["1", "0"] } else { ["0", "0"] };
     wait_until("the append-only file is switched", || {
+        if value == "yes" {
+            return crate::support::has_complete_aof(client);
+        }
         let info = |field: &str, client: &mut Client| client.info("persistence", field);
         let state = [info("aof_enabled", client), info("aof_rewrite_in_progress", client)];
-        state == expected
+        state == ["0", "0"]
     });
 }
 
