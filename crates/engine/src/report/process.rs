@@ -174,14 +174,19 @@ fn policy_name(engine: &Engine) -> String {
 
 pub(super) fn cpu(server: &Observed, out: &mut Report) {
     let (system, user) = server.facts.cpu;
+    let (loops_system, loops_user) = server.facts.loops_cpu;
+
+    // The mean event loop stands for the main thread. As in Redis, a rate of 1 is full load.
+    let mean = |seconds: f64| Value::Real(seconds / server.engine.mailboxes.len() as f64, 6);
+
     fields!(out,
         USED_CPU_SYS: Value::Real(system, 6),
         USED_CPU_USER: Value::Real(user, 6),
         USED_CPU_SYS_CHILDREN: Value::Real(0.0, 6),
         USED_CPU_USER_CHILDREN: Value::Real(0.0, 6),
-        USED_CPU_SYS_MAIN_THREAD: Value::Real(system, 6),
-        USED_CPU_USER_MAIN_THREAD: Value::Real(user, 6),
-        USED_ACTIVE_TIME_MAIN_THREAD: Value::Real(server.stats.cycle_us as f64 / 1e6, 6),
+        USED_CPU_SYS_MAIN_THREAD: mean(loops_system),
+        USED_CPU_USER_MAIN_THREAD: mean(loops_user),
+        USED_ACTIVE_TIME_MAIN_THREAD: mean(server.stats.cycle_us as f64 / 1e6),
     );
 }
 

@@ -44,6 +44,7 @@ use super::{EventLoop, Io, Ready, Shared};
 use crate::event_loop::connection::{Connection, Next, Traffic};
 use crate::event_loop::maintenance::Maintenance;
 use crate::process::instance;
+use crate::process::loop_time::LoopTime;
 
 /// Idle spare threads kept for reuse.
 const SPARES_KEPT: usize = 3;
@@ -88,6 +89,8 @@ pub(crate) struct ThreadPool {
     handles: Mutex<Vec<JoinHandle>>,
     /// The error that stopped an event loop unexpectedly.
     failure: Mutex<Option<io::Error>>,
+    /// The CPU time of all event loops.
+    pub(crate) time: LoopTime,
 }
 
 impl std::fmt::Debug for ThreadPool {
@@ -106,6 +109,7 @@ impl ThreadPool {
             count: AtomicUsize::new(0),
             handles: Mutex::default(),
             failure: Mutex::default(),
+            time: LoopTime::default(),
         }
     }
 
@@ -241,7 +245,7 @@ impl EventLoop {
         loop {
             if self.has_loop() {
                 self.loop_slot().thread.store(own_thread_id(), Ordering::Relaxed);
-                if let Err(error) = self.run() {
+                if let Err(error) = pool.time.measure(|| self.run()) {
                     *pool.failure.lock() = Some(error);
                     self.engine.stopping.store(true, Ordering::Relaxed);
                     self.engine.send_to_all(|| Message::Wake);

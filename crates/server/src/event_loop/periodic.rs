@@ -22,6 +22,7 @@ impl EventLoop {
         let rests = self.engine.cron_paused.load(Ordering::Relaxed);
         if !rests && now_ms - self.io.inspected_ms >= INSPECTION_MS {
             self.io.inspected_ms = now_ms;
+            self.shared.pool.time.charge();
             self.inspect_clients();
             self.tend_replicas();
             if self.worker.index == 0 {

@@ -10,6 +10,7 @@ pub(crate) mod data_directory;
 pub(crate) mod huge_pages;
 pub(crate) mod instance;
 pub(crate) mod log;
+pub(crate) mod loop_time;
 pub(crate) mod oom_score;
 pub(crate) mod open_files;
 pub(crate) mod private_folder;

@@ -471,6 +471,7 @@ impl Host for Process {
             port: self.listening.port(),
             listeners: self.listening.describe(),
             startup_memory: self.startup_memory,
+            loops_cpu: self.pool.time.seconds(),
             cpu: processor_time(),
             certificate_expiry_s: self.listening.tls.expiry_s(),
             ..self.fixed.clone()

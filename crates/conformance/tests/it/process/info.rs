@@ -235,3 +235,19 @@ fn a_snapshot_shows_its_progress() {
     server.client().line("CONFIG SET rdb-key-save-delay 0");
     wait_until("it has ended", || count("current_save_keys_total") < 1.0);
 }
+
+#[test]
+fn the_time_of_the_main_thread_is_that_of_one_event_loop() {
+    let server = Server::ochre(&["--io-threads", "4"]);
+    let mut client = server.client();
+    let seconds = |suffix: &str| -> f64 {
+        let field = |mode| server.client().info("cpu", &format!("used_cpu_{mode}{suffix}"));
+        ["sys", "user"].map(field).iter().map(|text| text.parse::<f64>().unwrap()).sum()
+    };
+
+    wait_until("the event loops have worked", || {
+        client.cmd(&["EVAL", "for i = 1, 1e5 do end", "0"]);
+        seconds("_main_thread") > 0.02
+    });
+    assert!(seconds("_main_thread") * 4.0 <= seconds(""));
+}
