@@ -6,7 +6,7 @@
 //! number of rounds.
 //!
 //! The target may have closed a cached connection. A round that gets no reply at all on one is
-//! retried once on a new connection.
+//! retried once on a new connection, unless it has timed out.
 //!
 //! As in Redis, `tls-cluster yes` enables TLS. Connections opened before that directive changed are
 //! not reused.
@@ -34,7 +34,7 @@ use crate::sockets::tls::Tls;
 
 /// Idle timeout of a cached connection.
 const IDLE: Duration = Duration::from_secs(10);
-/// Time without a reply after which the thread checks whether the MIGRATE client is still
+/// Longest time without a reply after which the thread checks whether the MIGRATE client is still
 /// connected.
 const LOOK: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent targets.
@@ -145,6 +145,10 @@ struct Wire {
     login: Option<Login>,
     /// The selected database; `None` on a new, unauthenticated connection.
     db: Option<i64>,
+    /// The timeout of one read from the socket. The timeout of MIGRATE is a multiple of it.
+    read_timeout: Duration,
+    /// A read or a write has timed out.
+    has_timed_out: bool,
 }
 
 impl Mover {
@@ -176,8 +180,9 @@ impl Mover {
         let kept = self.wire.is_some();
         let mut broken = self.attempt(round).err();
         let unanswered = round.answers.is_empty() && round.refused.is_none();
+        let is_closed = self.wire.as_ref().is_some_and(|wire| !wire.has_timed_out);
         // The target may have closed the cached connection, so a new one gets one attempt.
-        if broken.is_some() && kept && unanswered {
+        if broken.is_some() && kept && unanswered && is_closed {
             self.wire = None;
             broken = self.attempt(round).err();
         }
@@ -280,17 +285,29 @@ impl Wire {
     /// Connects to the target.
     fn open(engine: &Engine, tls: Option<&Tls>, target: &Target) -> Result<Self, DialError> {
         let stream = dial(engine, tls, &target.host, target.port, target.timeout)?;
-        Ok(Self { stream: BufReader::new(stream), login: target.login.clone(), db: None })
+        Ok(Self {
+            stream: BufReader::new(stream),
+            login: target.login.clone(),
+            db: None,
+            read_timeout: LOOK,
+            has_timed_out: false,
+        })
     }
 
-    fn wait_at_most(&self, timeout: Duration) -> Result<(), Broken> {
+    fn wait_at_most(&mut self, timeout: Duration) -> Result<(), Broken> {
+        let reads = timeout.as_micros().div_ceil(LOOK.as_micros()).max(1);
+        self.read_timeout = Duration::from_micros(timeout.as_micros().div_ceil(reads) as u64);
+
         let stream = self.stream.get_ref().socket();
         stream.set_write_timeout(Some(timeout)).map_err(|_| Broken::Writing)?;
-        stream.set_read_timeout(Some(timeout.min(LOOK))).map_err(|_| Broken::Reading)
+        stream.set_read_timeout(Some(self.read_timeout)).map_err(|_| Broken::Reading)
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), Broken> {
-        self.stream.get_mut().write_all(bytes).map_err(|_| Broken::Writing)
+        self.stream.get_mut().write_all(bytes).map_err(|error| {
+            self.has_timed_out = is_silence(&error);
+            Broken::Writing
+        })
     }
 
     /// Reads one reply line. An error reply becomes the inner `Err`, without its `-` prefix.
@@ -303,8 +320,9 @@ impl Wire {
         let mut limited = self.stream.by_ref().take(LINE_MAX);
         let mut silence = Duration::ZERO;
         while let Err(error) = limited.read_until(b'\n', &mut line) {
-            silence += LOOK;
+            silence += self.read_timeout;
             if !is_silence(&error) || !is_awaited(silence) {
+                self.has_timed_out = is_silence(&error);
                 return Err(Broken::Reading);
             }
         }

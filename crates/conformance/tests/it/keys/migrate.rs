@@ -401,3 +401,21 @@ fn migrate_abandons_a_silent_target_when_its_client_disconnects() {
     std::io::Read::read_to_end(&mut link, &mut Vec::new()).expect("the server closes the link");
     assert_eq!(server.client().shown("APPEND k w"), "(int) 2");
 }
+
+#[test]
+fn migrate_waits_for_its_timeout_once_on_a_cached_connection() {
+    simulate!();
+    let source = Server::ochre(&[]);
+    let target = Server::ochre(&ochre_testkit::NO_PASSWORD);
+    let mut client = source.client();
+    let migrate = format!("MIGRATE 127.0.0.1 {} k 0 600 COPY REPLACE", target.port());
+    client.line("SET k v");
+    assert_eq!(client.shown(&migrate), "OK");
+
+    target.client().line("CLIENT PAUSE 10000 WRITE");
+    let began = ochre_testkit::time::Instant::now();
+    assert!(client.shown(&migrate).starts_with("(err) IOERR"));
+
+    let waited = began.elapsed().as_millis();
+    assert!((600..800).contains(&waited), "{waited} ms");
+}
