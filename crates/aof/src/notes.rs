@@ -169,6 +169,19 @@ pub fn note(bytes: &[u8]) -> Option<usize> {
     Some(end.map_or(0, |at| at + 2))
 }
 
+/// The length of a torn note at the start of `line`, if the first line of a command follows it.
+///
+/// Redis and Valkey accept a file that ends inside a note, and append to it. Their `*COUNT` then
+/// looks like the end of that note.
+pub fn torn_length(line: &[u8]) -> Option<usize> {
+    let (torn, count) = std::str::from_utf8(line).ok()?.strip_suffix("\r\n")?.rsplit_once('*')?;
+    count.parse::<u32>().ok()?;
+
+    // A complete note whose line end is damaged keeps one of those two bytes.
+    let text = torn.strip_suffix('\r').unwrap_or(torn);
+    (!text.contains(char::is_control)).then_some(torn.len())
+}
+
 /// The Unix time of a timestamp annotation; `None` for other annotations.
 pub fn time_of(note: &[u8]) -> Option<i64> {
     let text = note.strip_prefix(b"#TS:")?.strip_suffix(b"\r\n")?;

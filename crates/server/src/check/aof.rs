@@ -1,29 +1,35 @@
-//! `ochre-check-aof [--fix | --truncate-to-timestamp SECONDS] FILE`: checks a multi-part AOF (given
-//! its manifest), one part, or a legacy single-file AOF. Validates record syntax, transactions,
-//! checksums and the RDB preamble. Commands are not executed.
+//! `ochre-check-aof [--fix | --truncate-to-timestamp SECONDS | --copy-to COPY] FILE`: checks a
+//! multi-part AOF (given its manifest), one part, or a legacy single-file AOF. Validates record
+//! syntax, transactions, checksums and the RDB preamble. Commands are not executed.
 //!
 //! `--fix` asks for confirmation, then truncates a torn or corrupt file to the last valid record
 //! outside a transaction. `--truncate-to-timestamp` truncates before the first later timestamp
 //! annotation (`aof-timestamp-enabled`). Both only truncate the last file of a manifest, because
 //! later files would no longer be consistent. The bytes that they cut off are kept in a file beside it.
 //!
+//! If a peer has appended to a torn note, `--fix` removes only that note, in any file.
+//!
+//! `--copy-to` writes a valid AOF as one file without notes, for tools that cannot skip them.
+//!
 //! The output format matches `redis-check-aof`, for scripts that parse it.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufWriter, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::{Invalid, Manifest, ShortBase};
+use ochre_aof::notes::torn_length;
 use ochre_aof::verify::{Tail, verify};
 use ochre_aof::walk::{Step, Walk};
-use ochre_disk::{self as disk, File};
+use ochre_disk::{self as disk, File, Temporary};
 
 use super::{Report, rdb};
 use crate::persist::aof::load::begins_with_snapshot;
 use crate::persist::{identity, keep};
 use crate::process::reason;
 
-const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $timestamp] \
+const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $timestamp|--copy-to $file] \
                      <file.manifest|file.aof>";
 /// Commands per batch.
 const RUN: usize = 1024;
@@ -54,6 +60,8 @@ enum CheckError {
     TimeInEarlierFile { name: String, time: i64, later: u64 },
     #[error("Failed to truncate AOF {name} because it is not the last file")]
     DamageInEarlierFile { name: String },
+    #[error("Cannot write the copy: {0} exists")]
+    CopyExists(PathBuf),
     #[error("Aborting...")]
     NotConfirmed,
     #[error("Failed to truncate AOF {name}: {}", reason(.error))]
@@ -77,9 +85,14 @@ pub(super) fn run<W: Write>(
     report: &mut Report<W>,
     answers: &mut impl BufRead,
 ) -> bool {
+    let mut copy = None;
     let (task, path) = match args {
         [path] => (Task::Look, path),
         [flag, path] if flag == "--fix" => (Task::Fix, path),
+        [flag, target, path] if flag == "--copy-to" => {
+            copy = Some(Path::new(target));
+            (Task::Look, path)
+        }
         [flag, time, path] if flag == "--truncate-to-timestamp" => {
             match time.to_str().and_then(|text| text.parse().ok()).filter(|time| *time > 0) {
                 Some(time) => (Task::CutTo(time), path),
@@ -95,7 +108,8 @@ pub(super) fn run<W: Write>(
         }
     };
     let path = Path::new(path);
-    let result = Check { task, report, answers }.all(path);
+    let mut check = Check { task, report, answers, valid: Vec::new() };
+    let result = check.all(path).and_then(|()| copy.map_or(Ok(()), |copy| check.copy_to(copy)));
     match result {
         Ok(()) => true,
         Err(why) => {
@@ -109,6 +123,8 @@ struct Check<'a, W, A> {
     task: Task,
     report: &'a mut Report<W>,
     answers: &'a mut A,
+    /// The valid files so far, each with the byte range of its records.
+    valid: Vec<(PathBuf, Range<u64>)>,
 }
 
 /// One file of the AOF.
@@ -123,6 +139,8 @@ struct Part {
 
 /// Result of scanning a file: its valid prefix and its size.
 struct Found {
+    /// The offset of the first record. A snapshot may precede it.
+    start: u64,
     bytes: u64,
     good: u64,
     lines: u64,
@@ -130,6 +148,8 @@ struct Found {
     wrong: Option<String>,
     /// Offset of the first annotation later than the requested time.
     later: Option<u64>,
+    /// The bytes of a torn note, if that is the problem.
+    torn_note: Option<Range<u64>>,
 }
 
 impl<W: Write, A: BufRead> Check<'_, W, A> {
@@ -211,10 +231,15 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         ));
         if found.wrong.is_none() {
             self.report.line(&format!("{} {name} is valid", part.label));
+            self.valid.push((part.path.clone(), found.start..good));
             return Ok(());
         }
         if self.task != Task::Fix {
             return Err(CheckError::NotValid { name: name.clone() });
+        }
+        if let Some(note) = found.torn_note {
+            self.remove_note(part, note)?;
+            return self.part(part);
         }
         if !part.is_last {
             return Err(CheckError::DamageInEarlierFile { name: name.clone() });
@@ -223,6 +248,13 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             "This will shrink the AOF {name} from {bytes} bytes, with {} bytes, to {good} bytes",
             bytes - good
         ));
+        self.confirm()?;
+        self.cut(part, good)?;
+        self.report.line(&format!("Successfully truncated AOF {name}"));
+        Ok(())
+    }
+
+    fn confirm(&mut self) -> Result<(), CheckError> {
         self.report.ask("Continue? [y/N]: ");
         let mut answer = String::new();
         // A read error counts as "no".
@@ -230,19 +262,50 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         if !answer.trim_start().starts_with(['y', 'Y']) {
             return Err(CheckError::NotConfirmed);
         }
-        self.cut(part, good)?;
-        self.report.line(&format!("Successfully truncated AOF {name}"));
         Ok(())
     }
 
-    fn cut(&mut self, part: &Part, bytes: u64) -> Result<(), CheckError> {
+    /// Removes a torn note. The file is changed in place, so that it keeps its owner and its mode.
+    fn remove_note(&mut self, part: &Part, note: Range<u64>) -> Result<(), CheckError> {
+        let name = &part.name;
+        self.report
+            .line(&format!("This will remove the torn line from {name}, and keep all commands"));
+        self.confirm()?;
+
+        let mut tail = File::open(&self.cut(part, note.start)?)?;
+        tail.seek(SeekFrom::Start(note.end - note.start))?;
+        let appended = io::copy(&mut tail, &mut &File::open_log(&part.path)?)?;
+        File::adopt(&part.path, note.start + appended)?;
+
+        self.report.line(&format!("Successfully appended the commands to AOF {name} again"));
+        Ok(())
+    }
+
+    /// Writes the valid files into one new file, without their notes.
+    fn copy_to(&mut self, target: &Path) -> Result<(), CheckError> {
+        if disk::may_exist(target) {
+            return Err(CheckError::CopyExists(target.to_owned()));
+        }
+
+        let copy = Temporary::beside(target)?;
+        for (path, records) in &self.valid {
+            copy_without_notes(File::open(path)?, records, BufWriter::new(copy.file()))?;
+        }
+        copy.finish()?.commit(target)?;
+
+        self.report.line(&format!("Wrote a copy without checksum lines to {}", target.display()));
+        Ok(())
+    }
+
+    /// Shortens a file to `bytes`. Returns the path of the file that has the rest.
+    fn cut(&mut self, part: &Part, bytes: u64) -> Result<PathBuf, CheckError> {
         let failed = |error| CheckError::Truncate { name: part.name.clone(), error };
         // A node that may lack acknowledged writes must join its group as a newcomer.
         identity::remove(&part.path.with_file_name("..")).map_err(failed)?;
         let copy = keep::cut_tail(&part.path, bytes).map_err(failed)?;
         File::adopt(&part.path, bytes).map_err(failed)?;
         self.report.line(&format!("The bytes that were cut off are kept in {}", copy.display()));
-        Ok(())
+        Ok(copy)
     }
 
     /// Opens a file and reports whether it starts with an RDB preamble.
@@ -275,7 +338,16 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         }
         file.seek(SeekFrom::Start(at)).map_err(cannot)?;
         let mut walk = Walk::new(file, Vec::new(), at);
-        let mut found = Found { bytes, good: at, lines: 0, wrong: None, later: None };
+        let mut found = Found {
+            start: at,
+            bytes,
+            good: at,
+            lines: 0,
+            wrong: None,
+            later: None,
+            torn_note: None,
+        };
+        let mut torn_note = None;
         loop {
             let step = walk.step(RUN).map_err(cannot)?;
             let wrong = match step {
@@ -298,7 +370,16 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
                     Some("Reached EOF before reading EXEC for MULTI".to_owned())
                 }
                 Step::Cut => Some("Unexpected end of the file within a record".to_owned()),
+                Step::Broken(_) if torn_note.is_some() => {
+                    found.torn_note = torn_note;
+                    Some("Another server has appended to a torn checksum line".to_owned())
+                }
                 Step::Broken(why) => Some(format!("Expected another record: {why}")),
+            };
+            torn_note = match step {
+                Step::Note(_) => torn_length(walk.bytes())
+                    .map(|length| walk.offset()..walk.offset() + length as u64),
+                _ => None,
             };
             found.good = walk.good().min(verdict.good);
             if let Some(wrong) = wrong {
@@ -310,6 +391,27 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             }
         }
     }
+}
+
+/// Copies the snapshot before `records`, and the commands among them.
+fn copy_without_notes(mut file: File, records: &Range<u64>, mut out: impl Write) -> io::Result<()> {
+    io::copy(&mut (&mut file).take(records.start), &mut out)?;
+
+    let mut walk = Walk::new(file, Vec::new(), records.start).stop_at(records.end);
+    loop {
+        match walk.step(RUN)? {
+            Step::Commands => out.write_all(walk.bytes())?,
+            Step::Note(_) => {}
+            Step::End => break,
+            Step::Cut | Step::Broken(_) => return Err(io::Error::other("the file has changed")),
+        }
+    }
+
+    // The next file begins in database 0.
+    if walk.selected() != 0 {
+        out.write_all(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")?;
+    }
+    out.flush()
 }
 
 #[cfg(test)]

@@ -51,7 +51,8 @@ pub(crate) enum FileError {
         "Bad file format reading the append only file at offset {offset}: {why}. Nothing was \
          changed. Take the data from a replica or a backup if you can. To go on with only the \
          writes before the damage, start once with --recover-until offset:{name}:{offset}, or use \
-         ochre-check-aof --fix <manifest>. Both keep a copy of what they drop."
+         ochre-check-aof --fix <manifest>. Both keep a copy of what they drop. If Redis or Valkey has \
+         appended to a torn checksum line, --fix keeps all writes."
     )]
     Damaged { name: String, offset: u64, why: String },
     #[error(
