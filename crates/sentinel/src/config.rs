@@ -4,13 +4,13 @@
 //! the rest. The written lines restore the same state, including epochs, votes, replicas and
 //! sentinels.
 
-use ochre_base::num::parse_i64;
+use ochre_base::num::{parse_i64, parse_u64};
 
 use crate::addr::Addr;
 use crate::machine::{Core, Sentinel};
 use crate::mutation::Mutation;
 use crate::primary::{Options, Primary};
-use crate::{PRIMARIES_MAX, TEXT_MAX};
+use crate::{EPOCH_MAX, PRIMARIES_MAX, TEXT_MAX};
 
 /// Values of `loglevel`.
 pub const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
@@ -152,7 +152,7 @@ impl Sentinel {
             ("myid", [id]) if id.len() == 40 => core.globals.myid = (*id).to_owned(),
             ("myid", [_]) => return Err(LineError::Id),
             ("current-epoch", [epoch]) => {
-                core.current_epoch = core.current_epoch.max(number(epoch)?);
+                core.current_epoch = core.current_epoch.max(load_epoch(epoch)?);
             }
             ("announce-ip", [ip]) => core.globals.announce_ip = (*ip).to_owned(),
             ("announce-port", [port]) => core.globals.announce_port = number(port)?,
@@ -232,7 +232,7 @@ impl Sentinel {
             out.put(&["deny-scripts-reconfig", "no"]);
         }
         for (name, on) in [
-            ("resolve-hostnames", globals.resolve_hostnames),
+            ("resolve-hostnames", globals.resolve_hostnames || self.has_unresolved_name()),
             ("announce-hostnames", globals.announce_hostnames),
         ] {
             if on {
@@ -256,6 +256,15 @@ impl Sentinel {
         }
         out.put(&["current-epoch", &self.core.current_epoch.to_string()]);
         out.0
+    }
+
+    /// Whether an instance is known only by its host name. Its line needs `resolve-hostnames yes`.
+    fn has_unresolved_name(&self) -> bool {
+        self.primaries.values().any(|primary| {
+            let replicas = primary.replicas.values().map(|replica| &replica.node);
+            let sentinels = primary.sentinels.values().map(|peer| &peer.node);
+            replicas.chain(sentinels).chain([&primary.node]).any(|node| node.addr.ip.is_empty())
+        })
     }
 
     fn primary_lines(&self, primary: &Primary, out: &mut Lines) {
@@ -336,6 +345,11 @@ fn number<T: TryFrom<i64>>(text: &str) -> Result<T, LineError> {
     value.ok_or(LineError::Number)
 }
 
+/// Parses an epoch. A sentinel of Redis or Valkey may have stored one above [`EPOCH_MAX`].
+fn load_epoch(text: &str) -> Result<u64, LineError> {
+    parse_u64(text.as_bytes()).map(|epoch| epoch.min(EPOCH_MAX)).ok_or(LineError::Number)
+}
+
 fn positive(text: &str) -> Result<i64, LineError> {
     match parse_i64(text.as_bytes()) {
         Some(value) if value > 0 => Ok(value),
@@ -401,11 +415,11 @@ fn apply_primary_directive(
             }
         }
         ("config-epoch", [epoch]) => {
-            primary.config_epoch = number(epoch)?;
+            primary.config_epoch = load_epoch(epoch)?;
             core.current_epoch = core.current_epoch.max(primary.config_epoch);
         }
         ("leader-epoch", [epoch]) => {
-            primary.leader_epoch = number(epoch)?;
+            primary.leader_epoch = load_epoch(epoch)?;
             core.current_epoch = core.current_epoch.max(primary.leader_epoch);
         }
         ("known-replica" | "known-slave", [host, port]) => {

@@ -57,7 +57,7 @@ fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
         return false;
     }
     let Some(started) = primary.failover.started_at else { return true };
-    let next = started + primary.options.failover_timeout * 2;
+    let next = started.saturating_add(primary.options.failover_timeout.saturating_mul(2));
     if core.now >= next {
         return true;
     }
@@ -87,7 +87,7 @@ fn rank(core: &Core, primary: &Primary) -> Millis {
 
 /// Begins a failover in a new epoch.
 pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
-    let epoch = core.current_epoch.saturating_add(1);
+    let epoch = (core.current_epoch + 1).min(crate::EPOCH_MAX);
     core.raise_epoch(epoch);
     primary.failover.epoch = epoch;
     primary.failover.cause = cause;
@@ -290,7 +290,7 @@ fn is_candidate(core: &Core, primary: &Primary, replica: &Replica) -> bool {
     let demoted_at = (primary.node.role == Role::Replica).then_some(primary.node.role_at);
     let failed_at = primary.node.sdown_since.into_iter().chain(demoted_at).min();
     let down_ms = failed_at.map_or(0, |since| core.now - since);
-    let link_down_max = primary.options.down_after * 10 + down_ms;
+    let link_down_max = primary.options.down_after.saturating_mul(10).saturating_add(down_ms);
     let info_max =
         if primary.node.is_down() { timing.ping_period * 5 } else { timing.info_period * 3 };
     is_healthy(core, replica)

@@ -16,7 +16,7 @@ use crate::machine::Core;
 use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::Primary;
-use crate::scripts;
+use crate::{EPOCH_MAX, scripts};
 
 /// The content of this sentinel's hello message for a primary.
 pub(crate) struct Text<'a> {
@@ -66,15 +66,17 @@ fn parse(text: &str) -> Option<Message<'_>> {
     if run_id.is_empty() || run_id.len() > crate::TEXT_MAX {
         return None;
     }
+
+    let epoch = |text: &str| text.parse().ok().filter(|epoch| *epoch <= EPOCH_MAX);
     Some(Message {
         host,
         port: port.parse().ok()?,
         run_id,
-        current_epoch: current.parse().ok()?,
+        current_epoch: epoch(current)?,
         name,
         primary_host,
         primary_port: primary_port.parse().ok()?,
-        config_epoch: config.parse().ok()?,
+        config_epoch: epoch(config)?,
     })
 }
 
@@ -203,7 +205,7 @@ fn settle(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     if theirs.is_same(&primary.node.addr) {
         return;
     }
-    let epoch = core.current_epoch.max(primary.config_epoch).saturating_add(1);
+    let epoch = (core.current_epoch.max(primary.config_epoch) + 1).min(EPOCH_MAX);
     core.raise_epoch(epoch);
     primary.config_epoch = epoch;
     core.persist();

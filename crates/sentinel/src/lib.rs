@@ -59,6 +59,9 @@ pub const PRIMARIES_MAX: usize = 10_000;
 /// announcements can use.
 pub const INSTANCES_MAX: usize = 1000;
 
+/// The highest epoch. A vote carries its epoch as a signed integer.
+pub(crate) const EPOCH_MAX: u64 = i64::MAX.unsigned_abs();
+
 /// Maximum length of a primary's name, a host name or a script path, in bytes.
 pub const TEXT_MAX: usize = 1024;
 

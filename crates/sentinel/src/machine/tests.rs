@@ -263,7 +263,7 @@ fn hello(one: &mut Sentinel, run_id: &str, current: u64, primary: &str, config: 
 /// safely.
 #[test]
 fn conflicting_configurations_of_one_epoch_are_resolved() {
-    for (current, settled) in [(5, 6), (u64::MAX, u64::MAX)] {
+    for (current, settled) in [(5, 6), (crate::EPOCH_MAX, crate::EPOCH_MAX)] {
         let mut one = sentinel();
         hello(&mut one, "bbbb", current, "10.0.0.2", 5);
         assert_eq!(one.primaries()["m"].config_epoch, 5);
