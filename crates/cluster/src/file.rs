@@ -23,7 +23,6 @@ use thiserror::Error;
 
 use crate::id::NodeId;
 use crate::view::{Health, Node, push_flags, push_ranges};
-use crate::wire::is_name;
 use crate::{SLOTS, SlotSet};
 
 /// One node's line in nodes.conf.
@@ -216,6 +215,12 @@ fn id(text: &str) -> Result<NodeId, Fault> {
     NodeId::parse(text.as_bytes()).ok_or_else(|| Fault::Id { text: text.to_owned() })
 }
 
+/// Whether `text` is a valid name or address. Like the directives that set them, this accepts
+/// characters beyond ASCII.
+fn is_label(text: &str) -> bool {
+    !text.contains(|sign: char| sign.is_ascii_control() || "=\"'\\".contains(sign))
+}
+
 impl Parser {
     fn line(&mut self, line: &str, has_tls: bool) -> Result<(), Fault> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -339,7 +344,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
         // Redis 3 always used the client port plus 10000 for the bus.
         None => (port(ports)?, port(ports)?.checked_add(10_000).ok_or_else(malformed)?),
     };
-    if !is_name(ip.as_bytes()) {
+    if !is_label(ip) {
         return Err(malformed());
     }
     let node = &mut entry.node;
@@ -351,7 +356,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
         node.port = client;
     }
     if let Some(hostname) = parts.next() {
-        if !is_name(hostname.as_bytes()) {
+        if !is_label(hostname) {
             return Err(Fault::Hostname { hostname: hostname.to_owned() });
         }
         hostname.clone_into(&mut node.hostname);
@@ -361,7 +366,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
             return Err(Fault::FieldWithoutValue { part: part.to_owned() });
         };
         let is_port = name.ends_with("-port");
-        if !is_port && !is_name(value.as_bytes()) {
+        if !is_port && !is_label(value) {
             return Err(Fault::Value { part: part.to_owned() });
         }
         match name {

@@ -9,6 +9,7 @@ use super::{Key, Machine, Node, Nodes, Unsaved};
 use crate::SlotSet;
 use crate::config::Config;
 use crate::file::{Entry, Saved};
+use crate::id::NodeId;
 use crate::output::Output;
 use crate::view::{self, NO_OWNER, NodeIndex, Stats, View};
 
@@ -144,6 +145,7 @@ impl Machine {
     pub(super) fn persist(&mut self) {
         self.unsaved = Unsaved::Nothing;
         let text = self.saved().text(self.config.has_tls);
+        debug_assert_eq!(Saved::parse(&text, self.config.has_tls).err(), None, "{text}");
         self.out.push(Output::Persist { text });
     }
 
@@ -155,14 +157,19 @@ impl Machine {
             unknown: node.unknown.clone(),
         };
         let acquired = self.acquired.iter().filter_map(|(slot, acquired)| {
-            let source = acquired.emptied_source.filter(|id| self.nodes.find(id).is_some())?;
+            let source = acquired.emptied_source?;
             self.my().slots.contains(*slot).then_some((*slot, source))
         });
+
+        // An open slot may name only a node that has a line.
+        let has_line = |(_, id): &(u16, NodeId)| {
+            self.nodes.find(id).is_some_and(|key| !self.nodes[key].facts.in_handshake)
+        };
         Saved {
             myself: self.my().facts.id,
             nodes: nodes.map(entry).collect(),
-            migrating: self.migrating.iter().map(id).collect(),
-            importing: self.importing.iter().map(id).chain(acquired).collect(),
+            migrating: self.migrating.iter().map(id).filter(has_line).collect(),
+            importing: self.importing.iter().map(id).chain(acquired).filter(has_line).collect(),
             current_epoch: self.current_epoch,
             last_vote_epoch: self.last_vote_epoch,
             unknown_vars: self.unknown_vars.clone(),

@@ -2,6 +2,7 @@
 
 mod changes;
 mod cluster;
+mod file;
 
 use std::collections::{BTreeMap, VecDeque};
 

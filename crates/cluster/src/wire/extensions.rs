@@ -54,7 +54,7 @@ pub struct Extensions {
 
 /// Whether `text` is a valid name in nodes.conf: no space, comma, quote, equals sign or control
 /// character.
-pub fn is_name(text: &[u8]) -> bool {
+fn is_name(text: &[u8]) -> bool {
     let is_fit = |byte: &u8| byte.is_ascii_graphic() && !b",=\"'\\".contains(byte);
     text.len() <= NAME_MAX && text.iter().all(is_fit)
 }

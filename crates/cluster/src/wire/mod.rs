@@ -40,7 +40,7 @@ mod extensions;
 mod read;
 mod write;
 
-pub use extensions::{Extensions, Forgotten, is_name};
+pub use extensions::{Extensions, Forgotten};
 pub use read::{Broken, Invalid, frame};
 
 use crate::SlotSet;
