@@ -300,6 +300,8 @@ impl Selector {
             let mark: &[u8] = match (pattern.read, pattern.write) {
                 (true, false) => b"%R~",
                 (false, true) => b"%W~",
+                // `~*` means `allkeys`, which no other pattern may follow.
+                _ if *pattern.glob == *b"*" && self.keys.len() > 1 => b"%RW~",
                 _ => b"~",
             };
             [mark, &pattern.glob].concat()
