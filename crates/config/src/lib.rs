@@ -15,6 +15,7 @@
 //! 7.2.
 #![forbid(unsafe_code)]
 
+mod copies;
 pub mod defrag;
 pub mod directive;
 pub mod get_set;

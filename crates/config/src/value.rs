@@ -211,6 +211,10 @@ impl Value {
             Value::OutputLimits(limits) => (0..limits.len())
                 .map(|class| output_limit_line(name, class, &limits[class]))
                 .collect(),
+            // The loader splits a single argument into words again, so it is quoted twice.
+            Value::List(items) if items.len() == 1 => {
+                vec![[name.as_bytes(), &word(&word(&items[0]))].join(&b' ')]
+            }
             Value::List(items) if !items.is_empty() => {
                 let items: Vec<Vec<u8>> = items.iter().map(|item| word(item)).collect();
                 vec![[name.as_bytes(), &items.join(&b' ')].join(&b' ')]

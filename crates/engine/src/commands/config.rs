@@ -5,7 +5,7 @@ use ochre_command::outcome::{SYNTAX, wrong_arity};
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 use ochre_config::get_set::{SetContext, SetError};
-use ochre_config::{Id, Settings, Value, table};
+use ochre_config::{Config, Id, Settings, Value, table};
 
 use crate::actions::roster;
 use crate::commands::help;
@@ -161,18 +161,19 @@ fn resetstat(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// The `user` lines for CONFIG REWRITE. Empty with an ACL file; `None` leaves the existing lines
-/// alone.
-fn user_lines(cx: &Context<'_>) -> Option<Vec<Vec<u8>>> {
+/// The `user` lines for CONFIG REWRITE. Empty with an ACL file.
+fn user_lines(cx: &Context<'_>, config: &Config) -> Vec<Vec<u8>> {
     let settings = &cx.runtime().settings;
     if settings.aclfile.is_some() {
-        return Some(Vec::new());
+        return Vec::new();
     }
     let users = cx.engine.acl.users();
     let context = crate::state::acl::context(cx.engine.registry, settings);
-    // No lines are needed if `requirepass` fully describes the users.
-    let said = users.are_default(&settings.requirepass, context);
-    (!said).then(|| users.lines(settings.compat))
+    // No lines are needed if `requirepass` fully describes the users, and the start has found none.
+    if config.users().is_empty() && users.are_default(&settings.requirepass, context) {
+        return Vec::new();
+    }
+    users.lines(settings.compat)
 }
 
 fn rewrite(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
@@ -190,8 +191,8 @@ pub(super) fn rewrite_file(cx: &Context<'_>) -> Result {
     let Some(path) = config.file() else {
         return Err(ReplyError::fixed("ERR The server is running without a config file"));
     };
-    let users = user_lines(cx);
+    let users = user_lines(cx, &config);
     let written =
-        cx.engine.host.rewrite_file(path, &|old| config.rewritten_with(old, users.as_deref()));
+        cx.engine.host.rewrite_file(path, &|old| config.rewritten_with(old, Some(&users)));
     written.map_err(|error| ReplyError::new(format!("ERR Rewriting config file: {error}")))
 }

@@ -62,9 +62,11 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> anyhow::Result<(Con
     }
     let options: Vec<&[u8]> =
         options.iter().filter(|arg| *arg != "-").map(|arg| arg.as_encoded_bytes()).collect();
-    let text = parse::joined(&text, &from_stdin, &parse::options_text(&options));
-    let loaded = parse::load(&mut config, &text, &Disk)
+    let whole = parse::joined(&text, &from_stdin, &parse::options_text(&options));
+    let mut loaded = parse::load(&mut config, &whole, &Disk)
         .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
+    loaded.drop_copies(&text);
+
     check_renames(&loaded.renames)?;
     config.set_renames(loaded.renames);
     check_users(&config, &loaded.users, ochre_engine::commands::table::standard())?;

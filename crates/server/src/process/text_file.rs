@@ -1,5 +1,5 @@
-//! Reads configuration and ACL files into memory. [`BYTES_MAX`] guards against a mistyped path that
-//! names an endless device.
+//! Reads and replaces configuration and ACL files. [`BYTES_MAX`] guards against a mistyped path that
+//! names an endless device. A larger file is never written, because no start would read it.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -13,11 +13,22 @@ const BYTES_MAX: u64 = 64 << 20;
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut text)?;
+    check_size(&text)?;
+    Ok(text)
+}
+
+/// Replaces a file durably. Fails if `text` is larger than [`BYTES_MAX`].
+pub(crate) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
+    check_size(text)?;
+    ochre_disk::replace(path, text)
+}
+
+fn check_size(text: &[u8]) -> io::Result<()> {
     if text.len() as u64 > BYTES_MAX {
         let limit = BYTES_MAX >> 20;
         return Err(io::Error::other(format!("File is larger than {limit} MB")));
     }
-    Ok(text)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use ochre_config::value::word;
 use ochre_disk as disk;
 use ochre_sentinel::{Sentinel, rewrite};
 
+use crate::process::text_file;
+
 /// Saves the state. `users` and `level` replace the `user` and `loglevel` lines if given.
 pub(super) fn save(
     path: &Path,
@@ -30,7 +32,7 @@ pub(super) fn save(
         text = with_lines(&text, b"loglevel", &[format!("loglevel {level}").into_bytes()]);
     }
     let text = rewrite::rewritten(&text, &machine.lines(), words_of, quote);
-    disk::replace(path, &text)
+    text_file::replace(path, &text)
 }
 
 fn quote(text: &str) -> String {

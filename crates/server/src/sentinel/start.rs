@@ -63,9 +63,11 @@ fn load(args: &[OsString]) -> anyhow::Result<(Config, Loaded)> {
     })?;
     config.set_file(path);
     let options: Vec<&[u8]> = options.iter().map(|arg| arg.as_encoded_bytes()).collect();
-    let text = parse::joined(&text, b"", &parse::options_text(&options));
-    let loaded = parse::load_sentinel(&mut config, &text, &Disk)
+    let whole = parse::joined(&text, b"", &parse::options_text(&options));
+    let mut loaded = parse::load_sentinel(&mut config, &whole, &Disk)
         .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
+    loaded.drop_copies(&text);
+
     let commands = commands::table::renamed(&loaded.renames, true)
         .map_err(|(_, why)| fatal("", &why.to_string()))?;
     config.set_renames(loaded.renames.clone());

@@ -455,7 +455,7 @@ impl Host for Process {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
-        disk::replace(path, &rewrite(&old))
+        text_file::replace(path, &rewrite(&old))
     }
 
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
