@@ -163,3 +163,25 @@ fn a_newline_in_a_value_adds_no_line_to_the_file() {
     assert!(text.ends_with(b"replicaof \"h\\nport 1\" 6379\n"));
     assert_eq!(loaded(&text).value(id), config.value(id));
 }
+
+proptest! {
+    /// This includes the directives that a test of a running server cannot change, such as `bind`.
+    #[test]
+    fn any_accepted_value_of_any_directive_is_read_back(
+        value in "[-a1 \t\n\"'\\\\#%\u{0}\u{b}\u{e9}]{0,4}|-?[0-9]{1,20}",
+    ) {
+        let mut config = fresh();
+        for id in Id::all() {
+            let kind = id.directive().kind;
+            let words = crate::value::split_value(kind, value.as_bytes());
+            if let Ok(value) = Value::parse(kind, &words, None) && config.admit(id, &value).is_ok() {
+                config.replace(id, value);
+            }
+        }
+
+        let again = loaded(&config.rewritten(b""));
+        for id in Id::all() {
+            prop_assert_eq!(again.value(id), config.value(id), "{}", id.directive().name);
+        }
+    }
+}

@@ -16,3 +16,4 @@ mod renamed_commands;
 mod start;
 mod stop;
 mod tools;
+mod written_files;

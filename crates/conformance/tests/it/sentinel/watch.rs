@@ -165,7 +165,7 @@ impl Watcher {
 
     /// The sentinel's configuration file.
     pub(crate) fn file(&self) -> String {
-        fs::read_to_string(self.dir.join("sentinel.conf")).unwrap()
+        String::from_utf8_lossy(&fs::read(self.dir.join("sentinel.conf")).unwrap()).into_owned()
     }
 
     pub(crate) fn log(&self) -> String {
