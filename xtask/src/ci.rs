@@ -56,7 +56,11 @@ const SECOND_TIER: &[Stage] = &[
     ),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
     stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
-    stage("clients", "the Java and Go clients through failovers, beside Redis 8.8", clients),
+    stage(
+        "clients",
+        "Java and Go through failovers; Ruby, PHP and Python across a switch",
+        clients,
+    ),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
@@ -205,10 +209,19 @@ fn server(tally: &mut Tally) -> Result<()> {
     count_tests(integration_tests()?.env("OCHRE_TIER", "first"), tally)
 }
 
-/// The bucket tests, the bad day and the Java and Go clients have stages of their own.
+/// The bucket tests, the bad day, the Java and Go clients and the applications have stages of their own.
 fn peers(tally: &mut Tally) -> Result<()> {
     let mut tests = integration_tests()?;
-    tests.args(["--skip", BUCKETS, "--skip", BAD_DAY, "--skip", JAVA_AND_GO]);
+    tests.args([
+        "--skip",
+        BUCKETS,
+        "--skip",
+        BAD_DAY,
+        "--skip",
+        JAVA_AND_GO,
+        "--skip",
+        APPLICATIONS,
+    ]);
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
 }
 
@@ -343,11 +356,17 @@ fn redis_py(tally: &mut Tally) -> Result<()> {
 /// The name of the modules with Java and Go clients, in the conformance tests and in the kit's.
 const JAVA_AND_GO: &str = "java_and_go::";
 
-/// Each test runs a JVM and up to six servers, so they run one at a time.
+/// The module that runs Sidekiq, PHP sessions, dramatiq and django-cacheops.
+const APPLICATIONS: &str = "clients::applications::";
+
+/// A test may run a JVM and up to six servers, so they run one at a time.
 fn clients(tally: &mut Tally) -> Result<()> {
     cargo::build_server()?;
     let mut tests = cargo::command("test --workspace --test * --no-fail-fast -- --test-threads=1");
-    count_tests(tests.args(["--show-output", JAVA_AND_GO]).env("OCHRE_TIER", "full"), tally)
+    count_tests(
+        tests.args(["--show-output", JAVA_AND_GO, APPLICATIONS]).env("OCHRE_TIER", "full"),
+        tally,
+    )
 }
 
 const BAD_DAY: &str = "cluster::bad_day::";

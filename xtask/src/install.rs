@@ -39,6 +39,8 @@ const SECOND_TIER: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("mvn", "maven"),
     ("javac", "default-jdk-headless"),
+    ("sidekiq", "ruby-sidekiq"),
+    ("php", "php-cli"),
 ];
 
 /// A peer's programs, without the `redis-` or `valkey-` prefix.
@@ -67,7 +69,13 @@ pub(crate) fn first_tier() -> Result<()> {
 /// Installs what both tiers need.
 pub(crate) fn both_tiers() -> Result<()> {
     first_tier()?;
-    debian_packages(&missing_packages(SECOND_TIER))?;
+
+    let mut missing = missing_packages(SECOND_TIER);
+    if output_of(Command::new("php").args(["--ri", "redis"])).is_err() {
+        missing.push("php-redis");
+    }
+    debian_packages(&missing)?;
+
     fs::create_dir_all(peers_bin()?)?;
     for (prefix, family, version) in CONDA_PEERS {
         let links =

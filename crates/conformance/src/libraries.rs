@@ -12,7 +12,8 @@ use std::process::Command;
 use ochre_testkit::server::{in_path, peer_binary};
 use ochre_testkit::skip::may_use;
 
-fn scripts() -> PathBuf {
+/// The directory of the client programs.
+pub fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }
 

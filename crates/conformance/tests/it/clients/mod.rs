@@ -2,6 +2,7 @@
 //! subscriptions and transactions. Tests with real client libraries also belong here.
 
 mod acl;
+mod applications;
 mod blocking;
 mod budget;
 mod client;
