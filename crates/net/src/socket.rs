@@ -58,10 +58,13 @@ impl Socket {
 
     /// Sets the options of a client's socket; `keepalive_s` 0 leaves keep-alive off.
     pub fn prepare(&self, keepalive_s: u64) -> io::Result<()> {
+        /// Linux refuses a longer idle time.
+        const KEEPALIVE_MAX_S: u64 = 32_767;
+
         let Some(stream) = self.tcp() else { return Ok(()) };
         stream.set_nodelay(true)?;
         if keepalive_s > 0 {
-            stream.set_keepalive(Duration::from_secs(keepalive_s))?;
+            stream.set_keepalive(Duration::from_secs(keepalive_s.min(KEEPALIVE_MAX_S)))?;
         }
         Ok(())
     }

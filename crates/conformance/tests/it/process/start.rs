@@ -215,3 +215,9 @@ fn the_version_has_the_form_of_the_name_that_the_server_runs_under() {
         assert_eq!(text(&output).trim_end(), expected);
     }
 }
+
+#[test]
+fn clients_connect_with_a_keepalive_beyond_the_limit_of_the_kernel() {
+    let server = Server::ochre(&["--tcp-keepalive", "86400"]);
+    assert_eq!(server.client().shown("PING"), "PONG");
+}
