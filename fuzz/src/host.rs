@@ -1,6 +1,6 @@
 //! Shared setup of the Lua targets: a resource-limited interpreter and a stub server.
 
-use ochre_resp::{Protocol, Reply};
+use ochre_resp::{Output, Protocol, Reply};
 use ochre_script::api::Constants;
 use ochre_script::vm::{Callee, Done, Entry};
 use ochre_script::{Host, Limits, Tick, Vm};
@@ -9,8 +9,8 @@ use ochre_script::{Host, Limits, Tick, Vm};
 pub(crate) struct Nobody;
 
 impl Host for Nobody {
-    fn call(&mut self, _: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
-        Reply::new(out, protocol).error("ERR Unknown Redis command called from script");
+    fn call(&mut self, _: &[&[u8]], protocol: Protocol, out: &mut Output) {
+        out.reply(protocol).error("ERR Unknown Redis command called from script");
     }
 
     fn tick(&mut self) -> Tick {

@@ -159,8 +159,6 @@ pub struct PendingEffects {
     pub logged_to: u64,
     /// The size of the last record, for slot statistics.
     pub logged_bytes: usize,
-    /// Large strings to be written at a position of the reply without a copy.
-    pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
     /// The argument of the running command that has an allocation of its own, if any.
     pub large_argument: Option<LargeArgument>,
     /// The number of keys in the selected database, for a command that got it instead of all locks.
@@ -188,7 +186,6 @@ impl PendingEffects {
             counts: Counts::default(),
             deleted: Deleted::default(),
             rng: Rng::new(seed),
-            blobs: Vec::new(),
             own_effects: false,
         }
     }

@@ -61,7 +61,7 @@ impl Context<'_> {
     /// Returns the reply writer for the running command.
     #[inline]
     pub fn reply(&mut self) -> Reply<'_> {
-        Reply::new(self.out.buffer(), self.session.protocol)
+        self.out.reply(self.session.protocol)
     }
 
     /// Returns the worker's copy of the runtime configuration.

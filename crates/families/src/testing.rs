@@ -1,16 +1,16 @@
 //! A test bench that runs handlers against a private keyspace, without an engine or sockets.
 
 use ochre_base::clock::Now;
+use ochre_command::Ctx;
 use ochre_command::ctx::Block;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
 use ochre_command::spec::{CommandSpec, Preview};
-use ochre_command::{Ctx, Reply};
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
 use ochre_keyspace::log::ReplicationLog;
-use ochre_resp::Protocol;
+use ochre_resp::{Output, Protocol};
 use ochre_types::limits::Limits;
 
 /// A test keyspace with a manually controlled clock.
@@ -36,8 +36,8 @@ pub(crate) struct Bench {
     pub(crate) lfu: bool,
     /// The commands come from a log.
     pub(crate) replays: bool,
-    /// Strings in the last reply that were shared instead of copied.
-    pub(crate) shared: usize,
+    /// Bytes of the last reply that were not copied.
+    pub(crate) shared_bytes: usize,
     pub(crate) compat: ochre_base::compat::Compat,
 }
 
@@ -58,7 +58,7 @@ impl Bench {
             db: 0,
             lfu: false,
             replays: false,
-            shared: 0,
+            shared_bytes: 0,
             compat: ochre_base::compat::Compat::Redis72,
         }
     }
@@ -133,7 +133,7 @@ impl Bench {
             user: None,
             server: &(),
         };
-        let mut out = Vec::new();
+        let mut out = Output::default();
         {
             let mut locked = self.shards.lock_all();
             let data = Data {
@@ -143,7 +143,7 @@ impl Bench {
                 work: &mut self.work,
                 keys: &[],
             };
-            let reply = Reply::new(&mut out, self.protocol);
+            let reply = out.reply(self.protocol);
             let mut ctx = Ctx { args, spec, data, reply, may_block: self.may_block, block: None };
             let before = ctx.data.begin();
             let result = (spec.handler)(&mut ctx);
@@ -160,12 +160,8 @@ impl Bench {
             self.blocked = block.is_some();
             self.block = block;
         }
-        // Large strings that the engine would send without copying.
-        self.shared = self.work.blobs.len();
-        for (at, blob) in self.work.blobs.drain(..).rev() {
-            out.splice(at..at, blob.iter().copied());
-        }
-        out
+        self.shared_bytes = out.held() - out.allocated();
+        out.pending_bytes().collect()
     }
 
     /// The raw bytes logged so far.

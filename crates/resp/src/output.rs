@@ -1,144 +1,289 @@
-//! A connection's pending output: encoded bytes, with large shared strings spliced in.
+//! A connection's pending output, as a chain of chunks.
 //!
-//! Replies are appended to one buffer. A large value is not copied into it: a counted reference and the
-//! position where it belongs are kept instead, and the writer gathers both
-//! (`buffer[..p1] blob1 buffer[p1..p2] blob2 ... buffer[..end]`). The buffer is dropped back to a small
-//! size after a burst.
+//! Replies are appended to one buffer, the tail. A tail that has reached [`CHUNK`] bytes joins the
+//! chain, and a new one begins. So a large reply is never copied to grow, costs its size once, and
+//! is freed while it is sent. A large string value joins the chain by reference.
+//!
+//! A **position** counts the bytes from the start of the first chunk. It is valid until the next
+//! [`Output::advance`].
+//!
+//! Invariant: no chunk of the chain is empty or completely sent.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use ochre_base::memory::Uncounted;
+use ochre_base::memory::occupied;
 
-/// Output buffer capacity that an idle connection keeps, in bytes.
+use crate::reply::{Protocol, Reply};
+
+/// Size of a full chunk, in bytes.
+pub const CHUNK: usize = 64 * 1024;
+/// Capacity of the tail that an idle connection keeps, in bytes.
 const KEEP: usize = 16 * 1024;
 
-/// A connection's pending output, with large strings spliced in by reference.
-/// `sent <= buffer.len()`; blob positions ascend and are `>= sent`.
-#[derive(Debug, Default)]
-pub struct Output {
-    buffer: Vec<u8>,
-    /// Bytes of `buffer` already written.
-    sent: usize,
-    blobs: VecDeque<(usize, Arc<Vec<u8>>)>,
-    /// Bytes of the first blob already written.
-    blob_sent: usize,
-    /// Bytes of all blobs, less `blob_sent`.
-    blob_bytes: usize,
-    /// The memory of the list `blobs`, without the strings.
-    list_size: Uncounted,
+#[derive(Debug)]
+pub(crate) enum Chunk {
+    Owned(Vec<u8>),
+    /// A string value that its key may still hold.
+    Shared(Arc<Vec<u8>>),
 }
 
-impl Output {
-    /// The buffer, to append replies to.
+impl Chunk {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Owned(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
+/// The chunks before the tail.
+#[derive(Debug, Default)]
+pub(crate) struct Chain {
+    chunks: VecDeque<Chunk>,
+    /// Bytes of all chunks. This is the position of the tail.
+    pub(crate) len: usize,
+    /// Bytes of the shared chunks.
+    shared_len: usize,
+    /// Allocated bytes of the owned chunks.
+    allocated: usize,
+    /// The first position at which a string was omitted for lack of memory.
+    pub(crate) gap: Option<usize>,
+}
+
+impl Chain {
+    /// Heap bytes of the chain, without the shared strings.
     #[inline]
-    pub fn buffer(&mut self) -> &mut Vec<u8> {
-        &mut self.buffer
+    pub(crate) fn allocated(&self) -> usize {
+        self.allocated + self.chunks.capacity() * size_of::<Chunk>()
     }
 
-    /// Splices `blob` in at position `at` of the buffer, which must not precede an earlier blob.
-    pub fn splice(&mut self, at: usize, blob: Arc<Vec<u8>>) {
-        self.blob_bytes += blob.len();
-        self.blobs.push_back((at, blob));
-        self.list_size.set(self.blobs.capacity() * size_of::<(usize, Arc<Vec<u8>>)>());
+    pub(crate) fn push(&mut self, chunk: Chunk) {
+        if chunk.bytes().is_empty() {
+            return;
+        }
+
+        self.len += chunk.bytes().len();
+        match &chunk {
+            Chunk::Owned(bytes) => self.allocated += occupied(bytes.capacity()),
+            Chunk::Shared(bytes) => self.shared_len += bytes.len(),
+        }
+        self.chunks.push_back(chunk);
     }
 
-    /// Discards everything appended since the buffer's length was `len`.
-    pub fn retract(&mut self, len: usize) {
-        self.buffer.truncate(len);
-        while let Some((at, blob)) = self.blobs.back()
-            && *at > len
-        {
-            self.blob_bytes -= blob.len();
-            self.blobs.pop_back();
+    /// Moves the tail's bytes to the end of the chain.
+    pub(crate) fn seal(&mut self, tail: &mut Vec<u8>) {
+        let mut bytes = std::mem::take(tail);
+        bytes.shrink_to_fit();
+        self.push(Chunk::Owned(bytes));
+    }
+
+    /// Subtracts a removed chunk from the totals.
+    fn subtract(&mut self, chunk: &Chunk) {
+        self.len -= chunk.bytes().len();
+        match chunk {
+            Chunk::Owned(bytes) => self.allocated -= occupied(bytes.capacity()),
+            Chunk::Shared(bytes) => self.shared_len -= bytes.len(),
         }
     }
 
-    /// Bytes still to be written.
+    /// Discards all bytes from `position` on, in the chain and in its tail.
+    pub(crate) fn truncate(&mut self, tail: &mut Vec<u8>, position: usize) {
+        self.gap.take_if(|gap| *gap >= position);
+
+        while position < self.len
+            && let Some(last) = self.chunks.pop_back()
+        {
+            self.subtract(&last);
+            *tail = match last {
+                Chunk::Owned(bytes) => bytes,
+                Chunk::Shared(bytes) => bytes[..position.saturating_sub(self.len)].to_vec(),
+            };
+        }
+        tail.truncate(position - self.len);
+    }
+
+    /// The index of the chunk that holds `position`, and the offset in it. `None` for the tail.
+    fn locate(&self, position: usize) -> Option<(usize, usize)> {
+        if position >= self.len {
+            return None;
+        }
+
+        // Callers ask about the latest reply, so the search runs backwards.
+        let mut start = self.len;
+        let index = self.chunks.iter().rposition(|chunk| {
+            start -= chunk.bytes().len();
+            start <= position
+        })?;
+        Some((index, position - start))
+    }
+
+    /// Replaces `old_len` bytes at `position` with at least as many. They lie in one owned chunk.
+    pub(crate) fn replace(&mut self, position: usize, old_len: usize, new: &[u8]) {
+        let found = self.locate(position).map(|(index, at)| (&mut self.chunks[index], at));
+        let Some((Chunk::Owned(bytes), at)) = found else {
+            unreachable!("a deferred header lies in an owned chunk");
+        };
+
+        self.allocated -= occupied(bytes.capacity());
+        bytes.reserve_exact(new.len() - old_len);
+        bytes.splice(at..at + old_len, new.iter().copied());
+        self.allocated += occupied(bytes.capacity());
+        self.len += new.len() - old_len;
+    }
+}
+
+/// A connection's pending output.
+#[derive(Debug, Default)]
+pub struct Output {
+    chain: Chain,
+    tail: Vec<u8>,
+    /// Bytes already sent of the first chunk, or of the tail if the chain is empty.
+    sent: usize,
+}
+
+impl Output {
+    /// A writer that appends replies.
+    #[inline]
+    pub fn reply(&mut self, protocol: Protocol) -> Reply<'_> {
+        Reply::chained(&mut self.tail, &mut self.chain, protocol)
+    }
+
+    /// The tail, to append encoded bytes to. Its length is not a position.
+    #[inline]
+    pub fn buffer(&mut self) -> &mut Vec<u8> {
+        if self.tail.len() >= CHUNK {
+            self.chain.seal(&mut self.tail);
+        }
+        &mut self.tail
+    }
+
+    /// The position after the last byte.
+    #[inline]
+    pub fn end(&self) -> usize {
+        self.chain.len + self.tail.len()
+    }
+
+    /// Discards all bytes from `position` on. They must not have been sent.
+    pub fn retract(&mut self, position: usize) {
+        debug_assert!(position >= self.sent, "sent bytes cannot be retracted");
+        self.chain.truncate(&mut self.tail, position);
+    }
+
+    /// Whether a string was omitted for lack of memory. The reply with that gap must be retracted.
+    #[inline]
+    pub fn has_gap(&self) -> bool {
+        self.chain.gap.is_some()
+    }
+
+    /// The bytes that are still to be sent.
+    pub fn pending_bytes(&self) -> impl Iterator<Item = u8> {
+        self.slices_from(0).flatten().skip(self.sent).copied()
+    }
+
+    /// The bytes from `position` on.
+    fn bytes_from(&self, position: usize) -> impl Iterator<Item = u8> {
+        let in_tail = || (self.chain.chunks.len(), position - self.chain.len);
+        let (index, offset) = self.chain.locate(position).unwrap_or_else(in_tail);
+        self.slices_from(index).flatten().skip(offset).copied()
+    }
+
+    /// The first line of the reply at `position`, without its CRLF.
+    pub fn line_at(&self, position: usize) -> Vec<u8> {
+        self.bytes_from(position).take_while(|byte| *byte != b'\r').collect()
+    }
+
+    /// Whether the reply at `position` is an error.
+    pub fn is_error_at(&self, position: usize) -> bool {
+        self.bytes_from(position).next() == Some(b'-')
+    }
+
+    fn slices_from(&self, index: usize) -> impl Iterator<Item = &[u8]> {
+        self.chain.chunks.range(index..).map(Chunk::bytes).chain([self.tail.as_slice()])
+    }
+
+    /// Bytes still to be sent.
     #[inline]
     pub fn pending(&self) -> usize {
-        self.buffer.len() - self.sent + self.blob_bytes
+        self.end() - self.sent
     }
 
     /// Whether no output is pending.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.sent == self.buffer.len() && self.blobs.is_empty()
+        self.pending() == 0
     }
 
-    /// Heap bytes held: the buffer's capacity plus the shared strings.
+    /// Heap bytes that the output keeps alive, with the shared strings.
     pub fn held(&self) -> usize {
-        self.buffer.capacity() + self.blob_bytes
+        self.allocated() + self.chain.shared_len
     }
 
-    /// Heap bytes of the buffer, without the shared strings.
-    pub fn capacity(&self) -> usize {
-        self.buffer.capacity()
+    /// Heap bytes of the output, without the shared strings.
+    #[inline]
+    pub fn allocated(&self) -> usize {
+        occupied(self.tail.capacity()) + self.chain.allocated()
     }
 
-    /// The pending bytes as one slice; `None` if a blob is spliced in.
+    /// The first contiguous pending bytes. Empty only if nothing is pending.
+    #[inline]
+    pub fn front(&self) -> &[u8] {
+        &self.chain.chunks.front().map_or(self.tail.as_slice(), Chunk::bytes)[self.sent..]
+    }
+
+    /// All pending bytes; `None` unless they are contiguous.
     #[inline]
     pub fn plain(&self) -> Option<&[u8]> {
-        self.blobs.is_empty().then(|| &self.buffer[self.sent..])
+        self.chain.chunks.is_empty().then(|| &self.tail[self.sent..])
     }
 
-    /// Fills `into` with the first pending parts, up to `most` bytes. Returns the count.
+    /// Fills `into` with the first pending slices, up to `most` bytes. Returns their number.
     pub fn gather<'a>(&'a self, into: &mut [IoSlice<'a>], mut most: usize) -> usize {
+        let pending = [self.front()].into_iter().chain(self.slices_from(0).skip(1));
+
         let mut count = 0;
-        let mut at = self.sent;
-        let mut blob_from = self.blob_sent;
-        let mut add = |bytes: &'a [u8]| {
+        for (slot, bytes) in into.iter_mut().zip(pending) {
             let bytes = &bytes[..bytes.len().min(most)];
-            most -= bytes.len();
-            if !bytes.is_empty() && count < into.len() {
-                into[count] = IoSlice::new(bytes);
-                count += 1;
+            if bytes.is_empty() {
+                break;
             }
-        };
-        for (position, blob) in &self.blobs {
-            add(&self.buffer[at..*position]);
-            add(&blob[blob_from..]);
-            at = *position;
-            blob_from = 0;
+            *slot = IoSlice::new(bytes);
+            most -= bytes.len();
+            count += 1;
         }
-        add(&self.buffer[at..]);
         count
     }
 
-    /// Records that `bytes` more were written.
-    pub fn advance(&mut self, mut bytes: usize) {
-        while let Some((position, blob)) = self.blobs.front() {
-            let before = position - self.sent;
-            if bytes < before {
-                self.sent += bytes;
-                return;
-            }
-            bytes -= before;
-            self.sent = *position;
-            let left = blob.len() - self.blob_sent;
-            if bytes < left {
-                self.blob_sent += bytes;
-                self.blob_bytes -= bytes;
-                return;
-            }
-            bytes -= left;
-            self.blob_bytes -= left;
-            self.blob_sent = 0;
-            self.blobs.pop_front();
-        }
+    /// Records that `bytes` more were sent, and frees the chunks that they complete.
+    pub fn advance(&mut self, bytes: usize) {
+        debug_assert!(bytes <= self.pending(), "more was sent than was pending");
         self.sent += bytes;
-        debug_assert!(self.sent <= self.buffer.len(), "more was written than was pending");
-        if self.sent == self.buffer.len() {
-            self.buffer.clear();
-            self.sent = 0;
-            if self.buffer.capacity() > KEEP {
-                self.buffer.shrink_to(KEEP);
-            }
+
+        while let Some(chunk) = self.chain.chunks.pop_front_if(|it| it.bytes().len() <= self.sent) {
+            self.sent -= chunk.bytes().len();
+            self.chain.subtract(&chunk);
+        }
+
+        if self.is_empty() {
+            self.clear();
         }
     }
 
-    /// Frees the buffer if nothing is pending.
+    /// Discards all output, and keeps a small tail for reuse.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.sent = 0;
+        self.chain.gap = None;
+        if self.chain.chunks.capacity() > 0 {
+            self.chain = Chain::default();
+        }
+
+        self.tail.clear();
+        self.tail.shrink_to(KEEP);
+    }
+
+    /// Frees the tail if nothing is pending.
     pub fn release(&mut self) {
         if self.is_empty() {
             *self = Self::default();
@@ -148,30 +293,74 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
+    use ochre_base::rng::Rng;
+
     use super::*;
 
-    /// Any sequence of write sizes yields the buffer with the blobs spliced in.
-    #[test]
-    fn any_write_sizes_give_the_same_stream() {
-        for step in 1..40 {
-            let mut output = Output::default();
-            output.buffer().extend_from_slice(b"$5\r\n\r\n:1\r\n$7\r\n\r\n");
-            output.splice(4, Arc::new(b"hello".to_vec()));
-            output.splice(14, Arc::new(b"goodbye".to_vec()));
-            output.splice(14, Arc::new(Vec::new()));
-            let mut stream = Vec::new();
-            assert_eq!(output.pending(), 16 + 12);
-            while !output.is_empty() {
-                let mut slices = [IoSlice::new(b""); 3];
-                let count = output.gather(&mut slices, usize::MAX);
-                let all: Vec<u8> = slices[..count].iter().flat_map(|s| s.to_vec()).collect();
-                let part = &all[..all.len().min(step)];
-                stream.extend_from_slice(part);
-                let written = part.len();
-                output.advance(written);
+    /// Writes a random reply. Some nested parts are written and discarded again.
+    fn write_random(reply: &mut Reply<'_>, rng: &mut Rng, depth: u32) {
+        let most = [10, 3000, 2 * CHUNK as u64][(rng.next_u64() % 9 / 4) as usize];
+        let text = vec![rng.next_u64() as u8; (rng.next_u64() % most) as usize];
+
+        match rng.next_u64() % if depth < 2 { 7 } else { 4 } {
+            0 => reply.bulk(text),
+            1 => reply.shared_bulk(&Arc::new(text)),
+            2 => reply.status(text),
+            3 => (0..text.len() as i64 / 8).for_each(|n| reply.integer(n)),
+            4 => {
+                let start = reply.len();
+                write_random(reply, rng, depth + 1);
+                reply.truncate(start);
             }
-            assert_eq!(stream, b"$5\r\nhello\r\n:1\r\n$7\r\ngoodbye\r\n");
-            assert_eq!(output.pending(), 0);
+            _ => {
+                let mark = reply.deferred();
+                for _ in 0..rng.next_u64() % 8 {
+                    write_random(reply, rng, depth + 1);
+                }
+                reply.finish_array(mark, text.len());
+            }
+        }
+    }
+
+    #[test]
+    fn a_chain_sends_the_same_bytes_as_one_buffer() {
+        let mut rng = Rng::new(1);
+        let mut output = Output::default();
+        let mut model = Vec::new();
+
+        for seed in 0..2000 {
+            let start = output.end();
+            let model_start = model.len();
+            write_random(&mut output.reply(Protocol::Resp2), &mut Rng::new(seed), 0);
+            write_random(&mut Reply::new(&mut model, Protocol::Resp2), &mut Rng::new(seed), 0);
+            assert_eq!(output.pending(), model.len());
+            assert_eq!(output.bytes_from(start).next(), model.get(model_start).copied());
+
+            while !rng.next_u64().is_multiple_of(3) {
+                let mut slices = [IoSlice::new(b""); 3];
+                let count = output.gather(&mut slices, rng.next_u64() as usize % (3 * CHUNK));
+                let sent = Vec::from_iter(slices[..count].iter().map(|it| &**it)).concat();
+                assert!(model.drain(..sent.len()).as_slice() == sent);
+                output.advance(sent.len());
+            }
+        }
+
+        output.advance(model.len());
+        assert!(output.held() <= KEEP);
+    }
+
+    #[test]
+    fn a_large_reply_costs_its_size_once_and_is_freed_while_it_is_sent() {
+        for len in [1, 100, CHUNK / 2 + 1, 3 * CHUNK + 1] {
+            let mut output = Output::default();
+            let text = vec![b'x'; len];
+            while output.pending() < 100 * CHUNK {
+                output.reply(Protocol::Resp2).bulk(&text);
+            }
+            assert!(output.allocated() < output.pending() + 3 * CHUNK);
+
+            output.advance(50 * CHUNK);
+            assert!(output.allocated() < output.pending() + 4 * CHUNK);
         }
     }
 }

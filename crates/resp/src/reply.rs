@@ -15,8 +15,13 @@
 //! Source: RESP3 specification; texts as sent by redis-server 7.0.15 and valkey-server 9.1 (the
 //! form of doubles is that of Redis 7.2).
 
+use std::sync::Arc;
+
+use ochre_base::memory::occupied;
 use ochre_base::num::{F64_TEXT_MAX, I64_TEXT_MAX, format_f64, format_i64, push_header};
 use ochre_base::token;
+
+use crate::output::{CHUNK, Chain, Chunk};
 
 /// The protocol version that a client has chosen with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -42,8 +47,10 @@ impl Protocol {
 #[derive(Debug)]
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
+    /// The chunks before `out`, if that is the tail of an [`Output`](crate::Output).
+    chain: Option<&'a mut Chain>,
     protocol: Protocol,
-    /// Buffer length beyond which strings are omitted.
+    /// The position beyond which strings are omitted.
     limit: usize,
 }
 
@@ -65,14 +72,19 @@ const HEADER_MAX: usize = 1 + I64_TEXT_MAX + 2;
 impl<'a> Reply<'a> {
     /// A writer that appends to `out`.
     pub fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Reply<'a> {
-        Reply { out, protocol, limit: usize::MAX }
+        Reply { out, chain: None, protocol, limit: usize::MAX }
+    }
+
+    #[inline]
+    pub(crate) fn chained(tail: &'a mut Vec<u8>, chain: &'a mut Chain, protocol: Protocol) -> Self {
+        Reply { out: tail, chain: Some(chain), protocol, limit: usize::MAX }
     }
 
     /// Omits strings once the reply reaches `room` bytes, so that it cannot far exceed the client's
     /// limit. Such a reply is invalid: the caller must discard it and close the connection.
     #[must_use]
     pub fn within(mut self, room: usize) -> Self {
-        self.limit = self.out.len().saturating_add(room);
+        self.limit = self.len().saturating_add(room);
         self
     }
 
@@ -81,45 +93,84 @@ impl<'a> Reply<'a> {
     /// the command.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.out.len() >= self.limit || !token::goes_on(1)
+        self.len() >= self.limit || !token::goes_on(1)
     }
 
     /// The bytes that are left before the limit of [`Reply::within`].
     pub fn room(&self) -> usize {
-        self.limit.saturating_sub(self.out.len())
+        self.limit.saturating_sub(self.len())
     }
 
-    /// Reserves `bytes` for a string. Returns false if the reply will be discarded.
+    /// Bytes that fit into the buffer without an allocation.
     #[inline]
-    fn make_room(&mut self, bytes: usize) -> bool {
-        self.out.len() < self.limit
-            && (self.out.capacity() - self.out.len() >= bytes || self.grow(bytes))
+    fn spare(&self) -> usize {
+        self.out.capacity() - self.out.len()
     }
 
-    /// Grows the buffer by at least `bytes`. Returns false if that exceeds a read command's memory
-    /// budget. The reply of a write command always grows, because it must be complete.
+    /// Whether a string of `bytes` bytes may be written. Otherwise the reply will be discarded.
+    #[inline]
+    fn admits(&mut self, bytes: usize) -> bool {
+        self.spare() >= bytes || self.may_grow(bytes)
+    }
+
+    /// Asks for the memory of a string. A refusal stops a read. A write cannot be stopped, so it is
+    /// refused only to save the process, and its output then has a gap.
     #[inline(never)]
-    fn grow(&mut self, bytes: usize) -> bool {
-        let mut spare = self.out.capacity();
-        if !token::is_stoppable() || token::has_room(bytes.max(spare)) {
-            self.out.reserve(bytes);
-            return true;
+    fn may_grow(&mut self, bytes: usize) -> bool {
+        let position = self.len();
+        if position >= self.limit {
+            return false;
         }
-        // The budget does not allow doubling. Take as much spare room as still fits.
-        while spare > 0 && !token::has_room(bytes + spare) {
-            spare /= 2;
+        if token::is_stoppable() {
+            return token::reserve(bytes).is_ok();
         }
-        let has_room = token::reserve(bytes + spare).is_ok();
-        if has_room {
-            self.out.reserve_exact(bytes + spare);
+
+        let Some(chain) = &mut self.chain else { return true };
+        let needs_chunk = self.out.len() + bytes > CHUNK;
+        if chain.gap.is_none() && needs_chunk && !token::has_room(bytes) {
+            chain.gap = Some(position);
         }
-        has_room
+        chain.gap.is_none()
+    }
+
+    /// Makes room for `bytes` contiguous bytes, which are at most a chunk.
+    #[inline(never)]
+    fn grow(&mut self, bytes: usize) {
+        let Some(chain) = &mut self.chain else { return self.out.reserve(bytes) };
+
+        let needed = self.out.len() + bytes;
+        if needed <= CHUNK {
+            self.out.reserve_exact(needed.next_power_of_two() - self.out.len());
+        } else {
+            chain.seal(self.out);
+            self.out.reserve_exact(CHUNK);
+        }
+    }
+
+    /// Appends bytes that exceed the spare capacity. Each chunk is filled before the next begins.
+    #[inline(never)]
+    fn spill(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let fits = bytes.len().min(CHUNK.saturating_sub(self.out.len())).max(1);
+            if self.spare() < fits {
+                self.grow(fits);
+            }
+
+            let (first, rest) = bytes.split_at(bytes.len().min(self.spare()));
+            self.out.extend_from_slice(first);
+            bytes = rest;
+        }
     }
 
     /// Reborrows the writer for a callee.
     #[inline]
     pub fn lend(&mut self) -> Reply<'_> {
-        Reply { out: self.out, protocol: self.protocol, limit: self.limit }
+        Reply {
+            out: self.out,
+            chain: self.chain.as_deref_mut(),
+            protocol: self.protocol,
+            limit: self.limit,
+        }
     }
 
     /// The client's protocol.
@@ -139,31 +190,43 @@ impl<'a> Reply<'a> {
         self.protocol == Protocol::Resp3
     }
 
-    /// Bytes in the output buffer so far, earlier replies included.
+    /// The position after the last byte, earlier replies included.
     #[inline]
     pub fn len(&self) -> usize {
-        self.out.len()
+        self.chain_len() + self.out.len()
     }
 
-    /// Whether the output buffer is empty.
+    #[inline]
+    fn chain_len(&self) -> usize {
+        self.chain.as_ref().map_or(0, |chain| chain.len)
+    }
+
+    /// Whether the output is empty.
     pub fn is_empty(&self) -> bool {
-        self.out.is_empty()
+        self.len() == 0
+    }
+
+    /// Heap bytes of the output, without shared strings.
+    pub fn allocated(&self) -> usize {
+        occupied(self.out.capacity()) + self.chain.as_ref().map_or(0, |chain| chain.allocated())
     }
 
     /// Discards a partial reply by truncating to `len`, an earlier [`Reply::len`].
     pub fn truncate(&mut self, len: usize) {
-        self.out.truncate(len);
-    }
-
-    /// The output buffer, for appending pre-encoded data.
-    pub fn buffer(&mut self) -> &mut Vec<u8> {
-        self.out
+        match &mut self.chain {
+            Some(chain) => chain.truncate(self.out, len),
+            None => self.out.truncate(len),
+        }
     }
 
     /// Appends an already encoded reply.
     #[inline]
     pub fn raw(&mut self, encoded: &[u8]) {
-        self.out.extend_from_slice(encoded);
+        if self.spare() >= encoded.len() {
+            self.out.extend_from_slice(encoded);
+        } else {
+            self.spill(encoded);
+        }
     }
 
     /// Writes the `+OK` status reply.
@@ -197,18 +260,17 @@ impl<'a> Reply<'a> {
 
     #[inline(never)]
     fn line(&mut self, kind: u8, text: &[u8]) {
-        if !self.make_room(text.len() + 3) {
+        if !self.admits(text.len() + 3) {
             return;
         }
-        self.out.push(kind);
-        let start = self.out.len();
-        self.out.extend_from_slice(text);
-        for byte in &mut self.out[start..] {
-            if matches!(byte, b'\r' | b'\n') {
-                *byte = b' ';
-            }
+
+        let mut prefix = kind;
+        for part in text.split(|byte| matches!(byte, b'\r' | b'\n')) {
+            self.raw(&[prefix]);
+            self.raw(part);
+            prefix = b' ';
         }
-        self.out.extend_from_slice(b"\r\n");
+        self.raw(b"\r\n");
     }
 
     /// Writes an integer reply.
@@ -224,6 +286,9 @@ impl<'a> Reply<'a> {
     /// Writes a header line: type byte, number and CRLF.
     #[inline]
     fn header(&mut self, kind: u8, n: i64) {
+        if self.spare() < HEADER_MAX {
+            self.grow(HEADER_MAX);
+        }
         push_header(self.out, kind, n);
     }
 
@@ -232,11 +297,25 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) {
         let bytes = bytes.as_ref();
-        if !self.make_room(bytes.len() + HEADER_MAX + 2) {
+        if !self.admits(bytes.len() + HEADER_MAX + 2) {
             return;
         }
         self.header(b'$', bytes.len() as i64);
         self.raw(bytes);
+        self.raw(b"\r\n");
+    }
+
+    /// Writes a bulk string. An [`Output`](crate::Output) keeps a reference instead of a copy.
+    #[inline(never)]
+    pub fn shared_bulk(&mut self, bytes: &Arc<Vec<u8>>) {
+        self.bulk_header(bytes.len());
+        match &mut self.chain {
+            Some(chain) => {
+                chain.seal(self.out);
+                chain.push(Chunk::Shared(Arc::clone(bytes)));
+            }
+            None => self.out.extend_from_slice(bytes),
+        }
         self.raw(b"\r\n");
     }
 
@@ -328,7 +407,7 @@ impl<'a> Reply<'a> {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
-                self.out.push(b',');
+                self.raw(b",");
                 self.raw(text);
                 self.raw(b"\r\n");
             }
@@ -360,12 +439,12 @@ impl<'a> Reply<'a> {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
-                if !self.make_room(text.len() + HEADER_MAX + 6) {
+                if !self.admits(text.len() + HEADER_MAX + 6) {
                     return;
                 }
                 self.header(b'=', text.len() as i64 + 4);
                 self.raw(&format);
-                self.out.push(b':');
+                self.raw(b":");
                 self.raw(text);
                 self.raw(b"\r\n");
             }
@@ -375,7 +454,12 @@ impl<'a> Reply<'a> {
     /// Starts an aggregate whose length is not known yet. Until it is finished, nothing before its
     /// placeholder may be truncated or moved.
     pub fn deferred(&mut self) -> Deferred {
-        let at = self.out.len();
+        // The header must lie in one chunk.
+        if self.spare() < DEFERRED_HEADER.len() {
+            self.grow(DEFERRED_HEADER.len());
+        }
+
+        let at = self.len();
         self.raw(DEFERRED_HEADER);
         Deferred { at }
     }
@@ -404,7 +488,7 @@ impl<'a> Reply<'a> {
     /// mark.
     #[expect(clippy::needless_pass_by_value, reason = "a mark is used up by finishing it")]
     pub fn finish_null_array(&mut self, mark: Deferred) {
-        self.out.truncate(mark.at);
+        self.truncate(mark.at);
         self.null_array();
     }
 
@@ -412,14 +496,19 @@ impl<'a> Reply<'a> {
     fn finish(&mut self, mark: Deferred, kind: u8, n: i64) {
         let mut header = [0; HEADER_MAX];
         let len = encode_header(kind, n, &mut header);
-        let room = mark.at..mark.at + DEFERRED_HEADER.len();
+        if let Some(chain) = self.chain.as_mut().filter(|chain| mark.at < chain.len) {
+            return chain.replace(mark.at, DEFERRED_HEADER.len(), &header[..len]);
+        }
+
+        let at = mark.at - self.chain_len();
+        let room = at..at + DEFERRED_HEADER.len();
         assert!(room.end <= self.out.len(), "the output was truncated before a deferred header");
         if len > DEFERRED_HEADER.len() {
             let end = self.out.len();
             self.out.resize(end + len - DEFERRED_HEADER.len(), 0);
-            self.out.copy_within(room.end..end, mark.at + len);
+            self.out.copy_within(room.end..end, at + len);
         }
-        self.out[mark.at..mark.at + len].copy_from_slice(&header[..len]);
+        self.out[at..at + len].copy_from_slice(&header[..len]);
     }
 }
 

@@ -179,7 +179,7 @@ fn call<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) 
     read_words(stack, args, *compat, &mut words)?;
     // One string may be passed many times, and the command may copy each.
     let size: usize = words.iter().map(|word| word.len()).sum();
-    if size > KEEP && token::reserve(size).is_err() {
+    if size > LARGE_COMMAND && token::reserve(size).is_err() {
         return Err(fault("ERR not enough memory for the arguments of the command"));
     }
     let Some(host) = host else {
@@ -187,15 +187,11 @@ fn call<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) 
     };
     out.clear();
     host.call(&words, *protocol, out);
-    luau::add_steps(COMMAND_STEPS + (size + out.len()) / STEP_BYTES);
-    let answer = match out.strip_prefix(b"-") {
-        Some(line) => Err(Fault::Reply { text: convert::trim(line).to_vec(), counted: true }),
-        None => convert::read(stack, out),
-    };
-    if out.capacity() > KEEP {
-        *out = Vec::new();
+    luau::add_steps(COMMAND_STEPS + (size + out.pending()) / STEP_BYTES);
+    if out.front().starts_with(b"-") {
+        return Err(Fault::Reply { text: out.line_at(1), counted: true });
     }
-    answer
+    convert::read(stack, out)
 }
 
 /// Implements `redis.pcall`, which returns an error reply instead of raising it.
@@ -210,8 +206,8 @@ fn pcall<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>)
 /// Number of execution steps charged per command call.
 const COMMAND_STEPS: usize = 8;
 
-/// Capacity that the buffer of replies keeps between calls, in bytes.
-pub(crate) const KEEP: usize = 64 * 1024;
+/// Size of a command's arguments above which it asks for its memory first, in bytes.
+const LARGE_COMMAND: usize = 64 * 1024;
 
 fn log<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
     if args.len() < 2 {

@@ -21,17 +21,17 @@ use std::ffi::CStr;
 
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_base::token;
-use ochre_resp::Reply;
+use ochre_resp::{Output, Reply};
 
-use crate::lua::{Native, Work};
+use crate::lua::{Native, Work, reserve};
 use crate::luau::{Stack, Table, Value};
 
 /// Maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 512;
 
-/// Pushes the single RESP reply in `bytes` as a Lua value.
-pub(crate) fn read(stack: &mut Stack<'_>, bytes: &[u8]) -> Native<()> {
-    Reader { rest: bytes }.value(stack, 0)
+/// Pushes the single RESP reply in `out` as a Lua value. Each chunk is freed once it has been read.
+pub(crate) fn read(stack: &mut Stack<'_>, out: &mut Output) -> Native<()> {
+    Reader { out, at: 0, joined: Vec::new() }.value(stack, 0)
 }
 
 /// Pushes a table with one field.
@@ -42,35 +42,76 @@ fn push_tagged(stack: &mut Stack<'_>, name: &CStr, value: Value<'_>) {
 
 /// A cursor over an encoded reply.
 struct Reader<'a> {
-    rest: &'a [u8],
+    out: &'a mut Output,
+    /// Number of pending bytes of `out` that have been read.
+    at: usize,
+    /// The last string that spanned several chunks.
+    joined: Vec<u8>,
 }
 
-impl<'a> Reader<'a> {
+impl Reader<'_> {
     /// Reads `len` bytes and skips the following line terminator.
-    fn bulk(&mut self, len: usize) -> &'a [u8] {
-        let (text, rest) = self.rest.split_at(len.min(self.rest.len()));
-        self.rest = rest.get(2..).unwrap_or_default();
-        text
+    #[inline]
+    fn bulk(&mut self, len: usize) -> Native<&[u8]> {
+        if self.at + len > self.out.front().len() {
+            self.free_read_bytes();
+            if len > self.out.front().len() {
+                return self.join(len);
+            }
+        }
+
+        let start = self.at;
+        self.at += len + 2;
+        Ok(&self.out.front()[start..start + len])
     }
 
-    fn line(&mut self) -> &'a [u8] {
-        self.bulk(self.rest.iter().take_while(|byte| **byte != b'\r').count())
+    /// Like [`Reader::bulk`], for bytes that span chunks.
+    #[cold]
+    fn join(&mut self, len: usize) -> Native<&[u8]> {
+        let len = len.min(self.out.pending());
+        reserve(len)?;
+
+        self.joined = Vec::with_capacity(len);
+        while self.joined.len() < len {
+            let count = self.out.front().len().min(len - self.joined.len());
+            self.joined.extend_from_slice(&self.out.front()[..count]);
+            self.out.advance(count);
+        }
+
+        self.at = 2;
+        Ok(&self.joined)
+    }
+
+    #[inline]
+    fn line(&mut self) -> Native<&[u8]> {
+        let rest = self.out.front().get(self.at..).unwrap_or_default();
+        if let Some(len) = rest.iter().position(|byte| *byte == b'\r') {
+            return self.bulk(len);
+        }
+
+        // The line ends in a later chunk.
+        self.free_read_bytes();
+        self.bulk(self.out.pending_bytes().take_while(|byte| *byte != b'\r').count())
+    }
+
+    fn free_read_bytes(&mut self) {
+        self.out.advance(std::mem::take(&mut self.at).min(self.out.pending()));
     }
 
     fn value(&mut self, stack: &mut Stack<'_>, depth: usize) -> Native<()> {
         if depth > DEPTH_MAX {
             return Err("reply nested too deep".into());
         }
-        let (kind, line) = self.line().split_first().unwrap_or((&b'_', &[]));
-        let number = || parse_i64(line).unwrap_or(0);
-        let count = || usize::try_from(number()).unwrap_or(0);
+        let (&kind, line) = self.line()?.split_first().unwrap_or((&b'_', &[]));
+        let number = parse_i64(line).unwrap_or(0);
+        let count = usize::try_from(number).unwrap_or(0);
         match kind {
-            b':' => stack.push_number(number() as f64),
+            b':' => stack.push_number(number as f64),
             b'$' | b'*' if line == b"-1" => stack.push(Value::Boolean(false)),
-            b'$' => stack.push_string(self.bulk(count())),
+            b'$' => stack.push_string(self.bulk(count)?),
             b'*' | b'>' => {
-                stack.push_table(count(), 0);
-                for index in 1..=count() {
+                stack.push_table(count, 0);
+                for index in 1..=count {
                     self.value(stack, depth + 1)?;
                     stack.set_item(index);
                 }
@@ -84,7 +125,7 @@ impl<'a> Reader<'a> {
             }
             b'(' => push_tagged(stack, c"big_number", Value::String(line)),
             b'=' => {
-                let text = self.bulk(count());
+                let text = self.bulk(count)?;
                 stack.push_table(0, 1);
                 stack.push_table(0, 2);
                 stack.add_field(c"format", Value::String(text.get(..3).unwrap_or(text)));
@@ -92,7 +133,7 @@ impl<'a> Reader<'a> {
                 stack.set_field(c"verbatim_string");
             }
             b'%' | b'~' => {
-                let is_map = *kind == b'%';
+                let is_map = kind == b'%';
                 stack.push_table(0, 1);
                 stack.push_table(0, 0);
                 for _ in 0..count() {

@@ -19,7 +19,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use ochre_base::compat::Compat;
-use ochre_resp::{Protocol, Reply};
+use ochre_resp::{Output, Protocol, Reply};
 
 use crate::api::{self, Constants};
 use crate::lua::{COUNTED, Fault, NO_MEMORY, Native};
@@ -61,7 +61,7 @@ pub enum Tick {
 /// A script's interface to the server. The interpreter holds it during a run.
 pub trait Host: 'static {
     /// Runs a command and appends its reply, an error included, to `out`.
-    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>);
+    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Output);
 
     /// Decides whether the script may continue. Called frequently during a run.
     fn tick(&mut self) -> Tick;
@@ -84,7 +84,7 @@ pub(crate) struct Shared<H> {
     /// The running script's host.
     pub(crate) host: Option<H>,
     /// The current command's reply.
-    pub(crate) out: Vec<u8>,
+    pub(crate) out: Output,
     /// The RESP version of command replies, as set by `redis.setresp`.
     pub(crate) protocol: Protocol,
     /// The server whose formatting of numbers is used for command arguments.
@@ -261,7 +261,7 @@ impl<H: Host> Vm<H> {
     pub fn new(constants: &Constants) -> Result<Self, String> {
         let shared = Rc::new(RefCell::new(Shared {
             host: None,
-            out: Vec::new(),
+            out: Output::default(),
             protocol: Protocol::Resp2,
             compat: constants.compat,
             random: Random::unseeded(),
@@ -577,7 +577,6 @@ impl<H: Host> Vm<H> {
         shared.left = None;
         // A reply that did not fit into the interpreter is still here.
         shared.out.clear();
-        shared.out.shrink_to(api::KEEP);
         (shared.host.take(), shared.ended.take())
     }
 }

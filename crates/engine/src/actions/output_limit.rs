@@ -21,10 +21,10 @@ use crate::worker::Worker;
 #[inline]
 pub(crate) fn reply<'o>(out: &'o mut Output, protocol: Protocol, reply_max: usize) -> Reply<'o> {
     if reply_max == usize::MAX {
-        return Reply::new(out.buffer(), protocol);
+        return out.reply(protocol);
     }
     let room = reply_max.saturating_sub(out.pending());
-    Reply::new(out.buffer(), protocol).within(room)
+    out.reply(protocol).within(room)
 }
 
 /// Whether the output limit of normal clients applies to this session.

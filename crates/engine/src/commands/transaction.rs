@@ -214,7 +214,7 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
         detach::hurry(engine, cx.worker);
         detached = detach::begin(engine, cx.worker, &mut locked, &keys, writes, None);
     }
-    let start = cx.out.buffer().len();
+    let start = cx.out.end();
     cx.reply().array(commands.len());
     // As in Redis, CLIENT REPLY acts on the rest of the array, which may therefore stay incomplete.
     let sets_reply_mode = flags.contains(Flags::SETS_REPLY_MODE);
@@ -226,7 +226,7 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     retract_if_silent(cx, start);
     cx.session.keeps_reply = sets_reply_mode;
     for command in &commands {
-        let before = cx.out.buffer().len();
+        let before = cx.out.end();
         locked = run_one(cx, locked, command);
         if !run::answers_with_push(command.row) {
             retract_if_silent(cx, before);

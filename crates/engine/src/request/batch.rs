@@ -294,7 +294,7 @@ fn run_all(
         }
         let args = &all_args[command.args.clone()];
         let keys = &all_keys[command.keys.clone()];
-        let reply_start = cx.out.buffer().len();
+        let reply_start = cx.out.end();
         let pending = cx.out.pending();
         if obeys {
             obey::begin(cx, command.row, &input[consumed..command.end]);

@@ -253,8 +253,6 @@ fn serve_one(
     let protocol = if command.protocol == 3 { Protocol::Resp3 } else { Protocol::Resp2 };
     let mut reply = Vec::new();
     let began_ns = engine.host.ticks_ns();
-    // The large strings so far belong to the writer's own reply.
-    let kept = std::mem::take(&mut data.work.blobs);
     let result = engine.registry.resolve(args).ok_or(SYNTAX).and_then(|row| {
         // The ACL rules have changed while the client waited.
         if command.allowed_by != engine.acl.version() {
@@ -267,10 +265,6 @@ fn serve_one(
     });
     if let Err(error) = result {
         Reply::new(&mut reply, protocol).error(error.0.as_bytes());
-    }
-    // Splicing from the end keeps the earlier positions valid.
-    for (at, blob) in std::mem::replace(&mut data.work.blobs, kept).into_iter().rev() {
-        reply.splice(at..at, blob.iter().copied());
     }
     commit::log(engine, data.work, data.db);
     let time_ns = engine.host.ticks_ns().saturating_sub(began_ns);

@@ -50,7 +50,7 @@ impl Unblocked<'_> {
 pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     let engine = cx.engine;
     let Some(blocked) = blocking::release(engine, cx.session) else { return false };
-    let start = cx.out.buffer().len();
+    let start = cx.out.end();
     let mut served_ns = 0;
     match (result, blocked.acks) {
         _ if let Some(step) = &blocked.next_step => {
@@ -66,18 +66,19 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
         }
         (Unblocked::Served { reply, time_ns, written_to }, _) => {
             cx.session.written_to = cx.session.written_to.max(written_to);
-            cx.out.buffer().extend_from_slice(reply);
+            cx.reply().raw(reply);
             served_ns = time_ns;
         }
         (Unblocked::Error(text), _) => cx.reply().error(text),
         (Unblocked::TimedOut, Some(acks)) => acks.write(engine, &mut cx.reply()),
         (Unblocked::TimedOut, None) => blocking::write_timeout(&mut cx.reply(), blocked.on_timeout),
     }
-    let reply = &cx.out.buffer()[start..];
-    let reply_bytes = reply.len();
+    let reply_bytes = cx.out.end() - start;
     let is_rejected = matches!(result, Unblocked::Error(_))
         && cx.worker.runtime.settings.compat == Compat::Valkey9;
-    cx.worker.count_served(blocked.row, reply, is_rejected);
+    if cx.out.is_error_at(start) {
+        cx.worker.count_served(blocked.row, &cx.out.line_at(start), is_rejected);
+    }
     if cx.counts_slots() {
         cx.count_for_slot(0, 0, reply_bytes);
     }

@@ -64,8 +64,8 @@ pub(crate) fn reach(locked: &mut Locked<'static>, row: &Row, keys: &[Key<'_>]) -
     if is_locked { Ok(()) } else { Err(UNDECLARED) }
 }
 
-/// Runs a data command for a session, under its locks. The effects and the reply's large strings
-/// stay pending. Returns the command's request to block, if any.
+/// Runs a data command for a session, under its locks. The effects stay pending.
+/// Returns the command's request to block, if any.
 #[inline(always)]
 pub(crate) fn run_data(
     engine: &'static Engine,
@@ -122,7 +122,6 @@ pub(crate) fn call_handler(
     data.finish(before, args);
     if result.is_err() {
         reply.truncate(start);
-        data.work.blobs.retain(|(at, _)| *at <= start);
     }
     result
 }
@@ -133,10 +132,10 @@ const REPORT_BYTES: usize = 1024;
 
 /// Calls the handler of a session or server command. An error rolls the reply back.
 pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
-    let start = cx.out.buffer().len();
+    let start = cx.out.end();
     let result = table::handler(cx.engine.registry, row)(cx, args, row);
     // A transaction can repeat a long report, such as INFO, until the memory is full.
-    let is_report = cx.out.buffer().len().saturating_sub(start) > REPORT_BYTES
+    let is_report = cx.out.end().saturating_sub(start) > REPORT_BYTES
         && !row.spec.flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE);
     let is_too_much = is_report && cx.held.is_some() && !token::has_room(0);
     let result = if is_too_much { Err(OVER_BUDGET) } else { result };
@@ -147,7 +146,7 @@ pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Re
                 events::note_command(cx, row, args);
             }
         }
-        Err(_) => cx.out.buffer().truncate(start),
+        Err(_) => cx.out.retract(start),
     }
     result
 }

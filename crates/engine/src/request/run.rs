@@ -23,8 +23,6 @@ use crate::worker::{Caller, PutBack, Worker};
 
 /// Number of immediate retries before a command joins the admission queue.
 const RETRIES: u32 = 4;
-/// Capacity for large strings that a worker keeps after a huge reply.
-const BLOBS_KEPT: usize = 1024;
 
 /// The outcome of an attempt to run a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +101,7 @@ fn attempt<'a>(
             services::Verdict::Wait => return Some(Step::Wait),
         }
     }
-    let start = cx.out.buffer().len();
+    let start = cx.out.end();
     cx.worker.imports = cx.session.imports;
     let is_monitored = monitor::is_on(cx.engine);
     if is_monitored && !monitor::is_shown_late(row) {
@@ -126,10 +124,10 @@ fn attempt<'a>(
 fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> R) -> R {
     let _budget = Budget::begin(cx.worker.budget(cx.engine));
     let mut working = Working::begin();
-    let output_before = memory::occupied(cx.out.capacity());
+    let output_before = cx.out.allocated();
     let result = run(cx);
     // The reply belongs to the connection, which declares it at the end of its turn.
-    working.pass_on(memory::occupied(cx.out.capacity()) as i64 - output_before as i64);
+    working.pass_on(cx.out.allocated() as i64 - output_before as i64);
     result
 }
 
@@ -166,7 +164,7 @@ fn pass_barrier(cx: &mut Context<'_>) {
 
 /// Handles a command that the gate has stopped.
 fn stop(cx: &mut Context<'_>, row: Option<&Row>, args: &[&[u8]], reason: Stop) -> Option<Step> {
-    let start = cx.out.buffer().len();
+    let start = cx.out.end();
     match (reason, row) {
         (Stop::Pause, _) => {
             cx.session.wait = Some(Wait::Paused);
@@ -336,12 +334,6 @@ pub(crate) fn run_for_client(
     let _watched = watch::may_take_long(call.row).then(|| watch::for_client(cx));
     let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
     let result = handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply);
-    if !cx.worker.work.blobs.is_empty() {
-        for (at, blob) in cx.worker.work.blobs.drain(..) {
-            cx.out.splice(at, blob);
-        }
-        cx.worker.work.blobs.shrink_to(BLOBS_KEPT);
-    }
     result.unwrap_or_else(|error| {
         fail(cx, call.row, &error);
         None
@@ -433,7 +425,7 @@ pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
 #[cold]
 fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     if cx.session.replica.is_some()
-        && cx.out.buffer().len() > start
+        && cx.out.end() > start
         && !row.is_some_and(|row| row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA))
     {
         drop_replica(cx, row.map_or("?", |row| &row.full_name), start);
@@ -442,7 +434,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     if let Some(import) = cx.session.import.clone() {
         // SYNCSLOTS' output is kept: protocol commands, and the reply to the first one.
         if row.is_none_or(|row| !row.spec.flags.contains(Flags::SPEAKS_TO_SOURCE)) {
-            let reply = cx.out.buffer().get(start..).unwrap_or_default();
+            let reply = cx.out.line_at(start);
             let why = reply
                 .strip_prefix(b"-")
                 .map(|error| String::from_utf8_lossy(error).trim_end().to_owned());
@@ -479,8 +471,8 @@ fn drop_replica(cx: &mut Context<'_>, name: &str, start: usize) {
     /// Characters of a reply that are shown in the log.
     const SHOWN_MAX: usize = 200;
     let host = &cx.engine.host;
-    let reply = String::from_utf8_lossy(cx.out.buffer().get(start..).unwrap_or_default());
-    let line: String = reply.lines().next().unwrap_or_default().chars().take(SHOWN_MAX).collect();
+    let line: String =
+        String::from_utf8_lossy(&cx.out.line_at(start)).chars().take(SHOWN_MAX).collect();
     if let Some(error) = line.strip_prefix('-') {
         host.log(&format!(
             "== CRITICAL == This master is sending an error to its replica: '{error}' after \

@@ -12,7 +12,6 @@ mod host;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::io::IoSlice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,9 +84,7 @@ impl Bench {
     }
 
     fn peek(&mut self, client: &str) -> Vec<u8> {
-        let mut slices = [IoSlice::new(&[]); 64];
-        let count = self.client(client).output.gather(&mut slices, usize::MAX);
-        slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect()
+        self.client(client).output.pending_bytes().collect()
     }
 
     /// Disconnects a client.

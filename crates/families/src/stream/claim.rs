@@ -355,7 +355,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     reply.array(3);
     write_id(reply, next);
     reply.array(written);
-    reply.raw(body.buffer());
+    reply.raw(&entries);
     reply.array(claims.dropped.len());
     for id in &claims.dropped {
         write_id(reply, *id);

@@ -11,7 +11,7 @@ use ochre_keyspace::db::NewValue;
 
 use super::options::{Condition, Expiry, Options, Syntax};
 use super::set::store;
-use super::{share, write};
+use super::write;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const UPDATES: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
@@ -70,15 +70,9 @@ fn mget(ctx: &mut Ctx<'_>) -> Result {
     ctx.reply.array(names.len());
     for name in names {
         let key = ctx.data.key(name);
-        let large = match ctx.data.text(key) {
+        match ctx.data.text(key) {
             Ok(Some(text)) => write(&mut ctx.reply, text),
-            Ok(None) | Err(_) => {
-                ctx.reply.null();
-                None
-            }
-        };
-        if let Some(large) = large {
-            share(ctx, large);
+            Ok(None) | Err(_) => ctx.reply.null(),
         }
     }
     Ok(())

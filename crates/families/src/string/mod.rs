@@ -1,16 +1,12 @@
 //! String commands, with one file per operation.
 //!
 //! A string is read as [`Text`]: bytes in the key's entry, an integer, or a reference-counted large
-//! string. Large strings (above `SHARED_MIN`) are not copied into a reply: the reply gets the
-//! header and the line end, and `PendingEffects::blobs` records where the engine inserts the shared
-//! bytes.
+//! string. Large strings (above `SHARED_MIN`) are not copied into a reply.
 //!
 //! Source: documentation of the string commands of Redis 8.8 and Valkey 9.1.
 
-use std::sync::Arc;
-
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
-use ochre_command::{Ctx, Reply};
+use ochre_command::Reply;
 use ochre_keyspace::db::Text;
 
 pub mod change;
@@ -26,28 +22,15 @@ pub mod set;
 /// Minimum size in bytes of a value that is sent without copying.
 const SHARED_MIN: usize = 16 * 1024;
 
-/// A large string that is to be sent without a copy.
-type Blob = Arc<Vec<u8>>;
-
-/// Writes a string to the reply. A large string is returned instead, for the caller to pass to
-/// [`share`] after the borrow ends.
+/// Writes a string to the reply.
 #[inline]
-fn write(reply: &mut Reply<'_>, text: Text<'_>) -> Option<Blob> {
+fn write(reply: &mut Reply<'_>, text: Text<'_>) {
     match text {
         Text::Bytes(bytes) => reply.bulk(bytes),
         Text::Int(n) => reply.bulk_i64(n),
-        Text::Blob(blob) if blob.len() > SHARED_MIN => return Some(Arc::clone(blob)),
+        Text::Blob(blob) if blob.len() > SHARED_MIN => reply.shared_bulk(blob),
         Text::Blob(blob) => reply.bulk(&blob[..]),
     }
-    None
-}
-
-/// Records a large string to be sent at the current position of the reply.
-#[cold]
-fn share(ctx: &mut Ctx<'_>, blob: Blob) {
-    ctx.reply.bulk_header(blob.len());
-    ctx.data.work.blobs.push((ctx.reply.len(), blob));
-    ctx.reply.raw(b"\r\n");
 }
 
 /// The bytes of a string value. An integer is formatted into `room`.

@@ -11,7 +11,7 @@ use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 
 use super::options::{Expiry, Options, Syntax};
-use super::{bytes, length, share, write};
+use super::{bytes, length, write};
 use crate::expire::note_past;
 
 const READ: Flags = Flags::READONLY;
@@ -66,21 +66,19 @@ pub const COMMANDS: &[CommandSpec] = &[
 // HOT PATH: one lookup, one copy into the reply.
 fn get(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    if let Some(large) = reply_value(ctx, key)?.1 {
-        share(ctx, large);
-    }
+    reply_value(ctx, key)?;
     Ok(())
 }
 
-/// Replies with the string at `key`, or null. Returns whether the key exists, and any large string
-/// that the caller must still send.
+/// Replies with the string at `key`, or null. Returns whether the key exists.
 #[inline]
-fn reply_value(ctx: &mut Ctx<'_>, key: Key<'_>) -> Result<(bool, Option<super::Blob>)> {
+fn reply_value(ctx: &mut Ctx<'_>, key: Key<'_>) -> Result<bool> {
     let Some(text) = ctx.data.text(key)? else {
         ctx.reply.null();
-        return Ok((false, None));
+        return Ok(false);
     };
-    Ok((true, write(&mut ctx.reply, text)))
+    write(&mut ctx.reply, text);
+    Ok(true)
 }
 
 fn getrange(ctx: &mut Ctx<'_>) -> Result {
@@ -125,12 +123,9 @@ fn getex(ctx: &mut Ctx<'_>) -> Result {
     let options = Options::parse(ctx.args, 2, Syntax::GetEx)?;
     let expiry = options.expiry.resolve(ctx.now().unix_ms, ctx.name())?;
     let key = ctx.key(1);
-    let (found, large) = reply_value(ctx, key)?;
+    let found = reply_value(ctx, key)?;
     if !found {
         return Ok(());
-    }
-    if let Some(large) = large {
-        share(ctx, large);
     }
     change_expiry(ctx, key, options.expiry == Expiry::Persist, expiry);
     Ok(())
@@ -161,10 +156,7 @@ fn change_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, persist: bool, expiry: Option<
 
 fn getdel(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    let (found, large) = reply_value(ctx, key)?;
-    if let Some(large) = large {
-        share(ctx, large);
-    }
+    let found = reply_value(ctx, key)?;
     if found && ctx.data.delete(key) {
         ctx.data.changed(key, Class::Generic, "del");
         ctx.data.effect([b"DEL", key.name].into_iter());
@@ -203,12 +195,12 @@ mod tests {
         bench.run_args(&[b"SET", b"k", &large]);
         let reply = format!("$20000|{}|", "y".repeat(20_000));
         assert_eq!(bench.run("GET k"), reply);
-        assert_eq!(bench.shared, 1);
+        assert_eq!(bench.shared_bytes, 20_000);
         assert_eq!(bench.run("MGET k nothing k"), format!("*3|{reply}$-1|{reply}"));
-        assert_eq!(bench.shared, 2);
+        assert_eq!(bench.shared_bytes, 40_000);
         assert_eq!(bench.run("GETEX k"), reply);
         assert_eq!(bench.run("GETEX k EX 0"), "-ERR invalid expire time in 'getex' command|");
-        assert_eq!(bench.shared, 0);
+        assert_eq!(bench.shared_bytes, 0);
         assert_eq!(bench.run("GETDEL k"), reply);
         assert_eq!(bench.run("GET k"), "$-1|");
     }

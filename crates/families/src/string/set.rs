@@ -15,7 +15,7 @@ use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
 
 use super::options::{Condition, Expiry, Options, Syntax, Unit};
-use super::{bytes, share, write};
+use super::{bytes, write};
 use crate::expire::note_past;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
@@ -138,9 +138,7 @@ fn reply_old(ctx: &mut Ctx<'_>, key: Key<'_>) -> Result {
         ctx.reply.null();
         return Ok(());
     };
-    if let Some(large) = write(&mut ctx.reply, text) {
-        share(ctx, large);
-    }
+    write(&mut ctx.reply, text);
     Ok(())
 }
 

@@ -14,11 +14,11 @@ struct Fake {
 }
 
 impl Host for Fake {
-    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
+    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Output) {
         match args {
-            [b"raw", reply] => out.extend_from_slice(reply),
-            [b"echo", text] => Reply::new(out, protocol).bulk(text),
-            _ => Reply::new(out, protocol).error("ERR Unknown Redis command called from script"),
+            [b"raw", reply] => out.reply(protocol).raw(reply),
+            [b"echo", text] => out.reply(protocol).bulk(text),
+            _ => out.reply(protocol).error("ERR Unknown Redis command called from script"),
         }
     }
 

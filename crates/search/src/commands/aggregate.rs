@@ -1,6 +1,6 @@
 //! FT.AGGREGATE and FT.CURSOR.
 
-use ochre_base::memory::{self, Uncounted, occupied};
+use ochre_base::memory::{self, Uncounted};
 use ochre_base::num::parse_u64;
 use ochre_base::token;
 use ochre_command::outcome::Result;
@@ -86,8 +86,7 @@ fn write_all(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, more: usize) -> Result 
 
 fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
     // The cursor's size changes by what this thread allocates, apart from the reply.
-    let held =
-        |ctx: &mut Ctx<'_>| memory::of_thread() - occupied(ctx.reply.buffer().capacity()) as i64;
+    let held = |ctx: &mut Ctx<'_>| memory::of_thread() - ctx.reply.allocated() as i64;
     let before = held(ctx);
     cursor.pipeline.advance(&mut ctx.data, cursor.paging.count)?;
     ctx.reply.array(2);

@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::memory::{Uncounted, Working, occupied};
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::{Processed, process};
 use ochre_engine::session::{Session, Wait};
@@ -32,8 +32,6 @@ const WINDOW: usize = 4 * 1024;
 const SMALL: usize = 256;
 /// Pending output size that triggers a write before the end of the iteration.
 const WRITE_AT: usize = 256 * 1024;
-/// Ratio of buffer size to pending output above which the written prefix is dropped.
-const SLACK: usize = 4;
 /// Query buffer limit of an unauthenticated client, as in Redis.
 const UNAUTHENTICATED_MAX: u64 = 1 << 20;
 /// Per-client overhead in the event loop's and the server's lists, in bytes.
@@ -376,7 +374,6 @@ impl Connection {
             };
             let Some(bytes) = wrote else {
                 self.stuck = true;
-                self.trim_output();
                 return Ok(Next::Stay);
             };
             traffic.writes += 1;
@@ -388,7 +385,6 @@ impl Connection {
         self.stuck = !self.socket.finish_write()?;
         if !self.output.is_empty() {
             // The rest waits for a majority of the group.
-            self.trim_output();
             return Ok(Next::Stay);
         }
         if self.stuck {
@@ -402,21 +398,6 @@ impl Connection {
         !self.output.is_empty() || (self.socket.has_unsent() && !self.cannot_write)
     }
 
-    /// Drops the written prefix of the output buffer. Otherwise a client that always lags slightly,
-    /// such as a monitor, would retain everything it ever received.
-    fn trim_output(&mut self) {
-        let pending = self.output.pending();
-        if self.output.held() > SLACK * pending.max(WRITE_AT)
-            && let Some(rest) = self.output.plain()
-        {
-            // Eviction must not see the copy beside the original.
-            let _working = Working::begin();
-            let mut trimmed = Output::default();
-            trimmed.buffer().extend_from_slice(rest);
-            self.output = trimmed;
-        }
-    }
-
     /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`].
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
@@ -424,7 +405,7 @@ impl Connection {
         let input = self.input.len() + self.input.room();
         let ranges = self.parser.held();
         // The large strings in the output are shared with the keys.
-        self.uncounted.set(occupied(input) + occupied(self.output.capacity()) + ranges);
+        self.uncounted.set(occupied(input) + self.output.allocated() + ranges);
         let fixed =
             size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + LIST_OVERHEAD;
         fixed + self.socket.held() + input + ranges + self.output.held() + lists

@@ -30,7 +30,7 @@ use ochre_command::spec::Flags;
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::{Locked, ShardId};
-use ochre_resp::{Output, Protocol, Reply};
+use ochre_resp::{Output, Protocol};
 use ochre_script::store::Mode;
 use ochre_script::vm::{Callee, Done, Entry};
 use ochre_script::{Function, shebang};
@@ -95,7 +95,7 @@ pub(crate) struct Running {
     engine: &'static Engine,
     worker: Box<Worker>,
     session: Box<Session>,
-    /// Output buffer for session commands.
+    /// The output of contexts that write no reply.
     scratch: Output,
     locked: Locked<'static>,
     kind: Kind,
@@ -172,7 +172,7 @@ impl Running {
     /// `maxmemory`.
     fn is_small(&self) -> bool {
         let Words { names, ends } = &self.declared;
-        let largest = self.scratch.capacity().max(names.len()).max(self.name.len());
+        let largest = names.len().max(self.name.len());
         largest <= KEPT_BYTES && ends.len() <= KEPT_KEYS
     }
 
@@ -347,7 +347,7 @@ impl Running {
         row: &Row,
         args: &[&[u8]],
         protocol: Protocol,
-        out: &mut Vec<u8>,
+        out: &mut Output,
     ) -> Result {
         let keys = keys_of(row, args);
         self.reach(row, &keys)?;
@@ -366,7 +366,7 @@ impl Running {
         // The script has turned replication off, so this command's effects are dropped.
         let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
         let call = handler::Call { row, args, keys: &keys, may_block: false };
-        let reply = Reply::new(out, protocol);
+        let reply = out.reply(protocol);
         let result = handler::run_data(engine, worker, session, locked, call, reply);
         if let Some(kept) = kept {
             worker.work.effects = kept;
@@ -374,14 +374,6 @@ impl Running {
         self.read |= is_tracked;
         // The script must not go on as if a command that the shutdown has stopped had failed by itself.
         worker.is_abandoned |= result.is_err() && engine.is_stopping();
-        if !worker.work.blobs.is_empty() {
-            let blobs = std::mem::take(&mut worker.work.blobs);
-            // A write may have taken the string out of its key, so only a read can be refused.
-            if !row.spec.flags.contains(Flags::WRITE) {
-                token::reserve(blobs.iter().map(|(_, blob)| blob.len()).sum())?;
-            }
-            *out = with_blobs(out, &blobs);
-        }
         result.map(drop)
     }
 
@@ -390,7 +382,7 @@ impl Running {
         row: &Row,
         args: &[&[u8]],
         protocol: Protocol,
-        out: &mut Vec<u8>,
+        out: &mut Output,
     ) -> Result {
         self.reach(row, &keys_of(row, args))?;
         if row.spec.flags.contains(Flags::PUBSUB) && !token::has_room(0) {
@@ -409,7 +401,7 @@ impl Running {
             engine: self.engine,
             worker: &mut self.worker,
             session: &mut self.session,
-            out: &mut self.scratch,
+            out,
             held,
         };
         let result = handler::run_session(&mut cx, row, args);
@@ -417,10 +409,6 @@ impl Running {
             self.locked = locked;
         }
         self.worker.now = now;
-        if result.is_ok() {
-            out.extend_from_slice(self.scratch.buffer());
-        }
-        self.scratch.retract(0);
         result
     }
 
@@ -502,20 +490,6 @@ impl Running {
             Arc::new(ScriptWatch { engine: self.engine, slow: Arc::new(slow), threshold_ms })
         })
     }
-}
-
-/// A reply with its large strings copied in at their positions.
-fn with_blobs(reply: &[u8], blobs: &[(usize, Arc<Vec<u8>>)]) -> Vec<u8> {
-    let blob_bytes: usize = blobs.iter().map(|(_, blob)| blob.len()).sum();
-    let mut whole = Vec::with_capacity(reply.len() + blob_bytes);
-    let mut copied = 0;
-    for (at, blob) in blobs {
-        whole.extend_from_slice(&reply[copied..*at]);
-        whole.extend_from_slice(blob);
-        copied = *at;
-    }
-    whole.extend_from_slice(&reply[copied..]);
-    whole
 }
 
 /// Copies of a script's keys or arguments, in buffers that the next script reuses.

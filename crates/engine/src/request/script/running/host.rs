@@ -3,7 +3,7 @@
 use ochre_base::compat::Compat;
 use ochre_base::token::{self, Stop};
 use ochre_command::spec::Flags;
-use ochre_resp::{Protocol, Reply};
+use ochre_resp::{Output, Protocol};
 use ochre_script::{Host, Tick, wording};
 
 use super::{Running, UNDECLARED};
@@ -14,7 +14,7 @@ use crate::state::scripts::Kind;
 use crate::worker::COUNTS_KEPT;
 
 impl Host for Box<Running> {
-    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
+    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Output) {
         if self.worker.calls.len() + self.worker.errors.len() >= COUNTS_KEPT {
             self.flush_calls();
         }
@@ -22,7 +22,7 @@ impl Host for Box<Running> {
             Ok(row) => row,
             Err((row, error)) => {
                 let text = wording::of(self.worker.runtime.settings.compat, &error.0);
-                Reply::new(out, protocol).error(text.as_bytes());
+                out.reply(protocol).error(text.as_bytes());
                 self.cx().count_error(row, true, &error);
                 return;
             }
@@ -49,10 +49,10 @@ impl Host for Box<Running> {
         if let Err(error) = result {
             debug_assert!(error != UNDECLARED, "a proven script left its keys: {args:?}");
             out.clear();
-            Reply::new(out, protocol).error(error.0.as_bytes());
+            out.reply(protocol).error(error.0.as_bytes());
             self.cx().count_error(Some(row), false, &error);
         }
-        self.count(row, args, start, out.len());
+        self.count(row, args, start, out.pending());
     }
 
     fn tick(&mut self) -> Tick {
