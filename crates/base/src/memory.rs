@@ -50,6 +50,8 @@ thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
     /// This thread's allocated bytes minus its freed bytes: see [`of_thread`].
     static NET: Cell<i64> = const { Cell::new(0) };
+    /// See [`largest_growth`].
+    static LARGEST_GROWTH: Cell<usize> = const { Cell::new(0) };
     /// The change of [`counted`] that the innermost [`Working`] span holds back.
     static HELD_BACK: Cell<Option<i64>> = const { Cell::new(None) };
 }
@@ -126,6 +128,19 @@ pub fn sub(bytes: usize) {
 #[inline]
 pub fn of_thread() -> i64 {
     NET.get()
+}
+
+/// The size of the largest block that this thread's command has grown, in bytes. Such a buffer may
+/// be copied to grow again, before the command next asks for memory.
+#[inline]
+pub fn largest_growth() -> usize {
+    LARGEST_GROWTH.get()
+}
+
+/// Sets [`largest_growth`].
+#[inline]
+pub fn set_largest_growth(bytes: usize) {
+    LARGEST_GROWTH.set(bytes);
 }
 
 /// A span of one thread's work, such as a command. Its net allocation is counted when it is dropped.

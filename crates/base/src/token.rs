@@ -9,28 +9,27 @@
 //! - **A write** is stopped only by its budget, and only where it asks ([`check`], [`reserve`]). It
 //!   must ask before its first change. `goes_on` is always true for it.
 //!
-//! The budget limits the thread's net allocation since [`Budget::begin`]. It is granted in steps, and
-//! each step asks how much the machine has left. So many commands together cannot exhaust it.
-//!
-//! Limit: a buffer may double before the next check, so a command can take twice its budget.
+//! The budget limits the thread's net allocation since [`Budget::begin`]. Its memory comes from the
+//! [`pool`]. The command's [`Phase`] decides what happens when either runs out.
 
 use std::cell::{Cell, RefCell};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::memory;
+use crate::pool::{self, Denial, Loan, Request};
 
 /// Steps between two polls of the [`Watch`]. A step is work of some ten nanoseconds.
 const STEPS: usize = 8192;
 /// Bytes of work that count as one step.
 pub const STEP_BYTES: usize = 64;
-/// Bytes that a command may allocate between two checks of the machine's free memory.
-const GRANT: usize = 16 << 20;
 
 /// The reason why a command ends early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// The command needs more memory than its budget has.
     Budget,
+    /// The command needs data that cannot be built within `maxmemory`.
+    MaxMemory,
     /// The command's [`Deadline`] has passed.
     Deadline,
     /// The command's client or script was killed, or the client has disconnected.
@@ -49,20 +48,45 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
     fn look(&self, elapsed_ns: u64) -> Option<Stop>;
 }
 
+/// The progress of a command, script or transaction. A later phase has a stronger claim to memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// The command has had no effect. The pool may preempt it, and the engine then runs it again.
+    Restartable,
+    /// The command has changed no data, but cannot be repeated.
+    Running,
+    /// The command has changed data. Its limit no longer applies; only an empty pool stops it.
+    Written,
+    /// The command comes from the primary or a file, and is never refused.
+    Unlimited,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Account {
     /// The thread's net allocated bytes when the budget began.
     base: i64,
     limit: usize,
-    /// The bytes of `limit` that are known to fit in the machine's free memory.
+    /// The bytes that the command may hold without asking again.
     granted: usize,
+    loan: Option<Loan>,
+    phase: Phase,
+    /// The answer to the latest request that was not granted.
+    denial: Option<Denial>,
+    is_detached: bool,
 }
 
-static MACHINE_ROOM: OnceLock<fn() -> usize> = OnceLock::new();
+const UNLIMITED: Account = Account {
+    base: 0,
+    limit: usize::MAX,
+    granted: usize::MAX,
+    loan: None,
+    phase: Phase::Unlimited,
+    denial: None,
+    is_detached: false,
+};
 
 thread_local! {
-    static ACCOUNT: Cell<Account> =
-        const { Cell::new(Account { base: 0, limit: usize::MAX, granted: usize::MAX }) };
+    static ACCOUNT: Cell<Account> = const { Cell::new(UNLIMITED) };
     static IS_STOPPABLE: Cell<bool> = const { Cell::new(false) };
     /// The reason for which the read has stopped. Only set inside [`stoppable`].
     static STOPPED: Cell<Option<Stop>> = const { Cell::new(None) };
@@ -73,14 +97,12 @@ thread_local! {
     static FIRST_LOOK_NS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Sets the function that returns how many more bytes the process can allocate.
-pub fn set_machine_room(room: fn() -> usize) {
-    MACHINE_ROOM.get_or_init(|| room);
-}
-
-/// The share of the machine's free memory that one command may use, in bytes.
-pub fn machine_share() -> usize {
-    MACHINE_ROOM.get().map_or(usize::MAX, |room| room() / 2).max(GRANT)
+#[inline]
+fn update<R>(change: impl FnOnce(&mut Account) -> R) -> R {
+    let mut account = ACCOUNT.get();
+    let result = change(&mut account);
+    ACCOUNT.set(account);
+    result
 }
 
 /// The memory budget of one command, script or transaction. Dropping it restores the previous
@@ -90,31 +112,124 @@ pub fn machine_share() -> usize {
 pub struct Budget(Account);
 
 impl Budget {
-    /// Begins a budget of `limit` bytes. `usize::MAX` never runs out.
+    /// Begins a budget of `limit` bytes, in the phase [`Phase::Running`].
     #[inline]
     pub fn begin(limit: usize) -> Self {
-        let granted = if limit == usize::MAX { limit } else { limit.min(GRANT) };
-        Self(ACCOUNT.replace(Account { base: memory::of_thread(), limit, granted }))
+        memory::set_largest_growth(0);
+        Self(ACCOUNT.replace(Account {
+            base: memory::of_thread(),
+            limit,
+            granted: limit.min(pool::step()),
+            phase: Phase::Running,
+            ..UNLIMITED
+        }))
     }
 
-    /// Lowers the present budget to `limit` bytes. The memory that is spent stays spent.
+    /// Begins a budget that never runs out.
     #[inline]
-    pub fn narrow(limit: usize) -> Self {
-        let old = ACCOUNT.get();
-        ACCOUNT.set(Account {
-            limit: old.limit.min(limit),
-            granted: old.granted.min(limit),
-            ..old
-        });
-        Self(old)
+    pub fn unlimited() -> Self {
+        Self(ACCOUNT.replace(Account { base: memory::of_thread(), ..UNLIMITED }))
     }
 }
 
 impl Drop for Budget {
     #[inline]
     fn drop(&mut self) {
-        ACCOUNT.set(self.0);
+        if let Some(loan) = ACCOUNT.replace(self.0).loan {
+            loan.repay();
+        }
     }
+}
+
+/// A lower limit for a part of a command. Dropping it restores the previous limit.
+#[derive(Debug)]
+#[must_use = "the limit ends when this is dropped"]
+pub struct Narrowed(usize);
+
+impl Narrowed {
+    /// Lowers the present budget to `limit` bytes. The memory that is spent stays spent.
+    #[inline]
+    pub fn to(limit: usize) -> Self {
+        let old = ACCOUNT.get().limit;
+        set_limit(old.min(limit));
+        Self(old)
+    }
+}
+
+impl Drop for Narrowed {
+    #[inline]
+    fn drop(&mut self) {
+        set_limit(self.0);
+    }
+}
+
+#[inline]
+fn set_limit(limit: usize) {
+    update(|account| {
+        account.limit = limit;
+        if account.phase < Phase::Written {
+            account.granted = account.granted.min(limit);
+        }
+    });
+}
+
+/// The phase of the running command.
+#[inline]
+pub fn phase() -> Phase {
+    ACCOUNT.get().phase
+}
+
+/// Lets the pool preempt a command that has just begun. The caller must ask [`must_restart`] later.
+#[inline]
+pub fn allow_restart() {
+    if phase() == Phase::Running {
+        update(|account| account.phase = Phase::Restartable);
+    }
+}
+
+/// Moves the command to `phase`, unless it is in a later one.
+#[inline]
+pub fn advance(phase: Phase) {
+    update(|account| account.phase = account.phase.max(phase));
+}
+
+/// Whether the pool has preempted the command, so that it must end without effect and run again.
+#[inline]
+pub fn must_restart() -> bool {
+    let account = ACCOUNT.get();
+    account.denial == Some(Denial::Preempted) && account.phase == Phase::Restartable
+}
+
+/// Like [`must_restart`], but first asks the pool whether another command waits for this one's memory.
+pub fn poll_preemption() -> bool {
+    if phase() == Phase::Restartable && ACCOUNT.get().loan.is_some_and(Loan::is_preempted) {
+        update(|account| account.denial = Some(Denial::Preempted));
+    }
+    must_restart()
+}
+
+/// Whether a request for memory has failed since [`forget_denial`].
+#[inline]
+pub fn was_denied() -> bool {
+    ACCOUNT.get().denial.is_some()
+}
+
+/// Records that the caller's own limit has refused memory.
+pub fn note_denial() {
+    update(|account| account.denial = account.denial.or(Some(Denial::Exhausted)));
+}
+
+/// Resets [`was_denied`] before the next command of a script or transaction. A preemption stays.
+#[inline]
+pub fn forget_denial() {
+    if was_denied() && !must_restart() {
+        update(|account| account.denial = None);
+    }
+}
+
+/// Records whether the command works on detached keys, and so holds no shard lock.
+pub fn set_detached(is_detached: bool) {
+    update(|account| account.is_detached = is_detached);
 }
 
 /// The bytes that the command has allocated so far, and not freed.
@@ -132,19 +247,57 @@ pub fn reserve(bytes: usize) -> Result<(), Stop> {
 /// Whether the budget has room for `bytes` more. A refusal does not stop the command.
 #[inline]
 pub fn has_room(bytes: usize) -> bool {
-    let needed = spent().saturating_add(bytes);
-    needed <= ACCOUNT.get().granted || grant(needed)
+    is_granted(bytes) || grant(bytes, phase(), ACCOUNT.get().limit)
 }
 
+/// Like [`has_room`], but asks only the pool. For a caller that enforces a limit of its own.
+#[inline]
+pub fn pool_has_room(bytes: usize) -> bool {
+    is_granted(bytes) || grant(bytes, phase(), usize::MAX)
+}
+
+/// Like [`has_room`], for a command that may be in the middle of a change. Only an empty pool refuses.
+pub fn demand(bytes: usize) -> bool {
+    is_granted(bytes) || grant(bytes, Phase::Written, usize::MAX)
+}
+
+#[inline]
+fn is_granted(bytes: usize) -> bool {
+    spent().saturating_add(bytes) <= ACCOUNT.get().granted
+}
+
+/// Asks the pool for `bytes` and one more step, with the claim of `phase`.
 #[cold]
-fn grant(needed: usize) -> bool {
-    let account = ACCOUNT.get();
-    if needed > account.limit {
+fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
+    let held = spent();
+    let needed = held.saturating_add(bytes);
+    let has_written = phase >= Phase::Written;
+    if !has_written && must_restart() {
         return false;
     }
-    let most = account.limit.min(spent().saturating_add(machine_share()));
-    ACCOUNT.set(Account { granted: most.min(needed.saturating_add(GRANT)), ..account });
-    needed <= most
+
+    let mut account = ACCOUNT.get();
+    let result = if needed > limit && !has_written {
+        Err(Denial::Exhausted)
+    } else {
+        let next_copy = memory::largest_growth().min(held);
+        account.loan.get_or_insert_with(Loan::begin).extend(Request {
+            held,
+            wanted: bytes.saturating_add(pool::step() + next_copy),
+            is_restartable: phase == Phase::Restartable,
+            has_written,
+            is_optional: !has_written || IS_STOPPABLE.get(),
+            is_detached: account.is_detached,
+        })
+    };
+
+    match result {
+        Ok(()) => account.granted = needed.saturating_add(pool::step()),
+        Err(denial) => account.denial = Some(denial),
+    }
+    ACCOUNT.set(account);
+    set_limit(account.limit);
+    result.is_ok()
 }
 
 /// Counts one step of work. Fails if the command must stop.
@@ -189,6 +342,10 @@ pub fn look() -> Result<(), Stop> {
     if !IS_STOPPABLE.get() {
         return Ok(());
     }
+    if poll_preemption() {
+        return Err(stop(Stop::Budget));
+    }
+
     let reason = WATCH.with_borrow(|watch| {
         let watch = watch.as_ref()?;
         let now_ns = watch.now_ns();
@@ -200,9 +357,9 @@ pub fn look() -> Result<(), Stop> {
     STOPPED.get().or(reason).map_or(Ok(()), |reason| Err(stop(reason)))
 }
 
-/// Records why a read stops, unless it has stopped already. Returns the first reason.
+/// Stops the running read, unless it has stopped already. Returns the first reason.
 #[cold]
-fn stop(reason: Stop) -> Stop {
+pub fn stop(reason: Stop) -> Stop {
     let reason = STOPPED.get().unwrap_or(reason);
     if IS_STOPPABLE.get() {
         STOPPED.set(Some(reason));
@@ -237,10 +394,16 @@ impl Drop for Read {
 /// Runs side work of a command, such as indexing, with a separate memory budget of the same size.
 /// Only that budget can stop the work.
 pub fn apart<R>(work: impl FnOnce() -> R) -> R {
-    let _budget = Budget::begin(ACCOUNT.get().limit);
+    let outer = ACCOUNT.get();
+    set_limit(outer.limit.saturating_add(spent()));
+    advance(Phase::Running);
     let was_stoppable = IS_STOPPABLE.replace(false);
     let stopped = STOPPED.take();
+
     let result = work();
+
+    update(|account| *account = Account { loan: account.loan, granted: account.granted, ..outer });
+    set_limit(outer.limit);
     IS_STOPPABLE.set(was_stoppable);
     STOPPED.set(stopped);
     result
@@ -341,9 +504,19 @@ mod tests {
     }
 
     #[test]
+    fn the_limit_ends_with_the_first_write() {
+        let _budget = Budget::begin(1000);
+        assert!(demand(2000) && !has_room(2000) && was_denied());
+
+        forget_denial();
+        advance(Phase::Written);
+        assert!(has_room(2000) && !was_denied());
+    }
+
+    #[test]
     fn the_full_budget_applies_again_after_a_narrowed_one() {
         let _budget = Budget::begin(1000);
-        let narrow = Budget::narrow(10);
+        let narrow = Narrowed::to(10);
         assert!(!has_room(11));
         drop(narrow);
         assert!(has_room(1000));

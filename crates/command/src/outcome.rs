@@ -47,6 +47,9 @@ impl From<Stop> for ReplyError {
     fn from(reason: Stop) -> Self {
         match reason {
             Stop::Budget => OVER_BUDGET,
+            Stop::MaxMemory => {
+                Self::fixed("OOM the index is incomplete, and cannot grow beyond 'maxmemory'")
+            }
             Stop::Deadline => Self::fixed("Timeout limit was reached"),
             Stop::Abandoned => {
                 Self::fixed("ERR the command was stopped because its caller has gone")

@@ -27,6 +27,11 @@ pub trait Server: Sync {
         0
     }
 
+    /// Whether the building of derived data, such as an index, must pause for lack of memory.
+    fn is_too_full_to_build(&self) -> bool {
+        false
+    }
+
     /// Reports that all databases were flushed.
     fn flushed_all(&self) {}
 

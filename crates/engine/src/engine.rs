@@ -157,8 +157,8 @@ pub struct Engine {
     pub blocked: AtomicU32,
     /// Whether DEBUG SLOW-COMMANDS makes all commands count as slow.
     pub(crate) all_are_slow: AtomicBool,
-    /// Maximum memory available to the process, in bytes.
-    memory_max: usize,
+    /// The memory limit of a command if `command-memory-limit` is 0, in bytes.
+    default_budget: usize,
     /// Number of times that a watchdog took over an event loop during a slow command.
     pub handovers: AtomicU64,
     /// The process is shutting down: no new commands.
@@ -239,7 +239,7 @@ impl Engine {
             percentiles: Mutex::default(),
             services: Services::new(&shards),
             shards,
-            memory_max: host.facts().memory_max.unwrap_or(usize::MAX),
+            default_budget: default_budget(&host.facts()),
             log,
             clients: Clients::default(),
             stats: (0..loops).map(|_| Mutex::new(LoopStats::new(registry.rows().len()))).collect(),
@@ -338,7 +338,7 @@ impl Engine {
     #[inline]
     pub(crate) fn command_budget(&self, settings: &ochre_config::Settings) -> usize {
         match settings.command_memory_limit {
-            0 => self.memory_max / 4,
+            0 => self.default_budget,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         }
     }
@@ -537,7 +537,27 @@ impl Engine {
     }
 }
 
+/// A command may use all free memory, but only a quarter of a limited address space. The allocator
+/// never returns address space, so later commands would lack it.
+fn default_budget(facts: &crate::host::Facts) -> usize {
+    let share = facts.address_space_max.map(|bytes| bytes / 4);
+    share.into_iter().chain(facts.memory_max).min().unwrap_or(isize::MAX as usize)
+}
+
 impl ochre_command::server::Server for Engine {
+    fn is_too_full_to_build(&self) -> bool {
+        let runtime = self.runtime().0;
+        let is_limited = runtime.maxmemory > 0
+            && !(self.primary_link.is_on() && runtime.settings.replica.ignore_maxmemory);
+        let can_evict = runtime.policy != ochre_keyspace::evict::Policy::NoEviction
+            && !self.services.has_eviction_failed.load(Ordering::Relaxed);
+
+        // The margin lets a full server rebuild its indexes after a restart.
+        let limit = runtime.maxmemory.saturating_add(runtime.maxmemory / 16);
+        is_limited && !can_evict && ochre_base::memory::counted() > limit
+            || ochre_base::pool::is_nearly_empty()
+    }
+
     fn newest_subscription(&self) -> u64 {
         self.channels.newest()
     }

@@ -217,6 +217,8 @@ pub struct Facts {
     pub system_memory: usize,
     /// Maximum memory that the machine, the control group and the resource limits allow, in bytes.
     pub memory_max: Option<usize>,
+    /// The limit of the process's virtual memory in bytes, if there is one.
+    pub address_space_max: Option<usize>,
     /// Memory in use just after startup, in bytes.
     pub startup_memory: usize,
     /// The end of the TLS certificate's validity, in Unix seconds.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Now;
+use ochre_base::token::Budget;
 use ochre_cluster::View;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
@@ -450,10 +451,14 @@ impl Worker {
         self.source != Source::Clients
     }
 
-    /// The memory that the next command may allocate, in bytes.
+    /// Begins the memory budget of the next command.
     #[inline]
-    pub(crate) fn budget(&self, engine: &Engine) -> usize {
-        if self.must_obey() { usize::MAX } else { engine.command_budget(&self.runtime.settings) }
+    pub(crate) fn budget(&self, engine: &Engine) -> Budget {
+        if self.must_obey() {
+            Budget::unlimited()
+        } else {
+            Budget::begin(engine.command_budget(&self.runtime.settings))
+        }
     }
 
     /// Maximum length of a value that a command may create, in bytes.

@@ -36,6 +36,9 @@ mod tests;
 
 use std::sync::Arc;
 
+use ochre_base::pool;
+use ochre_base::token::{self, Phase};
+
 use self::queue::{Need, Queue, Ticket, Wait};
 use crate::db::Key;
 use crate::lock::{Locked, ShardId, Shards};
@@ -87,6 +90,8 @@ pub enum Obstacle {
     Exclusive,
     /// An older waiting command, with this ticket number, goes first.
     Ticket(u64),
+    /// Running commands need the memory that is left: see [`pool`].
+    Memory,
 }
 
 /// The reason why a command was not admitted. It holds no lock.
@@ -289,6 +294,7 @@ impl Shards {
             }
             Obstacle::Exclusive => mark(&self.admission.exclusive.0, AWAITED, &|flag| flag != 0),
             Obstacle::Ticket(number) => self.admission.queue.has(number),
+            Obstacle::Memory => pool::wake_after_shortage(Arc::clone(&self.admission.queue).into()),
         }
     }
 
@@ -403,9 +409,9 @@ impl<'k> Runner<'k> {
         if self.is_current() { Ok(Locked::widening(self.shards)) } else { Err(Refusal::Outdated) }
     }
 
-    /// Checks whether a slow command on `keys` may start. Fails with an older waiting command, or
-    /// with a running one if [`SLOW_MAX`] is reached. Without `is_known`, the command may not be
-    /// slow, so only urgent waiting commands count.
+    /// Checks whether a slow command on `keys` may start. Fails while memory is short, with a running
+    /// command if [`SLOW_MAX`] is reached, or with an older waiting one. Without `is_known`, the
+    /// command may not be slow, so only urgent waiting commands count.
     #[inline]
     pub fn yield_to(
         &self,
@@ -414,7 +420,9 @@ impl<'k> Runner<'k> {
         is_known: bool,
     ) -> Result<(), Obstacle> {
         let Admission { queue, slow, .. } = &self.shards.admission;
-        if slow.load(Relaxed) >= SLOW_MAX
+        if pool::is_short() && token::phase() != Phase::Unlimited {
+            Err(Obstacle::Memory)
+        } else if slow.load(Relaxed) >= SLOW_MAX
             && let Some((slot, word)) = self.shards.find_slot(|_, word| word & ANNOUNCED != 0)
         {
             Err(slot.obstacle(word))

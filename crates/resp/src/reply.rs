@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use ochre_base::memory::occupied;
 use ochre_base::num::{F64_TEXT_MAX, I64_TEXT_MAX, format_f64, format_i64, push_header};
-use ochre_base::token;
+use ochre_base::{pool, token};
 
 use crate::output::{CHUNK, Chain, Chunk};
 
@@ -127,7 +127,7 @@ impl<'a> Reply<'a> {
 
         let Some(chain) = &mut self.chain else { return true };
         let needs_chunk = self.out.len() + bytes > CHUNK;
-        if chain.gap.is_none() && needs_chunk && !token::has_room(bytes) {
+        if chain.gap.is_none() && needs_chunk && !token::demand(bytes) {
             chain.gap = Some(position);
         }
         chain.gap.is_none()
@@ -143,6 +143,7 @@ impl<'a> Reply<'a> {
             self.out.reserve_exact(needed.next_power_of_two() - self.out.len());
         } else {
             chain.seal(self.out);
+            pool::note_allocation(CHUNK);
             self.out.reserve_exact(CHUNK);
         }
     }

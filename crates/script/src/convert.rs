@@ -136,14 +136,14 @@ impl Reader<'_> {
                 let is_map = kind == b'%';
                 stack.push_table(0, 1);
                 stack.push_table(0, 0);
-                for _ in 0..count() {
+                for _ in 0..count {
                     self.pair(stack, is_map, depth + 1)?;
                 }
                 stack.set_field(if is_map { c"map" } else { c"set" });
             }
             b'|' => {
                 // Attributes are not shown to scripts: the reply follows them.
-                for _ in 0..count().saturating_mul(2) {
+                for _ in 0..count.saturating_mul(2) {
                     self.value(stack, depth + 1)?;
                     stack.pop();
                 }

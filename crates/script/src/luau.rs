@@ -5,7 +5,8 @@
 //! which unwinds the Rust frames up to the nearest `pcall` or to `protect`. So code that uses a stack
 //! must leave its cleaning up to destructors.
 //!
-//! **Memory.** The interpreter allocates through Rust's allocator, and is refused beyond its limit.
+//! **Memory.** The interpreter allocates through Rust's allocator, and is refused beyond its limit or
+//! the process's memory pool.
 //!
 //! **Safe points.** Luau calls an interrupt function at every loop pass, call and step of a pattern.
 //! The one here counts, and asks the interpreter's watch only after [`WINDOW`] steps.
@@ -22,6 +23,8 @@ use std::ptr;
 use std::rc::Rc;
 
 use mlua_sys::{self as ffi, lua_State};
+use ochre_base::token::{self, Phase};
+use ochre_base::{memory, pool};
 
 pub(crate) use self::stack::{Args, Frame, Stack, Table, Value};
 
@@ -52,7 +55,22 @@ pub(crate) fn take_steps() -> u32 {
 #[derive(Debug)]
 pub(crate) struct Heap {
     pub(crate) used: Cell<usize>,
+    /// At `usize::MAX`, no allocation is refused.
     pub(crate) limit: Cell<usize>,
+}
+
+impl Heap {
+    /// Whether the heap may grow to `used` bytes, by a new or moved block of `size` bytes.
+    fn admits(&self, used: usize, size: usize) -> bool {
+        let limit = self.limit.get();
+        if used > limit && token::phase() != Phase::Written {
+            token::note_denial();
+            return false;
+        }
+
+        pool::note_allocation(size);
+        limit == usize::MAX || token::pool_has_room(size)
+    }
 }
 
 /// Returns an error message if the running code must stop.
@@ -212,10 +230,12 @@ unsafe extern "C" fn allocate(
     let heap = unsafe { &(*context.cast::<Context>()).heap };
     let old_size = if block.is_null() { 0 } else { old_size };
     let used = (heap.used.get() - old_size).saturating_add(size);
-    if size > old_size && used > heap.limit.get() {
+    if size > old_size && !heap.admits(used, size) {
         return ptr::null_mut();
     }
     let Ok(layout) = Layout::from_size_align(size, ALIGN) else { return ptr::null_mut() };
+    // Luau asks before each growth, so the pool need not keep room for the next one.
+    let largest_growth = memory::largest_growth();
     // SAFETY: a block was allocated with the old layout. No allocation has the size 0.
     let new = unsafe {
         let old_layout = Layout::from_size_align_unchecked(old_size, ALIGN);
@@ -229,6 +249,7 @@ unsafe extern "C" fn allocate(
             _ => alloc::realloc(block.cast(), old_layout, size),
         }
     };
+    memory::set_largest_growth(largest_growth);
     if size == 0 || !new.is_null() {
         heap.used.set(used);
     }

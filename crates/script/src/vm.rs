@@ -294,13 +294,7 @@ impl<H: Host> Vm<H> {
     /// Sets the memory and instruction limits for scripts.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
-        self.limit_growth(usize::MAX);
-    }
-
-    /// Lets the interpreter grow by at most `bytes` from now on, within its memory limit.
-    pub fn limit_growth(&mut self, bytes: usize) {
-        let limit = if self.limits.memory == 0 { usize::MAX } else { self.limits.memory };
-        self.ceiling = limit.min(self.used_memory().saturating_add(bytes));
+        self.ceiling = if limits.memory == 0 { usize::MAX } else { limits.memory };
         self.limit_memory(self.ceiling);
     }
 

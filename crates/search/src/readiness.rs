@@ -21,6 +21,11 @@ impl Index {
         self.definition().complete_fields.filter(|_| self.is_scanning()).unwrap_or(usize::MAX)
     }
 
+    /// Whether a query should wait before it begins. It does not wait for a paused scan, but fails.
+    pub(crate) fn waits_for_scan(&self, args: &[&[u8]]) -> bool {
+        !self.scan.is_paused() && self.needs_scan(args)
+    }
+
     /// Whether the arguments of a query, after the index's name, need a scan that has not ended.
     pub(crate) fn needs_scan(&self, args: &[&[u8]]) -> bool {
         if !self.is_scanning() {

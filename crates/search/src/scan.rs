@@ -3,7 +3,7 @@
 //!
 //! A shard's cursor moves only under that shard's lock.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
@@ -24,6 +24,7 @@ pub(crate) struct Scan {
     shards_left: AtomicUsize,
     /// The shard at which [`Scan::next_shard`] begins to look.
     next: AtomicUsize,
+    is_paused: AtomicBool,
 }
 
 impl Scan {
@@ -33,6 +34,7 @@ impl Scan {
             cursors: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             shards_left: AtomicUsize::new(shards),
             next: AtomicUsize::new(0),
+            is_paused: AtomicBool::new(false),
         }
     }
 
@@ -53,6 +55,16 @@ impl Scan {
     /// Whether all keys have been listed in the queue.
     pub(crate) fn is_done(&self) -> bool {
         self.shards_left.load(SeqCst) == 0
+    }
+
+    /// Whether the scan waits for memory.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(SeqCst)
+    }
+
+    /// Sets [`Scan::is_paused`], and returns its old value.
+    pub(crate) fn set_paused(&self, is_paused: bool) -> bool {
+        self.is_paused.swap(is_paused, SeqCst)
     }
 
     /// The share of the keys that are listed, from 0 to 1.

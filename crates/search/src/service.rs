@@ -5,12 +5,15 @@
 //! ([`Search::settle`]).
 //!
 //! A shard gets the catalog's routes before its scan begins, so no write falls between the two.
+//!
+//! A scan pauses while memory is full, and goes on by itself. A query that needs it gets an error.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use ochre_base::token;
+use ochre_base::memory::Working;
+use ochre_base::token::{self, Stop};
 use ochre_command::data::Class;
 use ochre_command::module::{Service, Work};
 use ochre_command::server::Server;
@@ -111,10 +114,16 @@ impl Search {
     /// Drops an index, and logs that. The caller holds all shards.
     ///
     /// Each deletion of a document is logged too, because a replica's index may have other keys.
-    pub(crate) fn drop_index(&self, data: &mut Data<'_>, index: &Index, deletes: bool) {
+    /// Fails without a change if memory is too full to find the documents.
+    pub(crate) fn drop_index(
+        &self,
+        data: &mut Data<'_>,
+        index: &Index,
+        deletes: bool,
+    ) -> Result<(), Stop> {
         let mut names = Vec::new();
         if deletes {
-            self.continue_scan(data, index, &|| true);
+            self.continue_scan(data, index, &|| true)?;
             self.settle_writes(data, index);
             names.extend(index.read().keys().cloned());
         }
@@ -131,13 +140,16 @@ impl Search {
         let len = if index.schema().idle_max_ms.is_some() { 3 } else { 2 };
         data.effect(words[..len].iter());
         data.work.counts.dirty += 1;
+        Ok(())
     }
 
     /// Brings an index up to date for a query with these arguments, and takes expired hash fields out
     /// of it. Returns the goal that it has reached. It ends early if the command is stopped.
     pub(crate) fn settle(&self, data: &mut Data<'_>, index: &Index, args: &[&[u8]]) -> Place {
-        if index.needs_scan(args) {
-            self.continue_scan(data, index, &|| true);
+        if index.needs_scan(args)
+            && let Err(reason) = self.continue_scan(data, index, &|| true)
+        {
+            token::stop(reason);
         }
         self.settle_writes(data, index)
     }
@@ -163,19 +175,28 @@ impl Search {
         goal
     }
 
-    /// Works on the scan of an index, for as long as `goes_on` holds.
+    /// Works on the scan of an index, for as long as `goes_on` holds. Fails if memory is full, or if
+    /// the command is stopped.
     pub(crate) fn continue_scan(
         &self,
         data: &mut Data<'_>,
         index: &Index,
         goes_on: &dyn Fn() -> bool,
-    ) {
-        while index.is_scanning() && goes_on() && token::look().is_ok() {
+    ) -> Result<(), Stop> {
+        while index.is_scanning() && goes_on() {
+            token::look()?;
+            if !data.env.is_obeyed && must_pause_scan(index, data.env.server) {
+                return Err(Stop::MaxMemory);
+            }
+
+            // The index's growth counts towards `maxmemory` after each step.
+            let _step = Working::begin();
             if let Some(id) = index.scan.next_shard() {
                 data.with_shard(id, |shard| self.scan(index, id, shard));
             }
             catch_up(data, index, index.queue.goal(Origin::Scan), goes_on);
         }
+        Ok(())
     }
 
     fn scan(&self, index: &Index, id: ShardId, shard: &mut Shard) {
@@ -184,9 +205,12 @@ impl Search {
     }
 
     /// Does one step of an index's work. Returns whether there was any that needed no wait.
-    fn work_on(&self, index: &Index, shards: &Shards) -> bool {
+    fn work_on(&self, index: &Index, shards: &Shards, server: &dyn Server) -> bool {
         let mut has_worked = false;
-        if let Some(id) = index.scan.next_shard().filter(|_| index.queue.found() < FOUND_MAX) {
+        if let Some(id) = index.scan.next_shard()
+            && index.queue.found() < FOUND_MAX / 2
+            && !must_pause_scan(index, server)
+        {
             has_worked = shards.visit_soon(id, |shard| self.scan(index, id, shard)).is_ok();
             if !has_worked {
                 index.scan.pass_over(id);
@@ -232,6 +256,20 @@ impl Search {
             }
         }
     }
+}
+
+/// Decides whether the scan of an index pauses for lack of memory. Logs the start of a pause.
+fn must_pause_scan(index: &Index, server: &dyn Server) -> bool {
+    let must_pause = !index.scan.is_done() && server.is_too_full_to_build();
+    let was_paused = index.scan.set_paused(must_pause);
+    if must_pause && !was_paused {
+        server.report(&format!(
+            "Building of the search index {} is paused, because memory is full. Its queries fail. \
+             Raise maxmemory, delete keys, or drop an index.",
+            index.name.escape_ascii()
+        ));
+    }
+    must_pause
 }
 
 /// Indexes the keys of a goal, for as long as `goes_on` holds and the command is not stopped.
@@ -329,7 +367,7 @@ impl Service for Search {
         let first = self.next_index.load(SeqCst);
         let worked = indexes.clone().skip(first).chain(indexes.take(first)).find(|(_, index)| {
             let began_ns = server.ticks_ns();
-            let has_worked = self.work_on(index, shards);
+            let has_worked = self.work_on(index, shards, server);
             if has_worked {
                 index.gauges.indexing_ns.fetch_add(server.ticks_ns() - began_ns, SeqCst);
             }
@@ -363,7 +401,8 @@ impl Service for Search {
     fn expire(&self, data: &mut Data<'_>) {
         for index in self.catalog().indexes.values() {
             if index.left_ms(data.env.now.steady_ms) == Some(0) {
-                self.drop_index(data, index, index.schema().owns_documents());
+                let dropped = self.drop_index(data, index, index.schema().owns_documents());
+                debug_assert!(dropped.is_ok(), "an index does not expire during its scan");
             }
         }
     }
@@ -392,7 +431,7 @@ impl Service for Search {
         let catalog = self.catalog();
         let Some(index) = catalog.find(name) else { return true };
         let must_wait =
-            index.is_stalled() || spec.extent == Extent::Whole && index.needs_scan(rest);
+            index.is_stalled() || spec.extent == Extent::Whole && index.waits_for_scan(rest);
         !must_wait
     }
 
@@ -408,7 +447,7 @@ impl Service for Search {
         }
         // The script may build the name of its index, so every index counts.
         let words = [&[source], args].concat();
-        !self.catalog().indexes.values().any(|index| index.needs_scan(&words))
+        !self.catalog().indexes.values().any(|index| index.waits_for_scan(&words))
     }
 
     fn figures(&self) -> Vec<(&'static str, u64)> {

@@ -78,7 +78,7 @@ pub(super) const ROWS: &[Directive] = &[
         "command-memory-limit",
         bytes(0),
         "0",
-        "Memory that one command, script or transaction may allocate; 0 for a quarter of the machine's.",
+        "Memory that one command, script or transaction may allocate before its first write; 0 for all that is free.",
     ),
     row(
         "script-memory-limit",

@@ -6,6 +6,13 @@ use std::process::Command;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value};
 
+/// The highest resident memory of a server so far, in bytes.
+pub(crate) fn resident_peak(server: &Server) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+}
+
 /// Starts Ochre with the DEBUG command enabled.
 pub(crate) fn debug_server(options: &[&str]) -> Server {
     Server::ochre(&[&["--enable-debug-command", "yes"], options].concat())

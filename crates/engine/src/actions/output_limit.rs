@@ -48,3 +48,18 @@ pub(crate) fn consider(cx: &mut Context<'_>) {
         info.id, info.addr
     ));
 }
+
+/// Drops the reply at `start`, which does not fit into memory, and marks the client for disconnection.
+/// Its command has written, so an error would be a wrong answer.
+#[cold]
+pub(crate) fn abandon_reply(cx: &mut Context<'_>, start: usize) {
+    cx.out.retract(start);
+    cx.session.close_after_reply = true;
+    cx.engine.stats(cx.worker.index).output_limit_disconnections += 1;
+
+    let info = &cx.session.info;
+    cx.engine.host.log(&format!(
+        "Client id={} addr={} closed: its writes have run, but their reply does not fit into memory.",
+        info.id, info.addr
+    ));
+}

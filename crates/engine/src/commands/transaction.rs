@@ -4,9 +4,13 @@
 //! whether a watched key changed, runs the queue to the end, serves blocked clients, appends all
 //! effects as one record, and only then releases the locks, so no other client interleaves. A
 //! transaction with a script, or with a command that goes beyond its keys, runs in exclusive mode.
+//!
+//! **Memory.** After a command is refused for memory before the first write, nothing more runs. After
+//! the first write all writes run, and if a reply cannot fit, the connection is closed.
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::token::{self, Phase};
 use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
@@ -14,8 +18,8 @@ use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::Locked;
 use smallvec::SmallVec;
 
-use crate::actions::monitor;
 use crate::actions::transaction::{drop_watches, end, forget_watches, show_multi};
+use crate::actions::{monitor, output_limit};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::request::admit::{self, Scope};
@@ -206,16 +210,64 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
         return Some(());
     }
 
+    // Neither a session command nor the test of the watches can be repeated.
+    let is_only_data = commands.iter().all(|command| matches!(command.row.run, Run::Data));
+    if is_only_data && watches.is_empty() {
+        token::allow_restart();
+    }
+
     let mut detached = None;
     // A session command may release the locks, which it cannot do with detached keys.
-    if is_long && commands.iter().all(|command| matches!(command.row.run, Run::Data)) {
+    if is_long && is_only_data {
         keys.sort_unstable_by_key(|key| key.name);
         keys.dedup_by_key(|key| key.name);
         detach::hurry(engine, cx.worker);
         detached = detach::begin(engine, cx.worker, &mut locked, &keys, writes, None);
     }
+
+    let start = cx.out.end();
+    locked = run_all(cx, locked, &commands, flags);
+    if cx.worker.is_abandoned {
+        cx.out.retract(start);
+        return Some(());
+    }
+
+    if let Some(detached) = detached {
+        detach::end(engine, cx.worker, &mut locked, detached);
+    }
+    commit(engine, cx.worker, &mut locked, cx.session.db);
+    drop(locked);
+
+    if token::must_restart() {
+        admit::restart(cx, start, Scope::of(&keys, writes))
+    } else {
+        Some(())
+    }
+}
+
+/// The effect of a lack of memory on the rest of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    None,
+    /// A command was refused before the first write. The others get an error.
+    BeforeWrite,
+    /// A reply did not fit after the first write. The others run without a reply.
+    AfterWrite,
+}
+
+/// Runs the queued commands, and writes the array of their replies. `flags` are those of all commands.
+fn run_all(
+    cx: &mut Context<'_>,
+    mut locked: Locked<'static>,
+    commands: &[Command<'_>],
+    flags: Flags,
+) -> Locked<'static> {
+    const NOT_RUN: ReplyError = ReplyError::fixed(
+        "ERR not enough memory for an earlier command of the transaction, so this one has not run",
+    );
     let start = cx.out.end();
     cx.reply().array(commands.len());
+
     // As in Redis, CLIENT REPLY acts on the rest of the array, which may therefore stay incomplete.
     let sets_reply_mode = flags.contains(Flags::SETS_REPLY_MODE);
     let retract_if_silent = |cx: &mut Context<'_>, from| {
@@ -225,22 +277,56 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     };
     retract_if_silent(cx, start);
     cx.session.keeps_reply = sets_reply_mode;
-    for command in &commands {
+
+    let mut shortage = Shortage::None;
+    for command in commands {
         let before = cx.out.end();
-        locked = run_one(cx, locked, command);
-        if !run::answers_with_push(command.row) {
+        match shortage {
+            Shortage::None => {
+                token::forget_denial();
+                locked = run_one(cx, locked, command);
+                shortage = shortage_after(cx, command.row, before);
+            }
+            Shortage::BeforeWrite => run::fail(cx, command.row, &NOT_RUN),
+            Shortage::AfterWrite if command.row.spec.flags.contains(Flags::READONLY) => {}
+            Shortage::AfterWrite => locked = run_one(cx, locked, command),
+        }
+
+        if cx.worker.is_abandoned {
+            return locked;
+        } else if shortage == Shortage::AfterWrite {
+            // The remaining writes may need the memory of the replies.
+            cx.out.retract(start);
+        } else if !run::answers_with_push(command.row) {
             retract_if_silent(cx, before);
         }
-        if cx.worker.is_abandoned {
-            cx.out.retract(start);
-            return Some(());
-        }
     }
-    if let Some(detached) = detached {
-        detach::end(engine, cx.worker, &mut locked, detached);
+
+    if shortage == Shortage::AfterWrite {
+        output_limit::abandon_reply(cx, start);
     }
-    commit(engine, cx.worker, &mut locked, cx.session.db);
-    Some(())
+    locked
+}
+
+/// Judges a command that has just written its reply at `start`.
+fn shortage_after(cx: &Context<'_>, row: &Row, start: usize) -> Shortage {
+    let is_refused = token::was_denied() && cx.out.is_error_at(start);
+    if !is_refused {
+        handler::advance_phase(row);
+    }
+
+    if cx.out.has_gap() {
+        Shortage::AfterWrite
+    } else if !is_refused {
+        Shortage::None
+    } else if token::phase() < Phase::Written {
+        Shortage::BeforeWrite
+    } else if row.spec.flags.contains(Flags::WRITE) {
+        // The write alone would have exhausted the process. Its error says truly that it has not run.
+        Shortage::None
+    } else {
+        Shortage::AfterWrite
+    }
 }
 
 /// Whether a watched key changed or expired since WATCH. All their shards are locked.

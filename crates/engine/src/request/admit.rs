@@ -292,6 +292,14 @@ pub(crate) fn put_back<T>(cx: &mut Context<'_>, refusal: Refusal, scope: Scope<'
     None
 }
 
+/// Discards the reply at `start` of a command that the memory pool has preempted. The command has
+/// released its locks, and runs again after the shortage.
+#[cold]
+pub(crate) fn restart<T>(cx: &mut Context<'_>, start: usize, scope: Scope<'_>) -> Option<T> {
+    cx.out.retract(start);
+    put_back(cx, Obstacle::Memory.into(), scope)
+}
+
 /// Queues a command that could not get its locks. A client waits for [`Message::Resume`]; any other
 /// thread blocks. Returns whether the command can be retried now.
 #[cold]

@@ -7,6 +7,7 @@
 //! The destinations of blocked BLMOVE commands are detached too. No client can block on a detached
 //! key, so the command can serve all waiters when it commits.
 
+use ochre_base::token;
 use ochre_command::Key;
 use ochre_command::spec::{Extent, FEW, Preview};
 use ochre_keyspace::db::Stored;
@@ -118,6 +119,7 @@ pub(crate) fn begin(
     match held.detach(&admit::with_names(keys, &destinations), &worker.runner, before) {
         Ok(detached) => {
             *locked = detached.lock();
+            token::set_detached(true);
             Some(detached)
         }
         Err(mut held) => {
@@ -141,6 +143,7 @@ pub(crate) fn end(
     let private = std::mem::replace(locked, engine.shards.lock_none());
     let (attached, changes) = detached.attach(private);
     *locked = attached;
+    token::set_detached(false);
     for (db, name) in &changes {
         worker.with_data(engine, locked, Caller::server(*db), |data| {
             data.tell_blocked_and_watching(Key::new(name));

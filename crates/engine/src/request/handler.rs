@@ -1,6 +1,6 @@
 //! Runs a handler. Clients, transactions, scripts and slow commands all come through here.
 
-use ochre_base::token;
+use ochre_base::token::{self, Phase};
 use ochre_command::ctx::Block;
 use ochre_command::data::Data;
 use ochre_command::keys::each_key;
@@ -62,6 +62,16 @@ pub(crate) fn reach(locked: &mut Locked<'static>, row: &Row, keys: &[Key<'_>]) -
         keys.iter().all(|key| locked.widen(key.hash))
     };
     if is_locked { Ok(()) } else { Err(UNDECLARED) }
+}
+
+/// Records that a command of a script or transaction has run, and was not refused for memory.
+#[inline]
+pub(crate) fn advance_phase(row: &Row) {
+    if row.spec.flags.contains(Flags::WRITE) {
+        token::advance(Phase::Written);
+    } else if row.spec.flags.contains(Flags::MAY_REPLICATE) {
+        token::advance(Phase::Running);
+    }
 }
 
 /// Runs a data command for a session, under its locks. The effects stay pending.

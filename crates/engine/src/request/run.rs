@@ -2,7 +2,7 @@
 
 use ochre_base::memory::{self, Working};
 use ochre_base::num::parse_i64;
-use ochre_base::token::Budget;
+use ochre_base::token;
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::{Obstacle, Refusal};
@@ -111,6 +111,9 @@ fn attempt<'a>(
         Run::Data => run_data(cx, row, args, keys),
         Run::Server => run_session(cx, row, args, is_monitored),
     })?;
+    if cx.out.has_gap() {
+        output_limit::abandon_reply(cx, start);
+    }
     if cx.session.tracking.is_some() {
         tracking::after_command(cx, row);
     }
@@ -122,7 +125,7 @@ fn attempt<'a>(
 /// command counts towards `maxmemory`.
 #[inline(always)]
 fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> R) -> R {
-    let _budget = Budget::begin(cx.worker.budget(cx.engine));
+    let _budget = cx.worker.budget(cx.engine);
     let mut working = Working::begin();
     let output_before = cx.out.allocated();
     let result = run(cx);
@@ -285,6 +288,8 @@ fn run_data<'a>(
         }
     }
     let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
+    let start = cx.out.end();
+    token::allow_restart();
     let block = run_for_client(cx, &mut locked, call);
     if let Some(since_ns) = long_since_ns {
         cx.session.was_overestimated = engine.host.ticks_ns() < since_ns + detach::QUICK_NS;
@@ -298,6 +303,9 @@ fn run_data<'a>(
         blocking::enqueue(cx, &mut locked, row, *block);
     }
     drop(locked);
+    if token::must_restart() && cx.out.is_error_at(start) {
+        return admit::restart(cx, start, Scope::of(keys, writes));
+    }
     if keys.is_empty() && !cx.worker.work.seen_expired.is_empty() {
         delete_seen_expired(cx);
     }
@@ -418,7 +426,9 @@ pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
         obey::note(cx, Some(row), false, error);
     }
     cx.reply().error(error.0.as_bytes());
-    cx.count_error(Some(row), false, error);
+    if !token::must_restart() {
+        cx.count_error(Some(row), false, error);
+    }
 }
 
 /// Drops the reply to a replica or a slot migration, or as CLIENT REPLY demands.

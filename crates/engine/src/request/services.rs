@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
-use ochre_base::memory::Working;
+use ochre_base::memory::{self, Working};
 use ochre_base::token::Budget;
 use ochre_command::Key;
 use ochre_command::module::Work;
@@ -15,6 +15,7 @@ use ochre_keyspace::lazyfree::LazyFree;
 
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::maintenance::eviction::{Room, make_room};
 use crate::request::admit::Scope;
 use crate::request::commit::commit;
 use crate::request::{admit, handler};
@@ -142,6 +143,10 @@ fn work(engine: &'static Engine) {
     let mut was_busy = false;
     let mut worker = Worker::new(engine, 0, LazyFree::inline(), 0);
     while !engine.is_stopping() {
+        if services.is_building() {
+            evict_for_build(engine, &mut worker);
+        }
+
         let budget = Budget::begin(engine.command_budget(&worker.runtime.settings));
         let working = Working::begin();
         let work = services.all().iter().map(|service| service.work(&engine.shards, engine)).max();
@@ -166,6 +171,26 @@ fn work(engine: &'static Engine) {
         }
     }
     end_thread(engine);
+}
+
+/// Evicts keys for the data that a service builds, as the gate does for a client's write.
+fn evict_for_build(engine: &'static Engine, worker: &mut Worker) {
+    let mut room = Ok(Room::Enough);
+    if (1..memory::counted()).contains(&worker.runtime.maxmemory) && !engine.loading.is_on() {
+        worker.enter(engine);
+        worker.read_clock(engine);
+        // The limit may have been lifted since the worker last looked.
+        if worker.runtime.maxmemory > 0 && !engine.failover.is_on() {
+            room = make_room(engine, worker);
+        }
+        worker.runner.leave();
+    }
+    engine.services.has_eviction_failed.store(room == Ok(Room::Full), Relaxed);
+
+    // The event loops write the AOF and feed the replicas.
+    if std::mem::take(&mut worker.work.logged_to) > 0 {
+        engine.send_to_all(|| Message::Wake);
+    }
 }
 
 /// Deletes the services' expired definitions, and logs the remaining definitions if a replica needs

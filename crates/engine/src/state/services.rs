@@ -30,6 +30,8 @@ pub struct Services {
     pub(crate) is_behind: AtomicBool,
     /// [`Services::repeat_definitions`] was called, and the definitions are not logged yet.
     pub(crate) owes_definitions: AtomicBool,
+    /// A background thread has found no key to evict for the data that it builds.
+    pub(crate) has_eviction_failed: AtomicBool,
     /// Number of background threads.
     pub(crate) threads: AtomicUsize,
     /// Wakes the background threads when a query waits.
@@ -66,6 +68,7 @@ impl Services {
             state: Mutex::default(),
             is_behind: AtomicBool::new(false),
             owes_definitions: AtomicBool::new(false),
+            has_eviction_failed: AtomicBool::new(false),
             threads: AtomicUsize::new(0),
             news: Condvar::default(),
         }

@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::task::Waker;
+use std::task::{Wake, Waker};
 
 use super::Obstacle;
 use crate::db::Key;
@@ -97,6 +97,13 @@ impl State {
         for (_, number) in self.asleep.extract_if((obstacle, 0)..=(obstacle, u64::MAX), |_| true) {
             self.tickets[&number].waker.wake_by_ref();
         }
+    }
+}
+
+/// The memory pool wakes the queue at the end of a shortage.
+impl Wake for Queue {
+    fn wake(self: Arc<Self>) {
+        Self::wake(&self, Obstacle::Memory);
     }
 }
 

@@ -220,7 +220,7 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     if deletes {
         check_deletion(ctx, &index.schema())?;
     }
-    search.drop_index(&mut ctx.data, &index, deletes);
+    search.drop_index(&mut ctx.data, &index, deletes)?;
     ctx.reply.ok();
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use ochre_base::token::Stop;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
 use ochre_command::spec::CommandSpec;
@@ -34,7 +35,11 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let server = ctx.data.env.server;
     let deadline = server.ticks_ns() + SCAN_NS;
-    search.continue_scan(&mut ctx.data, &index, &|| server.ticks_ns() < deadline);
+    match search.continue_scan(&mut ctx.data, &index, &|| server.ticks_ns() < deadline) {
+        // A paused scan shows as unfinished.
+        Ok(()) | Err(Stop::MaxMemory) => {}
+        Err(reason) => return Err(reason.into()),
+    }
     search.settle_writes(&mut ctx.data, &index);
     // The progress is read first, so that a complete index never shows too few documents.
     let schema = &*index.schema();

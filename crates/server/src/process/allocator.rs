@@ -79,6 +79,10 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         memory::sub(occupied(layout.size()));
         memory::add(occupied(size));
+        if size > layout.size().max(memory::largest_growth()) {
+            memory::set_largest_growth(size);
+        }
+
         // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
             match bypass_flags(layout) {

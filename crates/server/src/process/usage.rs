@@ -1,13 +1,15 @@
 //! The kernel's reports on the machine, and on this process's memory and processor time.
 
+use std::path::Path;
 use std::sync::OnceLock;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
+use ochre_base::memory;
 use ochre_os::simulation;
 use rustix::process::{Resource, getrlimit};
 
-use super::read_system_file;
+use super::{allocator, read_system_file};
 
 /// Memory of a simulated machine, in bytes.
 const SIMULATED_MEMORY: usize = 1 << 31;
@@ -70,24 +72,85 @@ pub(crate) fn processor_time() -> (f64, f64) {
 
 /// The most memory that this process can get, in bytes.
 pub(crate) fn memory_max() -> usize {
-    let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
-    let of_group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
-        .map(|path| read_system_file(path).ok()?.trim().parse().ok());
-    limits.into_iter().chain(of_group).flatten().fold(system_memory() as u64, u64::min) as usize
+    resident_max().min(address_space_max().unwrap_or(usize::MAX))
 }
 
-/// The bytes that this process can still allocate. Reflects limits that `prlimit` has changed.
-pub(crate) fn memory_room() -> usize {
-    static AT_START: OnceLock<usize> = OnceLock::new();
-    if simulation::is_on() {
-        return SIMULATED_MEMORY;
-    }
-    let mut room = AT_START.get_or_init(memory_max).saturating_sub(ochre_base::memory::used());
-    for (resource, field) in [(Resource::As, 0), (Resource::Data, 5)] {
-        if let Some(limit) = getrlimit(resource).current {
-            let taken = statm(&read_system_file("/proc/self/statm").unwrap_or_default(), field);
-            room = room.min((limit as usize).saturating_sub(taken));
+/// The limit of the process's virtual memory, in bytes, if there is one.
+pub(crate) fn address_space_max() -> Option<usize> {
+    [Resource::As, Resource::Data].into_iter().filter_map(resource_limit).min()
+}
+
+fn resource_limit(resource: Resource) -> Option<usize> {
+    getrlimit(resource).current?.try_into().ok()
+}
+
+/// The limit of the process's resident memory, in bytes. Linux does not enforce `ulimit -m`, but the
+/// server keeps to it as to the limit of a container.
+fn resident_max() -> usize {
+    let groups = read_system_file("/proc/self/cgroup").unwrap_or_default();
+    let files = cgroup_limit_files(&groups).into_iter();
+    let limits = files.filter_map(|path| read_system_file(&path).ok()?.trim().parse().ok());
+    limits.chain(resource_limit(Resource::Rss)).fold(system_memory(), usize::min)
+}
+
+/// The files that may limit the memory of a process whose `/proc/self/cgroup` is `groups`: those of its
+/// control group and of all ancestors. A container sees its own group as the root.
+fn cgroup_limit_files(groups: &str) -> Vec<String> {
+    let mut files = Vec::new();
+    for (marker, root, name) in [
+        ("0::", "/sys/fs/cgroup", "memory.max"),
+        (":memory:", "/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+    ] {
+        let group = groups.lines().find_map(|line| Some(line.split_once(marker)?.1));
+        for directory in Path::new(group.unwrap_or("/")).ancestors() {
+            files.push(format!("{root}{}", directory.join(name).display()));
         }
     }
-    room
+    files
+}
+
+/// The bytes that this process can still allocate: see [`ochre_base::pool::Measure`].
+pub(crate) fn memory_room(wanted: usize) -> usize {
+    if simulation::is_on() {
+        return SIMULATED_MEMORY.saturating_sub(memory::used());
+    }
+
+    let room = measure_room();
+    if room >= wanted {
+        return room;
+    }
+
+    allocator::purge();
+    measure_room()
+}
+
+fn measure_room() -> usize {
+    static RESIDENT_MAX: OnceLock<usize> = OnceLock::new();
+    let sizes = read_system_file("/proc/self/statm").unwrap_or_default();
+
+    // Allocated pages become resident when they are first written.
+    let taken = statm(&sizes, 1).max(memory::used());
+    let mut room = RESIDENT_MAX.get_or_init(resident_max).saturating_sub(taken);
+
+    // The allocator maps more address space than it is asked for. `prlimit` can change these limits.
+    for (resource, field) in [(Resource::As, 0), (Resource::Data, 5)] {
+        if let Some(limit) = resource_limit(resource) {
+            room = room.min(limit.saturating_sub(statm(&sizes, field)) / 2);
+        }
+    }
+    room.min(available_memory())
+}
+
+#[cfg(test)]
+#[test]
+fn the_limits_of_all_enclosing_control_groups_are_read() {
+    assert_eq!(
+        cgroup_limit_files("0::/system.slice/ochre.service\n"),
+        [
+            "/sys/fs/cgroup/system.slice/ochre.service/memory.max",
+            "/sys/fs/cgroup/system.slice/memory.max",
+            "/sys/fs/cgroup/memory.max",
+            "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+        ]
+    );
 }

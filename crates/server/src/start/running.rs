@@ -33,7 +33,9 @@ use crate::persist::{identity, keep, load, received, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::{allocator, instance, log, reason, show_logo, signals, unfinished_snapshot};
+use crate::process::{
+    allocator, instance, log, reason, show_logo, signals, unfinished_snapshot, usage,
+};
 use crate::sentinel::{self, Watcher};
 use crate::sockets::listening::{Early, Listening};
 use crate::sockets::tls::Tls;
@@ -79,7 +81,7 @@ pub(crate) fn assemble(
         [] => ochre_base::hash::seed(u64::from_le_bytes(random_bytes()?)),
         text => ochre_base::hash::seed(ochre_base::hash::key_of(text)),
     };
-    ochre_base::token::set_machine_room(crate::process::usage::memory_room);
+    ochre_base::pool::configure(usage::memory_max(), usage::memory_room);
     if instance::owns_process() {
         allocator::configure_decay();
         allocator::run_in_background(settings.allocator_thread);

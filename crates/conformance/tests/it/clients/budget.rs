@@ -7,6 +7,8 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::sample::{self, Choices};
 use ochre_testkit::{Client, Server, Value, line};
 
+use crate::support::resident_peak;
+
 const MB: u64 = 1 << 20;
 
 /// The bytes that count towards `maxmemory`.
@@ -33,13 +35,6 @@ fn beside_a_writer(server: &Server, work: impl FnOnce() + Send) {
             assert_eq!(writer.shown("SET written 1"), "OK");
         }
     });
-}
-
-/// The highest resident memory of a server so far, in bytes.
-fn resident_peak(server: &Server) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
 }
 
 #[track_caller]

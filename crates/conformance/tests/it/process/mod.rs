@@ -10,6 +10,7 @@ mod info;
 mod launch;
 mod life;
 mod log;
+mod memory_pool;
 mod observe;
 mod open_files;
 mod renamed_commands;

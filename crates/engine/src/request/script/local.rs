@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ochre_base::memory::Uncounted;
-use ochre_base::token::{self, Budget};
+use ochre_base::token::{Budget, Narrowed};
 use ochre_command::spec::CommandSpec;
 use ochre_command::{ReplyError, Result};
 use ochre_script::api::Constants;
@@ -76,8 +76,6 @@ pub(crate) struct Local {
     /// The library epoch at which `functions` was loaded; `None` before the first load.
     library_epoch: Option<u64>,
     limits: Limits,
-    /// Time of the next update of the interpreter's memory growth limit, in monotonic microseconds.
-    growth_due_us: u64,
     size: Uncounted,
 }
 
@@ -99,7 +97,7 @@ pub(crate) fn with<R>(
         None => Box::new(Local::new(cx)?),
     };
     local.set_limits(cx);
-    let _budget = (!cx.worker.must_obey()).then(|| Budget::narrow(local.limits.memory));
+    let _budget = Narrowed::to(local.limits.memory);
     let result = with(&mut local, cx);
     if local.vm.is_exhausted() {
         cx.engine
@@ -147,24 +145,17 @@ impl Local {
             functions: HashMap::new(),
             library_epoch: None,
             limits: Limits::default(),
-            growth_due_us: 0,
             size: Uncounted::default(),
         })
     }
 
     fn set_limits(&mut self, cx: &Context<'_>) {
         let settings = &cx.runtime().settings;
-        let memory = cx.engine.script_budget(settings);
+        let memory = if cx.worker.must_obey() { 0 } else { cx.engine.script_budget(settings) };
         let limits = Limits { memory, instructions: settings.script_instruction_limit };
         if limits != self.limits {
             self.limits = limits;
             self.vm.set_limits(limits);
-            self.growth_due_us = 0;
-        }
-        // A refused allocation would end the process. Asking the system costs too much for each script.
-        if cx.worker.now.mono_us >= self.growth_due_us {
-            self.growth_due_us = cx.worker.now.mono_us + 1000;
-            self.vm.limit_growth(token::machine_share());
         }
     }
 
@@ -254,7 +245,7 @@ impl Local {
         drop(old);
         for library in changed {
             // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
-            let _unlimited = Budget::begin(usize::MAX);
+            let _unlimited = Budget::unlimited();
             let mut loaded = self.load(&library.code);
             if loaded.is_err() && self.vm.collect_garbage() {
                 loaded = self.load(&library.code);

@@ -14,6 +14,9 @@
 //! interpreter's interrupt callback then checks for a kill request. By then another thread serves
 //! the loop's other clients.
 //!
+//! **Memory.** A script that the pool preempts before its first write ends, and runs again. After a
+//! command was refused for memory, a script cannot begin to write: it might delete what it has not read.
+//!
 //! **Shutdown.** A script that still runs when the server stops commits nothing. Its changes cannot
 //! be undone, so no command or snapshot is admitted after it.
 
@@ -25,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
-use ochre_base::token::{self, Stop, Watched};
+use ochre_base::token::{self, Phase, Stop, Watched};
 use ochre_command::spec::Flags;
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
@@ -49,7 +52,7 @@ use crate::request::script::local::{Local, lookup};
 use crate::request::{self, detach, obey, run};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
-use crate::state::registry::Row;
+use crate::state::registry::{Row, Run};
 use crate::state::scripts::{Fate, Kind, Slow};
 use crate::worker::Worker;
 
@@ -114,6 +117,8 @@ pub(crate) struct Running {
     declared: Words,
     /// The script has run for long enough to count as a slow command.
     is_long: bool,
+    /// A command of the script was refused for memory.
+    was_refused: bool,
     /// Number of times that the script has called TIME.
     time_calls: u64,
     /// The state of the declared keys before the script's first write. Only for a script that is
@@ -142,6 +147,7 @@ impl Running {
             watch: None,
             declared: Default::default(),
             is_long: false,
+            was_refused: false,
             time_calls: 0,
             before: Before::default(),
             detached: None,
@@ -155,6 +161,7 @@ impl Running {
         self.logged = true;
         self.read = false;
         self.is_long = false;
+        self.was_refused = false;
         self.time_calls = 0;
         self.started_ns = None;
         if cx.engine.cluster.is_on() {
@@ -203,6 +210,10 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
     } else {
         cx.worker.parallel_scripts += 1;
     }
+    if !in_transaction {
+        token::allow_restart();
+    }
+    let start = cx.out.end();
     let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(cx)));
     state.begin(cx, call);
     state.locked = locked;
@@ -258,7 +269,9 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         commit(engine, cx.worker, &mut locked, db);
         drop(locked);
     }
-    if let Done::Failed { text, counted } = done {
+    if token::must_restart() && !cx.worker.is_abandoned {
+        admit::restart::<()>(cx, start, scope);
+    } else if let Done::Failed { text, counted } = done {
         cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
         if cx.worker.must_obey() {
@@ -441,6 +454,37 @@ impl Running {
             out: &mut self.scratch,
             held: None,
         }
+    }
+
+    /// Runs a command that has passed the gate, under the rules for a lack of memory.
+    fn run_command(
+        &mut self,
+        row: &Row,
+        args: &[&[u8]],
+        protocol: Protocol,
+        out: &mut Output,
+    ) -> Result {
+        let writes = row.spec.flags.contains(Flags::WRITE);
+        let is_first_write = writes && token::phase() < Phase::Written;
+        if token::must_restart() || is_first_write && self.was_refused {
+            return Err(Stop::Budget.into());
+        }
+        if writes {
+            self.note_write()?;
+        }
+
+        token::forget_denial();
+        let result = match row.run {
+            Run::Data => self.run_data(row, args, protocol, out),
+            Run::Server => self.run_session(row, args, protocol, out),
+        };
+
+        if result.is_err() && token::was_denied() {
+            self.was_refused = true;
+        } else {
+            handler::advance_phase(row);
+        }
+        if out.has_gap() { Err(Stop::Budget.into()) } else { result }
     }
 
     /// Records that the script writes, so it can no longer be killed. Fails if it was killed before.

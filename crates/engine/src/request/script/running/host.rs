@@ -2,14 +2,12 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::token::{self, Stop};
-use ochre_command::spec::Flags;
 use ochre_resp::{Output, Protocol};
 use ochre_script::{Host, Tick, wording};
 
 use super::{Running, UNDECLARED};
 use crate::actions::{acl, monitor};
 use crate::request::detach::SLOW_NS;
-use crate::state::registry::Run;
 use crate::state::scripts::Kind;
 use crate::worker::COUNTS_KEPT;
 
@@ -40,13 +38,7 @@ impl Host for Box<Running> {
         }
         let start = self.engine.host.ticks_ns();
         self.started_ns.get_or_insert(start);
-        let may_run =
-            if row.spec.flags.contains(Flags::WRITE) { self.note_write() } else { Ok(()) };
-        let result = may_run.and_then(|()| match row.run {
-            Run::Data => self.run_data(row, args, protocol, out),
-            Run::Server => self.run_session(row, args, protocol, out),
-        });
-        if let Err(error) = result {
+        if let Err(error) = self.run_command(row, args, protocol, out) {
             debug_assert!(error != UNDECLARED, "a proven script left its keys: {args:?}");
             out.clear();
             out.reply(protocol).error(error.0.as_bytes());
@@ -59,6 +51,9 @@ impl Host for Box<Running> {
         if self.engine.is_stopping() {
             self.worker.is_abandoned = true;
             return Tick::Stop("ERR Script ended: the server is shutting down");
+        }
+        if token::poll_preemption() {
+            return Tick::Stop("ERR not enough memory");
         }
         let now = self.engine.host.ticks_ns();
         if now.saturating_sub(*self.started_ns.get_or_insert(now)) < SLOW_NS {

@@ -1,0 +1,225 @@
+//! What fits into a container with Redis fits with Ochre, and what does not fit loses nothing: R9.3.
+//!
+//! `ulimit -m` stands in for the container. Linux does not enforce it, so each test checks the peak.
+
+use ochre_base::rng::Rng;
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, Program, Server, Value};
+
+use crate::support::resident_peak;
+
+const MB: u64 = 1 << 20;
+const LIMIT: u64 = 256 * MB;
+const LIMITED: &[&str] = &["prlimit", "--rss=268435456"];
+/// Lua code that takes 16 MB, and keeps it for a while.
+const LARGE_TABLE: &str =
+    "local t = {} for i = 1, 1e6 do t[i] = i end for i = 1, 2e6 do t[1] = i end";
+
+fn container(options: &[&str]) -> Server {
+    Server::start_behind(LIMITED, &Program::Ochre, &[&["--save", ""], options].concat())
+}
+
+#[track_caller]
+fn assert_peak_below(server: &Server, bytes: u64) {
+    let peak = resident_peak(server);
+    println!("peak resident memory: {} MB", peak / MB);
+    assert!(peak < bytes);
+}
+
+/// Pushes `count` items of 10 kB to the list `q`.
+fn fill_list(client: &mut Client, count: usize) {
+    let script = "for i = 1, ARGV[1] do redis.call('RPUSH', KEYS[1], i .. ('x'):rep(1e4)) end";
+    client.cmd(&["EVAL", script, "1", "q", &count.to_string()]);
+    assert_eq!(client.integer("LLEN q"), count as i64);
+}
+
+fn queue(client: &mut Client, commands: &[&str]) {
+    client.line("MULTI");
+    for command in commands {
+        assert_eq!(client.shown(command), "QUEUED");
+    }
+}
+
+#[track_caller]
+fn assert_whole_list(reply: &Value, count: usize) {
+    let items = reply.items().unwrap_or_else(|| panic!("{}", ochre_testkit::line::show(reply)));
+    assert_eq!(items.len(), count);
+
+    let filler = "x".repeat(10_000);
+    for (n, item) in (1..).zip(items) {
+        assert!(item.bytes().unwrap() == format!("{n}{filler}").as_bytes(), "item {n}");
+    }
+}
+
+fn lacks_memory(reply: &Value) -> bool {
+    matches!(reply, Value::Error(text) if String::from_utf8_lossy(text).contains("not enough memory"))
+}
+
+#[test]
+fn a_transaction_drains_a_large_list_and_its_reply_costs_its_size_once() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    fill_list(client, 7000);
+    let before = resident_peak(&server);
+
+    queue(client, &["LRANGE q 0 -1", "DEL q"]);
+    assert_whole_list(&client.line("EXEC").items().unwrap()[0], 7000);
+
+    assert_eq!(client.integer("EXISTS q"), 0);
+    assert_peak_below(&server, before + 75 * MB);
+}
+
+#[test]
+fn a_script_returns_a_large_list() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    for script in [
+        "return redis.call('LPOP', KEYS[1], 7000)",
+        "local all = redis.call('LRANGE', KEYS[1], 0, -1) redis.call('DEL', KEYS[1]) return all",
+    ] {
+        fill_list(client, 7000);
+        assert_whole_list(&client.cmd(&["EVAL", script, "1", "q"]), 7000);
+    }
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
+fn a_refusal_before_the_first_write_runs_nothing_and_one_after_it_closes_the_connection() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    fill_list(client, 13_000);
+
+    let in_script = r#"EVAL "return redis.call('LRANGE', 'q', 0, -1)" 0"#;
+    for read in ["LRANGE q 0 -1", "COPY q copy", in_script] {
+        queue(client, &[read, "DEL q"]);
+        assert!(client.line("EXEC").items().unwrap().iter().all(lacks_memory), "{read}");
+    }
+    let careless = "redis.pcall('LRANGE', 'q', 0, -1) return redis.call('DEL', 'q')";
+    assert!(lacks_memory(&client.cmd(&["EVAL", careless, "0"])));
+    assert_eq!(client.integer("LLEN q"), 13_000);
+
+    queue(client, &["SET first 1", "LRANGE q 0 -1", "SETRANGE last 30000000 x"]);
+    client.send_raw(b"PING\r\nEXEC\r\nDEL first\r\n");
+    assert_eq!(client.until_closed(), b"+QUEUED\r\n");
+    assert_eq!(server.client().integer("EXISTS first last"), 2);
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
+fn the_limit_of_a_command_ends_with_its_first_write() {
+    let server = container(&["--command-memory-limit", "1mb"]);
+    let client = &mut server.client();
+    assert!(lacks_memory(&client.cmd(&["EVAL", LARGE_TABLE, "0"])));
+
+    let script = format!("redis.call('INCR', 'n') {LARGE_TABLE} return redis.call('INCR', 'n')");
+    assert_eq!(client.cmd(&["EVAL", &script, "0"]), Value::Integer(2));
+
+    queue(client, &["INCR n", "SETRANGE large 4999999 x"]);
+    assert_eq!(client.shown("EXEC"), "[(int) 3, (int) 5000000]");
+}
+
+#[test]
+fn a_large_script_reaches_the_aof_and_a_replica() {
+    const OPTIONS: &[&str] =
+        &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0", "--save", ""];
+    const SCRIPT: &str = "for i = 1, 7000 do redis.call('SET', i, ARGV[1]:rep(1e4)) end return 1";
+    let folder = Folder::new("large-script");
+    let mut server = folder.run_behind(LIMITED, &Program::Ochre, OPTIONS);
+    let client = &mut server.client();
+    client.line("CONFIG SET repl-diskless-sync-delay 0");
+    let replica = container(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
+    wait_until("the replica is online", || client.integer("WAIT 1 10") == 1);
+
+    for letter in ["a", "b"] {
+        assert_eq!(client.cmd(&["EVAL", SCRIPT, "0", letter]), Value::Integer(1));
+        assert_eq!(client.integer("WAIT 1 0"), 1);
+    }
+    assert_peak_below(&server, 200 * MB);
+    server.kill();
+
+    for server in [replica, folder.run_behind(LIMITED, &Program::Ochre, OPTIONS)] {
+        let client = &mut server.client();
+        wait_until("the data is loaded", || client.info("persistence", "loading") == "0");
+        assert_eq!(client.shown("GETRANGE 7000 -1 -1"), r#""b""#);
+        assert_peak_below(&server, LIMIT);
+    }
+}
+
+#[test]
+fn scripts_that_fit_one_at_a_time_all_succeed_at_once() {
+    let server = container(&["--io-threads", "4", "--busy-reply-threshold", "0"]);
+    fill_list(&mut server.client(), 7000);
+    let writes_first = format!("local n = redis.call('INCR', KEYS[1]) {LARGE_TABLE} return n");
+    let writes_last =
+        format!("pcall(function() {LARGE_TABLE} end) return redis.call('INCR', KEYS[1])");
+
+    let mut clients = Vec::from_iter((0..16).map(|_| server.client()));
+    for (round, early_writers) in (1..).zip([0, 8, 16]) {
+        for (n, client) in clients.iter_mut().enumerate() {
+            let script = if n < early_writers { &writes_first } else { &writes_last };
+            client.send(&["EVAL", script, "1", &n.to_string()]);
+        }
+        for client in &mut clients {
+            assert_eq!(client.reply(), Value::Integer(round));
+        }
+    }
+
+    assert_eq!(clients[0].info("stats", "total_error_replies"), "0");
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
+fn no_command_can_exhaust_the_process() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    let text = "x".repeat(1 << 20);
+    client.cmd(&["HSET", "hash", "field", &text]);
+    client.cmd(&["JSON.SET", "json", "$", &format!("[\"{text}\"]")]);
+
+    assert!(lacks_memory(&client.line("HRANDFIELD hash -2000 WITHVALUES")));
+    assert!(lacks_memory(&client.cmd(&[
+        "JSON.GET",
+        "json",
+        &format!("$[0{}]", ",0".repeat(2000))
+    ])));
+    for script in [
+        "while true do s = s .. s end",
+        "local t = {} for i = 1, 1e3 do t[i] = s end return cjson.encode(t)",
+        "local t = {} for i = 1, 1e3 do t[i] = s end return t",
+        "for i = 1, 1e3 do redis.call('SET', i, s) end",
+    ] {
+        let script = format!("redis.call('INCR', 'n') local s = ('x'):rep(1e6) {script}");
+        assert!(lacks_memory(&client.cmd(&["EVAL", &script, "0"])), "{script}");
+    }
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
+fn building_an_index_obeys_maxmemory() {
+    const SCHEMA: &str = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1024 DISTANCE_METRIC L2";
+    for policy in ["noeviction", "volatile-lru", "allkeys-lru"] {
+        let server = container(&["--maxmemory", "40mb", "--maxmemory-policy", policy]);
+        let client = &mut server.client();
+        let mut rng = Rng::new(1);
+        for key in 0..6000 {
+            let vector = (1.0 + rng.below(1000) as f32).to_le_bytes().repeat(1024);
+            client.cmd(&[b"HSET", key.to_string().as_bytes(), b"v", &vector]);
+        }
+        let before = resident_peak(&server);
+
+        let creations = ["a", "b", "c", "d"].map(|name| format!("FT.CREATE {name} {SCHEMA}"));
+        queue(client, &creations.each_ref().map(String::as_str));
+        client.line("EXEC");
+        let found = client.shown("FT.SEARCH d * LIMIT 0 0");
+        assert_peak_below(&server, before + 45 * MB);
+
+        if policy == "allkeys-lru" {
+            assert!(found.starts_with("[(int)"), "{found}");
+        } else {
+            assert!(found.contains("OOM"), "{found}");
+            assert!(client.shown("FT.DROPINDEX a DD").contains("OOM"));
+            client.line("CONFIG SET maxmemory 0");
+            assert_eq!(client.shown("FT.SEARCH d * LIMIT 0 0"), "[(int) 6000]");
+        }
+    }
+}
