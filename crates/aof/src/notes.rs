@@ -105,6 +105,28 @@ impl Note {
     }
 }
 
+/// The size and checksum of bytes that belong into a write, but are too many for its buffer.
+#[derive(Debug, Clone, Default)]
+pub struct Insert {
+    /// The index in the buffer at which the bytes belong.
+    at: usize,
+    len: u64,
+    checksum: Option<crc32fast::Hasher>,
+}
+
+impl Insert {
+    /// An empty insert at index `at` of the buffer.
+    pub fn at(at: usize) -> Self {
+        Self { at, ..Self::default() }
+    }
+
+    /// Counts the next bytes.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.checksum.get_or_insert_default().update(bytes);
+        self.len += bytes.len() as u64;
+    }
+}
+
 /// Adds a checksum line to each write to one AOF file. The default value is for an empty file.
 #[derive(Debug, Clone, Default)]
 pub struct Sealer {
@@ -119,17 +141,36 @@ impl Sealer {
     /// number of unsynced bytes at the file's end; pass it once after each sync. Returns the number
     /// of bytes inserted at the front of `part`.
     pub fn seal(&mut self, part: &mut Vec<u8>, unsynced: Option<u64>) -> usize {
+        self.seal_around(part, &Insert::default(), unsynced)
+    }
+
+    /// Like [`Sealer::seal`], for a write that also has the bytes of `insert`.
+    pub fn seal_around(
+        &mut self,
+        part: &mut Vec<u8>,
+        insert: &Insert,
+        unsynced: Option<u64>,
+    ) -> usize {
         let mut announcement = Vec::new();
-        if part.len() as u64 >= SECTOR {
-            Note::Announcement(part.len() as u64).append_to(&mut announcement);
+        let announced = part.len() as u64 + insert.len;
+        if announced >= SECTOR {
+            Note::Announcement(announced).append_to(&mut announcement);
             part.splice(..0, announcement.iter().copied());
         }
-        self.add(part);
+
+        let (before, after) = part.split_at(announcement.len() + insert.at);
+        self.add(before);
+        if let Some(checksum) = &insert.checksum {
+            self.checksum.combine(checksum);
+            self.length = self.length.wrapping_add(insert.len);
+        }
+        self.add(after);
+
         let size = part.len() as u64;
         let seal = Seal {
             length: self.length,
             checksum: self.checksum.clone().finalize(),
-            unsynced: unsynced.map(|bytes| bytes + size),
+            unsynced: unsynced.map(|bytes| bytes + size + insert.len),
         };
         Note::Seal(seal).append_to(part);
         self.restart(seal, part.len() as u64 - size);

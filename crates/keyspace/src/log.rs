@@ -140,6 +140,17 @@ fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 /// A log record of a mass deletion: the deletion's ID, and the record's range of offsets.
 pub type Mark = (u64, Range<u64>);
 
+/// The result of [`ReplicationLog::read_for_aof`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct AofRead {
+    /// The end of the log.
+    pub end: u64,
+    /// The ranges of offsets that the AOF needs beyond the copied bytes.
+    pub rest: Vec<Range<u64>>,
+    /// The mass deletions, with their ranges within the AOF's bytes.
+    pub marks: Vec<Mark>,
+}
+
 #[derive(Debug)]
 struct Window {
     chunks: VecDeque<Vec<u8>>,
@@ -473,29 +484,39 @@ impl ReplicationLog {
         lock(&self.window).read(offset, max, out)
     }
 
-    /// Appends all bytes from `offset` on to `out`, except the commands that only replicas receive.
-    /// Returns the end offset, and the ranges of mass deletions within the appended bytes.
+    /// Reads all bytes from `offset` on, except the commands that only replicas receive. Appends the
+    /// first `max` of them to `out`.
     pub fn read_for_aof(
         &self,
         offset: u64,
+        max: usize,
         out: &mut Vec<u8>,
-    ) -> Result<(u64, Vec<Mark>), ReadError> {
+    ) -> Result<AofRead, ReadError> {
         let mut window = lock(&self.window);
         window.marks.retain(|(_, record)| record.start >= offset);
         let first = window.replica_only.partition_point(|range| range.start < offset);
         let omitted = window.replica_only.range(first..);
+
+        let mut rest = Vec::new();
+        let mut room = max as u64;
         let mut next = offset;
-        for omitted in omitted.clone() {
-            window.read(next, (omitted.start - next) as usize, out)?;
+        for omitted in omitted.clone().chain([&(window.end..window.end)]) {
+            let count = omitted.start.saturating_sub(next).min(room);
+            let reached = window.read(next, count as usize, out)?;
+            if reached < omitted.start {
+                rest.push(reached..omitted.start);
+            }
+            room -= count;
             next = omitted.end;
         }
+
         // A record moves forward in the output by the omitted bytes before it.
         let marks = window.marks.iter().map(|(number, record)| {
             let before = omitted.clone().filter(|range| range.start < record.start);
             let shift = offset + before.map(|range| range.end - range.start).sum::<u64>();
             (*number, record.start - shift..record.end - shift)
         });
-        Ok((window.read(next, usize::MAX, out)?, marks.collect()))
+        Ok(AofRead { end: window.end, rest, marks: marks.collect() })
     }
 }
 
@@ -615,9 +636,15 @@ mod tests {
         log.append_for_replicas(b"56", true);
         assert_eq!(read_all(&log), "12ab34cd56");
         for (offset, wanted) in [(0, "abcd"), (2, "abcd"), (4, "cd"), (8, ""), (10, "")] {
-            let mut out = Vec::new();
             let marks = Vec::from_iter(wanted.find("cd").map(|at| (7, at as u64..at as u64 + 2)));
-            assert_eq!((log.read_for_aof(offset, &mut out), out), (Ok((10, marks)), wanted.into()));
+            for max in 0..6 {
+                let mut out = Vec::new();
+                let read = log.read_for_aof(offset, max, &mut out).unwrap();
+                for range in read.rest {
+                    log.read(range.start, range.count(), &mut out).unwrap();
+                }
+                assert_eq!((read.end, &read.marks, out), (10, &marks, wanted.into()));
+            }
         }
         for _ in 0..3 {
             log.append_raw(&vec![0; LIMIT_MIN], 0, &Effects::default());

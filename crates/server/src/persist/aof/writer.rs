@@ -2,22 +2,26 @@
 //!
 //! Invariant: `synced <= written`, in the file and in the log. The file ends with a whole part.
 //!
+//! Only the start of a large part is buffered. The rest stays pinned in the log, and is read from there
+//! twice: for the checksum, and for the write.
+//!
 //! **Failure.** A failed write is cut off, and the same bytes are tried again. Any other failure
 //! leaves the file in an unknown state, and the writer must be dropped.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ochre_aof::notes::{self, Position, Sealer};
+use ochre_aof::notes::{self, Insert, Position, Sealer};
 use ochre_aof::verify::Verdict;
 use ochre_base::memory::Uncounted;
 use ochre_config::Settings;
 use ochre_disk::File;
 use ochre_engine::actions::history;
 use ochre_engine::engine::Engine;
-use ochre_keyspace::log::{Mark, recycle};
+use ochre_keyspace::log::{AofRead, Mark, ReadError, recycle};
 use ochre_os::thread;
 use ochre_resp::push_command;
 
@@ -26,6 +30,8 @@ pub(super) const PIN: u64 = 0;
 /// Bytes reserved for the annotations of one AOF write: its size, replication position and checksum
 /// line.
 const NOTES_MAX: usize = 1100;
+/// Maximum bytes of commands that are copied out of the log at a time.
+const BUFFER_MAX: usize = 1 << 20;
 
 /// A disk error of the AOF, by its consequence.
 #[derive(Debug)]
@@ -34,6 +40,10 @@ pub(super) enum Failure {
     Write(io::Error),
     /// The file may lack data that it has accepted.
     Loss(io::Error),
+}
+
+fn lost(_: ReadError) -> Failure {
+    Failure::Loss(io::Error::other("unwritten data is missing from the replication log"))
 }
 
 /// The offsets at the end of one write to the AOF.
@@ -64,6 +74,9 @@ pub(super) struct Writer {
     select: Vec<u8>,
     /// The bytes of the next write, with their checksum line. They are not in the file yet.
     part: Vec<u8>,
+    /// The ranges of the log that belong into `part` at the index `rest_at`.
+    rest: Vec<Range<u64>>,
+    rest_at: usize,
     /// The log offset after the commands in `part`.
     part_end: u64,
     uncounted: Uncounted,
@@ -83,6 +96,8 @@ impl Writer {
             noted_s: 0,
             select: Vec::new(),
             part: Vec::new(),
+            rest: Vec::new(),
+            rest_at: 0,
             part_end: 0,
             uncounted: Uncounted::default(),
         }
@@ -126,17 +141,16 @@ impl Writer {
         settings: &Settings,
     ) -> Result<Vec<Mark>, Failure> {
         debug_assert!(self.part.is_empty());
-        let Ok((end, mut marks)) = engine.log.read_for_aof(self.written.offset, &mut self.part)
-        else {
-            let why = "unwritten data is missing from the replication log";
-            return Err(Failure::Loss(io::Error::other(why)));
-        };
+        let read = engine.log.read_for_aof(self.written.offset, BUFFER_MAX, &mut self.part);
+        let AofRead { end, rest, mut marks } = read.map_err(lost)?;
         if end == self.written.offset {
             return Ok(marks);
         }
         self.uncounted.set(self.part.capacity());
+        self.rest = rest;
+
         let mut head = std::mem::take(&mut self.select);
-        let command_bytes = (head.len() + self.part.len()) as u64;
+        let command_bytes = (head.len() + self.part.len()) as u64 + self.rest_bytes();
         if settings.aof_timestamps {
             // The clock is read after the log, so that no command is dated before it ran. Recovery
             // to a point in time relies on that.
@@ -148,10 +162,21 @@ impl Writer {
         // The notes must not double the buffer of a large write.
         self.part.reserve_exact(head.len() + NOTES_MAX);
         self.part.splice(..0, head.iter().copied());
+
+        self.rest_at = self.part.len();
+        let mut insert = Insert::at(self.rest_at);
+        self.read_rest(engine, |bytes| {
+            insert.add(bytes);
+            Ok(())
+        })?;
+
         self.note_position(engine, end, command_bytes);
         self.part_end = end;
+        let announcement_len = self.seal(&insert);
+        self.rest_at += announcement_len;
+
         // The marks count from the first record. The announcement and the head now precede it.
-        let start = self.written.bytes + (self.seal() + head.len()) as u64;
+        let start = self.written.bytes + (announcement_len + head.len()) as u64;
         for (_, record) in &mut marks {
             *record = start + record.start..start + record.end;
         }
@@ -186,14 +211,14 @@ impl Writer {
     /// Startup can then distinguish damage in synced bytes from a torn write.
     pub(super) fn prepare_sync_note(&mut self) {
         if self.owes_sync_note && self.part.is_empty() {
-            self.seal();
+            self.seal(&Insert::default());
         }
     }
 
-    fn seal(&mut self) -> usize {
+    fn seal(&mut self, insert: &Insert) -> usize {
         let unsynced = self.written.bytes - self.synced.bytes;
         let is_news = std::mem::take(&mut self.owes_sync_note);
-        self.sealer.seal(&mut self.part, is_news.then_some(unsynced))
+        self.sealer.seal_around(&mut self.part, insert, is_news.then_some(unsynced))
     }
 
     /// Writes the prepared bytes to the file, if there are any.
@@ -202,17 +227,53 @@ impl Writer {
             return Ok(());
         }
         // Any prefix may have been written. It is cut off, so that the part can be repeated.
-        if let Err(error) = (&*self.file).write_all(&self.part) {
+        if let Err(failure) = self.write_part(engine) {
             self.file.truncate(self.written.bytes).map_err(Failure::Loss)?;
-            return Err(Failure::Write(error));
+            return Err(failure);
         }
-        self.written.bytes += self.part.len() as u64;
+        self.written.bytes += self.part.len() as u64 + self.rest_bytes();
         self.written.offset = self.part_end;
         debug_assert!(self.synced.offset <= self.written.offset);
         debug_assert!(self.written.offset <= engine.log.end());
         engine.log.pin(PIN, self.part_end);
         recycle(&mut self.part);
+        self.rest.clear();
         self.uncounted.set(0);
+        Ok(())
+    }
+
+    fn write_part(&self, engine: &Engine) -> Result<(), Failure> {
+        let write = |bytes: &[u8]| (&*self.file).write_all(bytes).map_err(Failure::Write);
+        if self.rest.is_empty() {
+            return write(&self.part);
+        }
+
+        write(&self.part[..self.rest_at])?;
+        self.read_rest(engine, write)?;
+        write(&self.part[self.rest_at..])
+    }
+
+    fn rest_bytes(&self) -> u64 {
+        self.rest.iter().map(|range| range.end - range.start).sum()
+    }
+
+    /// Passes the bytes of `rest` to `each`, piece by piece.
+    fn read_rest(
+        &self,
+        engine: &Engine,
+        mut each: impl FnMut(&[u8]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        for range in &self.rest {
+            let _uncounted = Uncounted::new(BUFFER_MAX);
+            let mut piece = Vec::with_capacity(BUFFER_MAX);
+
+            for offset in range.clone().step_by(BUFFER_MAX) {
+                let count = BUFFER_MAX.min((range.end - offset) as usize);
+                piece.clear();
+                engine.log.read(offset, count, &mut piece).map_err(lost)?;
+                each(&piece)?;
+            }
+        }
         Ok(())
     }
 
