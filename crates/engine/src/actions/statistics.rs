@@ -65,6 +65,11 @@ impl Context<'_> {
     /// Records an error reply.
     #[cold]
     pub(crate) fn count_error(&mut self, row: Option<&Row>, rejected: bool, error: &ReplyError) {
+        // A preempted command runs again, so its client sees no error.
+        if ochre_base::token::must_restart() {
+            return;
+        }
+
         self.worker.errors.push(FailedCall {
             row: row.map(|row| row.counts_as),
             rejected,

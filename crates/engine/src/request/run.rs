@@ -426,9 +426,7 @@ pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
         obey::note(cx, Some(row), false, error);
     }
     cx.reply().error(error.0.as_bytes());
-    if !token::must_restart() {
-        cx.count_error(Some(row), false, error);
-    }
+    cx.count_error(Some(row), false, error);
 }
 
 /// Drops the reply to a replica or a slot migration, or as CLIENT REPLY demands.
