@@ -14,123 +14,218 @@ use crate::cargo::{self, count_tests};
 use crate::report::{Report, Tally};
 use crate::{install, root, succeed, tidy, upstream};
 
-/// One step of a tier.
+/// A group of tests with one subject. The nightly workflow runs each as a job.
 struct Stage {
     name: &'static str,
-    summary: &'static str,
-    run: fn(&mut Tally) -> Result<()>,
+    steps: &'static [Step],
 }
 
-const fn stage(
+/// A part of a stage. It can be run alone, and has its own line in the report.
+struct Step {
+    name: &'static str,
+    summary: &'static str,
+    run: Run,
+}
+
+enum Run {
+    Function(fn(&mut Tally) -> Result<()>),
+    /// The part of a peer's own suite that has the step's name.
+    Suite,
+}
+
+const fn step(
     name: &'static str,
     summary: &'static str,
     run: fn(&mut Tally) -> Result<()>,
-) -> Stage {
-    Stage { name, summary, run }
+) -> Step {
+    Step { name, summary, run: Run::Function(run) }
+}
+
+const fn suite(name: &'static str, summary: &'static str) -> Step {
+    Step { name, summary, run: Run::Suite }
 }
 
 const FIRST_TIER: &[Stage] = &[
-    stage("format", "rustfmt", |_| cargo::run("fmt --all --check")),
-    stage("tidy", "layers, features, unsafe code", |_| tidy::run()),
-    stage("lints", "clippy", |_| lint("--workspace")),
-    stage("build", "the server and all test programs", build),
-    stage("unit", "unit and property tests", unit),
-    stage("server", "the whole server and the kit, beside Debian's Redis", server),
+    Stage {
+        name: "lint",
+        steps: &[
+            step("format", "rustfmt", |_| cargo::run("fmt --all --check")),
+            step("tidy", "layers, features, unsafe code", |_| tidy::run()),
+            step("clippy", "all targets, without a warning", |_| lint("--workspace")),
+        ],
+    },
+    Stage {
+        name: "test",
+        steps: &[
+            step("build", "the server and all test programs", build),
+            step("unit", "unit and property tests", unit),
+            step("server", "the whole server and the kit, beside Debian's Redis", server),
+        ],
+    },
 ];
 
 const SECOND_TIER: &[Stage] = &[
-    stage("peers", "the stage `server`, with Valkey and Redis 8 as well", peers),
-    stage("docs", "rustdoc, and the examples in the documentation", docs),
-    stage("dependencies", "licences and sources, by cargo-deny", dependencies),
-    stage("no-default-user", "files and links with the default user off", no_default_user),
-    stage("syncs", "the power cuts without each fsync in turn, which must fail", syncs),
-    stage("simulation", "a thousand seeds, each run twice", |_| {
-        simulate(&["--from=0", "--count=1000", "--twice"])
-    }),
-    stage("mutations", "the simulation with each planted fault, which it must find", mutations),
-    stage("model", "the model of synchronous replication, under Spin", crate::model::check),
-    stage(
-        "partitions",
-        "failovers in network namespaces, judged by Porcupine; needs root",
-        partitions,
-    ),
-    stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
-    stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
-    stage(
-        "clients",
-        "Java and Go through failovers; Ruby, PHP and Python across a switch",
-        clients,
-    ),
-    stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
-    stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
-    stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
-    stage("sanitizer", "the tests and fuzzers of scripts under the address sanitizer", sanitizer),
-    stage("instructions", "no workload has become 5 % dearer, by callgrind", instructions),
-    stage("interleavings", "locks and queues under shuttle", interleavings),
-    stage("packages", "the Debian package, image, compose files and chart; needs root", |_| {
-        crate::dist::check()
-    }),
-    stage("crates", "the crates as they would be published, and a server without features", crates),
+    Stage {
+        name: "compatibility",
+        steps: &[
+            step("peers", "the step `server`, with Valkey and Redis 8 as well", peers),
+            step("no-default-user", "files and links with the default user off", no_default_user),
+        ],
+    },
+    Stage {
+        name: "redis-suite",
+        steps: &[
+            suite("redis-external", "the tests of Redis 7.0 on one running server"),
+            suite("redis-loops", "the same with four event loops"),
+            suite("redis-drop-in", "the tests that start their own servers"),
+            suite("redis-sentinel", "the tests of Sentinel"),
+            suite("redis-cluster", "the tests of the cluster"),
+            suite("redis-tools", "the tests of the client and the benchmark"),
+        ],
+    },
+    Stage {
+        name: "valkey-suite",
+        steps: &[
+            suite("valkey-external", "the tests of Valkey 9.1 on one running server"),
+            suite("valkey-loops", "the same with four event loops"),
+            suite("valkey-drop-in", "the tests that start their own servers"),
+            suite("valkey-sentinel", "the tests of Sentinel"),
+            suite("valkey-cluster", "the tests of the cluster"),
+            suite("valkey-tools", "the tests of the client and the benchmark"),
+        ],
+    },
+    Stage {
+        name: "clients",
+        steps: &[
+            step("applications", "Ruby, PHP and Python applications across a switch", |tally| {
+                clients(APPLICATIONS, tally)
+            }),
+            step("java-go", "the Java and Go clients through failovers", |tally| {
+                clients(JAVA_AND_GO, tally)
+            }),
+            step("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
+            step("databases", "the kit with SQLite, PostgreSQL and axum", databases),
+        ],
+    },
+    Stage {
+        name: "simulation",
+        steps: &[
+            step("seeds", "a thousand seeds, each run twice", |_| {
+                simulate(&["--from=0", "--count=1000", "--twice"])
+            }),
+            step("mutations", "each planted bug, which a seed must find", mutations),
+            step("model", "the model of synchronous replication, under Spin", crate::model::check),
+        ],
+    },
+    Stage {
+        name: "faults",
+        steps: &[
+            step("syncs", "the power cuts without each fsync in turn, which must fail", syncs),
+            step("partitions", "failovers in network namespaces; needs root", partitions),
+            step("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
+        ],
+    },
+    Stage {
+        name: "soundness",
+        steps: &[
+            step("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
+            step("sanitizer", "scripts and their fuzzers under the address sanitizer", sanitizer),
+            step("interleavings", "locks and queues under shuttle", interleavings),
+        ],
+    },
+    Stage {
+        name: "performance",
+        steps: &[step("instructions", "no count of callgrind has grown by 5 %", instructions)],
+    },
+    Stage {
+        name: "audit",
+        steps: &[
+            step("docs", "rustdoc, and the examples in the documentation", docs),
+            step("dependencies", "licences and sources, by cargo-deny", dependencies),
+            step("workflows", "the GitHub workflows, by actionlint", workflows),
+        ],
+    },
+    Stage {
+        name: "packaging",
+        steps: &[
+            step("buckets", "backups in S3, on a server with `object-stores`", buckets),
+            step("packages", "the Debian package, image and chart; needs root", |_| {
+                crate::dist::check()
+            }),
+            step("crates", "the crates as published, and the build without features", crates),
+        ],
+    },
 ];
+
+fn stages() -> impl Iterator<Item = &'static Stage> {
+    FIRST_TIER.iter().chain(SECOND_TIER)
+}
+
+fn steps() -> impl Iterator<Item = &'static Step> {
+    stages().flat_map(|stage| stage.steps)
+}
 
 /// Runs the first tier.
 pub(crate) fn first_tier() -> Result<()> {
-    run(&Vec::from_iter(FIRST_TIER.iter().map(|stage| stage.name)))
+    named(&Vec::from_iter(FIRST_TIER.iter().map(|stage| stage.name)))
 }
 
-/// Runs both tiers. The stage `peers` runs all tests of `server`, and so replaces it.
+/// Runs both tiers. The step `peers` runs all tests of `server`, and so replaces it.
 pub(crate) fn both_tiers() -> Result<()> {
-    named(&Vec::from_iter(all_names().filter(|name| *name != "server")))
+    named(&Vec::from_iter(steps().map(|step| step.name).filter(|name| *name != "server")))
 }
 
-/// Runs the named stages. Installs what they need if one belongs to the second tier.
+/// Runs the named stages and steps. Installs what they need if one belongs to the second tier.
 pub(crate) fn named(names: &[&str]) -> Result<()> {
+    let mut chosen = Vec::new();
     for name in names {
-        let known = all_names().find(|known| known == name);
-        known.with_context(|| format!("no stage {name:?}: `cargo xtask ci --list` names them"))?;
+        let stage = stages().find(|stage| stage.name == *name).map(|stage| stage.steps);
+        let step = steps().find(|step| step.name == *name).map(std::slice::from_ref);
+        let unknown = || format!("no stage or step {name:?}: `cargo xtask ci --list` names them");
+        chosen.extend(stage.or(step).with_context(unknown)?);
     }
-    if !names.iter().all(|name| FIRST_TIER.iter().any(|stage| stage.name == *name)) {
+
+    let mut second_tier = SECOND_TIER.iter().flat_map(|stage| stage.steps);
+    if second_tier.any(|step| chosen.iter().any(|it| it.name == step.name)) {
         install::both_tiers()?;
     }
-    run(names)
+    run(&chosen)
 }
 
-/// Prints the stages.
+/// Prints the stages and their steps.
 pub(crate) fn list() -> Result<()> {
     for (tier, stages) in [("first tier", FIRST_TIER), ("second tier", SECOND_TIER)] {
         println!("{tier}");
         for stage in stages {
-            println!("  {:<16} {}", stage.name, stage.summary);
+            println!("  {}", stage.name);
+            for step in stage.steps {
+                println!("    {:<16} {}", step.name, step.summary);
+            }
         }
-    }
-    for part in upstream::PARTS {
-        println!("  {:<16} {}", part.name, part.summary());
     }
     Ok(())
 }
 
-fn all_names() -> impl Iterator<Item = &'static str> {
-    let ours = FIRST_TIER.iter().chain(SECOND_TIER).map(|stage| stage.name);
-    ours.chain(upstream::PARTS.iter().map(|part| part.name))
-}
-
-/// Runs stages in order. A failure does not stop the later ones, unless nothing could be built.
-fn run(names: &[&str]) -> Result<()> {
+/// Runs steps in order. A failure does not stop the later ones, unless nothing could be built.
+fn run(steps: &[&Step]) -> Result<()> {
     let mut report = Report::default();
-    let mut not_run = Vec::from_iter(all_names());
-    for name in names {
-        let has_passed = report.stage(name, |tally| {
-            match FIRST_TIER.iter().chain(SECOND_TIER).find(|stage| stage.name == *name) {
-                Some(stage) => (stage.run)(tally),
-                None => upstream::Part::named(name)?.run(&[], tally),
-            }
+    let mut ran = Vec::new();
+    for step in steps {
+        let has_passed = report.stage(step.name, |tally| match step.run {
+            Run::Function(run) => run(tally),
+            Run::Suite => upstream::Part::named(step.name)?.run(&[], tally),
         });
-        not_run.retain(|other| other != name && (*name, *other) != ("peers", "server"));
-        if !has_passed && *name == "build" {
-            break;
+
+        ran.push(step.name);
+        match step.name {
+            "peers" => ran.push("server"),
+            "build" if !has_passed => break,
+            _ => {}
         }
     }
-    report.finish(&not_run)
+
+    let incomplete = stages().filter(|stage| stage.steps.iter().any(|it| !ran.contains(&it.name)));
+    report.finish(&Vec::from_iter(incomplete.map(|stage| stage.name)))
 }
 
 /// Builds the server, and runs the conformance tests whose names contain any of `names`.
@@ -209,24 +304,17 @@ fn server(tally: &mut Tally) -> Result<()> {
     count_tests(integration_tests()?.env("OCHRE_TIER", "first"), tally)
 }
 
-/// The bucket tests, the bad day, the Java and Go clients and the applications have stages of their own.
+/// The bucket tests, the bad day, the Java and Go clients and the applications have steps of their own.
 fn peers(tally: &mut Tally) -> Result<()> {
     let mut tests = integration_tests()?;
-    tests.args([
-        "--skip",
-        BUCKETS,
-        "--skip",
-        BAD_DAY,
-        "--skip",
-        JAVA_AND_GO,
-        "--skip",
-        APPLICATIONS,
-    ]);
+    for module in [BUCKETS, BAD_DAY, JAVA_AND_GO, APPLICATIONS] {
+        tests.args(["--skip", module]);
+    }
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
 }
 
 /// Builds the server, and returns the command for all integration tests. They check the server's
-/// age against its list of sources. The stage `crates` replaces that list, and `cargo test` does not
+/// age against its list of sources. The step `crates` replaces that list, and `cargo test` does not
 /// write it again.
 fn integration_tests() -> Result<Command> {
     cargo::build_server()?;
@@ -283,7 +371,7 @@ fn docs(tally: &mut Tally) -> Result<()> {
 
 /// `cargo package` builds each crate from its own archive, with the others as if from a registry.
 fn crates(_: &mut Tally) -> Result<()> {
-    cargo::run("clippy -p ochre-server --no-default-features --quiet -- -D warnings")?;
+    cargo::run("clippy -p ochre-server -p ochre-cli --no-default-features --quiet -- -D warnings")?;
     cargo::forget_packaged_crates()?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
     let private =
@@ -296,6 +384,10 @@ fn dependencies(_: &mut Tally) -> Result<()> {
     let mut deny = Command::new(install::peers_bin()?.join("cargo-deny"));
     deny.args(["--all-features", "--log-level", "error", "check", "bans", "licenses", "sources"]);
     succeed(deny.current_dir(root()))
+}
+
+fn workflows(_: &mut Tally) -> Result<()> {
+    succeed(Command::new(install::peers_bin()?.join("actionlint")).current_dir(root()))
 }
 
 /// Runs the tests in which the server runs commands without a client: from files and links.
@@ -360,13 +452,10 @@ const JAVA_AND_GO: &str = "java_and_go::";
 const APPLICATIONS: &str = "clients::applications::";
 
 /// A test may run a JVM and up to six servers, so they run one at a time.
-fn clients(tally: &mut Tally) -> Result<()> {
+fn clients(module: &str, tally: &mut Tally) -> Result<()> {
     cargo::build_server()?;
     let mut tests = cargo::command("test --workspace --test * --no-fail-fast -- --test-threads=1");
-    count_tests(
-        tests.args(["--show-output", JAVA_AND_GO, APPLICATIONS]).env("OCHRE_TIER", "full"),
-        tally,
-    )
+    count_tests(tests.args(["--show-output", module]).env("OCHRE_TIER", "full"), tally)
 }
 
 const BAD_DAY: &str = "cluster::bad_day::";
@@ -413,4 +502,22 @@ fn miri(parts: &[(&str, &[&str])], tally: &mut Tally) -> Result<()> {
             .env("MIRIFLAGS", "-Zmiri-strict-provenance");
         count_tests(command.current_dir(root()), tally)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nightly_workflow_runs_every_stage_of_the_second_tier() {
+        let workflow = include_str!("../../.github/workflows/nightly.yml");
+        let names = Vec::from_iter(SECOND_TIER.iter().map(|stage| stage.name));
+        assert!(workflow.contains(&format!("stage: [{}]", names.join(", "))));
+    }
+
+    #[test]
+    fn every_part_of_a_suite_is_a_step() {
+        let suites = steps().filter(|step| matches!(step.run, Run::Suite));
+        assert!(suites.map(|step| step.name).eq(upstream::PARTS.iter().map(|part| part.name)));
+    }
 }

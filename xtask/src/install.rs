@@ -82,6 +82,7 @@ pub(crate) fn both_tiers() -> Result<()> {
             TOOLS.iter().map(|tool| (format!("{prefix}-{tool}"), format!("{family}-{tool}")));
         conda_package(&format!("{family}-server={version}"), links)?;
     }
+    conda_program("actionlint", "actionlint")?;
     conda_program("cargo-deny", "cargo-deny")?;
     // Debian's Go is too old for go-redis.
     conda_package("go-nocgo=1.26", [("go126".to_owned(), "go".to_owned())])?;

@@ -23,9 +23,9 @@ cargo xtask check             format, tidy, lints and unit tests: before each co
 cargo xtask test NAME..       tests of the whole server whose names contain these words; builds the server first
 cargo xtask ci [--install]    the first tier; --install first installs the Debian packages that it needs
 cargo xtask ci --full         both tiers; installs what they need, and skips nothing for lack of a peer or a tool
-cargo xtask ci STAGE..        the named stages alone; --list names them
+cargo xtask ci STAGE..        the named stages or steps alone; --list names them
 cargo xtask install           install the peers and the tools of both tiers
-cargo xtask upstream STAGE UNIT..  single units of a peer's own suite, such as: redis-drop-in unit/wait
+cargo xtask upstream STEP UNIT..  single units of a peer's own suite, such as: redis-drop-in unit/wait
 cargo xtask simulate          whole servers under random faults, on simulated time; --help lists the options
 cargo xtask soak              long random runs, for a night
 cargo xtask fix               format, and apply what clippy can fix
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         ["ci", "--full"] => ci::both_tiers(),
         ["ci", "--list"] => ci::list(),
         ["ci", ref stages @ ..] => ci::named(stages),
-        ["check"] => ci::named(&["format", "tidy", "lints", "unit"]),
+        ["check"] => ci::named(&["lint", "unit"]),
         ["test", ref names @ ..] => ci::test(names),
         ["install"] => install::both_tiers(),
         ["upstream", stage, ref units @ ..] => upstream::run_named(stage, units),

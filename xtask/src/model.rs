@@ -1,4 +1,4 @@
-//! The stage `model`: Spin searches the model of synchronous replication.
+//! The step `model`: Spin searches the model of synchronous replication.
 //!
 //! The bounds and the mistakes are read from the model's own text, so the two cannot differ.
 

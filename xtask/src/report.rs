@@ -157,7 +157,7 @@ impl Report {
         }
         println!("{:<16} {:>5.0} s", "total", self.seconds);
         if !not_run.is_empty() {
-            println!("stages that did not run: {}", not_run.join(", "));
+            println!("stages that did not run in full: {}", not_run.join(", "));
         }
         for (reason, tests) in &self.total.skipped {
             println!("skipped {tests:>4}: {reason}");

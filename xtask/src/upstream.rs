@@ -1,6 +1,6 @@
 //! The stages that run a peer's own test suite against Ochre: Redis 7.0.15's and Valkey 9.1's.
 //!
-//! Each suite has five parts, and each part is a stage. A part's lists are in the suite's directory
+//! Each suite has six parts, and each part is a step. A part's lists are in the suite's directory
 //! of `crates/conformance/upstream`:
 //!
 //! - `units-PART.txt`: the units, which are files of the suite.
@@ -11,7 +11,10 @@
 //!   refuses the payload at once, and that counts as a pass.
 //!
 //! Servers have one event loop, because the suites expect the commands of two clients to take effect
-//! in the order in which they were sent. Each unit's output stays in `target/upstream/logs`.
+//! in the order in which they were sent. The part `loops` runs the units of `external` with four.
+//! Its `skip-loops.txt` lists the tests that need one.
+//!
+//! Each unit's output stays in `target/upstream/logs`.
 //! `OCHRE_SERVER` names a binary to test instead of the development build.
 
 mod outcome;
@@ -35,8 +38,9 @@ const AT_ONCE: usize = 4;
 /// The way in which a unit gets its servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// One server runs already. The suite leaves out the tests that need their own.
-    External,
+    /// One server with so many event loops runs already. The suite leaves out the tests that need
+    /// their own.
+    External(u8),
     /// The suite starts, stops and kills Ochre as if it were its own server.
     DropIn,
     /// As `DropIn`, and the client and the benchmark are ours, too.
@@ -48,7 +52,7 @@ enum Mode {
 /// A part of a suite.
 #[derive(Debug)]
 pub(crate) struct Part {
-    /// The stage's name: the peer, a dash, and the part's name in the lists.
+    /// The step's name: the peer, a dash, and the part's name in the lists.
     pub(crate) name: &'static str,
     suite: &'static Suite,
     mode: Mode,
@@ -56,12 +60,14 @@ pub(crate) struct Part {
 
 /// All parts of both suites.
 pub(crate) const PARTS: &[Part] = &[
-    Part { name: "redis-external", suite: &REDIS, mode: Mode::External },
+    Part { name: "redis-external", suite: &REDIS, mode: Mode::External(1) },
+    Part { name: "redis-loops", suite: &REDIS, mode: Mode::External(4) },
     Part { name: "redis-drop-in", suite: &REDIS, mode: Mode::DropIn },
     Part { name: "redis-sentinel", suite: &REDIS, mode: Mode::Instances("sentinel") },
     Part { name: "redis-cluster", suite: &REDIS, mode: Mode::Instances("cluster") },
     Part { name: "redis-tools", suite: &REDIS, mode: Mode::Tools },
-    Part { name: "valkey-external", suite: &VALKEY, mode: Mode::External },
+    Part { name: "valkey-external", suite: &VALKEY, mode: Mode::External(1) },
+    Part { name: "valkey-loops", suite: &VALKEY, mode: Mode::External(4) },
     Part { name: "valkey-drop-in", suite: &VALKEY, mode: Mode::DropIn },
     Part { name: "valkey-sentinel", suite: &VALKEY, mode: Mode::Instances("sentinel") },
     Part { name: "valkey-cluster", suite: &VALKEY, mode: Mode::DropIn },
@@ -78,27 +84,28 @@ pub(crate) fn run_named(stage: &str, units: &[&str]) -> Result<()> {
 }
 
 impl Part {
-    /// Finds a part by the name of its stage.
+    /// Finds a part by the name of its step.
     pub(crate) fn named(name: &str) -> Result<&'static Self> {
         let found = PARTS.iter().find(|part| part.name == name);
         found.with_context(|| format!("no suite {name:?}: `cargo xtask ci --list` names them"))
     }
 
-    /// One line that says what the stage runs.
-    pub(crate) fn summary(&self) -> String {
-        format!("the {} units of the suite of {}", self.kind(), self.suite.name())
-    }
-
     /// The part's name in the lists, such as `drop-in`.
     fn kind(&self) -> &'static str {
-        self.name.split_once('-').map_or(self.name, |(_, kind)| kind)
+        match self.mode {
+            Mode::External(_) => "external",
+            _ => self.name.split_once('-').map_or(self.name, |(_, kind)| kind),
+        }
     }
 
     /// The names of the tests that must not run.
     fn skipped(&self) -> Result<Vec<String>> {
         let own = || self.suite.list(&format!("skip-{}.txt", self.kind()));
         match self.mode {
-            Mode::External | Mode::Tools => self.suite.list("skip.txt"),
+            Mode::External(1) | Mode::Tools => self.suite.list("skip.txt"),
+            Mode::External(_) => {
+                Ok([self.suite.list("skip.txt")?, self.suite.list("skip-loops.txt")?].concat())
+            }
             Mode::DropIn => Ok([self.suite.list("skip.txt")?, own()?].concat()),
             Mode::Instances(_) => own(),
         }

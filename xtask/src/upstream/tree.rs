@@ -66,7 +66,7 @@ impl<'p> Tree<'p> {
         }
         let skipped = part.skipped()?;
         match part.mode {
-            Mode::External | Mode::DropIn | Mode::Tools => {
+            Mode::External(_) | Mode::DropIn | Mode::Tools => {
                 fs::write(tree.folder.join("skip.txt"), skipped.join("\n") + "\n")?;
             }
             Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
@@ -117,9 +117,9 @@ impl<'p> Tree<'p> {
         }
         let mut server = None;
         match self.part.mode {
-            Mode::External => {
+            Mode::External(loops) => {
                 let port = self.port + 1;
-                server = Some(self.start_server(port)?);
+                server = Some(self.start_server(port, loops)?);
                 tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
             }
             Mode::DropIn | Mode::Tools => {
@@ -139,7 +139,7 @@ impl<'p> Tree<'p> {
         })
     }
 
-    fn start_server(&self, port: u16) -> Result<Group> {
+    fn start_server(&self, port: u16, loops: u8) -> Result<Group> {
         let data = self.folder.join("data");
         if data.exists() {
             fs::remove_dir_all(&data)?;
@@ -147,7 +147,14 @@ impl<'p> Tree<'p> {
         fs::create_dir(&data)?;
         let mut server = Command::new(self.program("server"));
         server.args(["--port", &port.to_string(), "--compat", self.part.suite.compat]);
-        server.args(["--io-threads", "1", "--save", "", "--enable-debug-command", "yes"]);
+        server.args([
+            "--io-threads",
+            &loops.to_string(),
+            "--save",
+            "",
+            "--enable-debug-command",
+            "yes",
+        ]);
         server.args(["--enable-protected-configs", "yes", "--dir"]).arg(&data);
         let server = Group::spawn(server.stdout(File::create(data.join("log"))?))?;
         let listens = || Ok(TcpStream::connect(("127.0.0.1", port)).is_ok());

@@ -27,7 +27,7 @@ fn a_semantic_search_has_the_same_recall_as_on_redis() {
     assert!(python("semantic.py", &servers.each_ref().map(Server::port)).contains("recall"));
 }
 
-/// Two of the tests need GEOSHAPE, so the stage `redis-py` runs this with the packages' features.
+/// Two of the tests need GEOSHAPE, so the step `redis-py` runs this with the packages' features.
 #[test]
 #[ignore = "needs a server with the feature `shapes`"]
 fn redis_py_passes_the_tests_that_it_passes_on_the_references() {

@@ -1,6 +1,6 @@
 //! Synchronous replication, as clients and operators see it: R5.11.
 //!
-//! The simulation tries random faults, and the stage `partitions` real networks.
+//! The simulation tries random faults, and the step `partitions` real networks.
 
 use std::time::Duration;
 
