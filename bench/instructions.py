@@ -20,6 +20,8 @@ from pathlib import Path
 
 RECORD = Path(__file__).with_suffix(".txt")
 TOLERANCE = 1.05
+# A count above its limit is measured again so often. A real growth stays, and noise does not.
+RETRIES = 5
 PIPELINE = 16
 # Each workload runs for at least so many instructions, so that timers do not matter.
 WORK = 60_000_000
@@ -68,7 +70,8 @@ WORKLOADS = {
     "ZRANGEBYSCORE": "ZRANGEBYSCORE zset @ @",
     "SINTER": "SINTER set tiny",
     "DBSIZE": "DBSIZE",
-    "INFO": "INFO",
+    # The section `memory` refreshes the allocator's figures by the clock, so its count varies.
+    "INFO": "INFO server clients persistence stats replication cpu errorstats keyspace",
 }
 
 
@@ -79,7 +82,7 @@ class Server:
         # The server replaces its own process when it starts.
         words += ["--trace-children=yes"]
         words += [Path(program).absolute(), "--port", "0", "--unixsocket", "socket", "--save", "", "--hz", "1"]
-        words += ["--io-threads", "2"] if "ochre" in Path(program).name else []
+        words += ["--io-threads", "2", "--hash-seed", "1"] if "ochre" in Path(program).name else []
         self.process = subprocess.Popen(words, cwd=directory, stdout=subprocess.DEVNULL)
         self.socket = socket.socket(socket.AF_UNIX)
         self.file = self.socket.makefile("rb")
@@ -120,6 +123,11 @@ class Server:
         return total // (batches * PIPELINE)
 
 
+def limit(name):
+    recorded = dict(line.split() for line in RECORD.read_text().splitlines())
+    return TOLERANCE * int(recorded.get(name, 0))
+
+
 def measure(server):
     server.connect()
     server.run(["EVAL", FILL, "0"], ["FUNCTION", "LOAD", LIBRARY])
@@ -131,6 +139,9 @@ def measure(server):
         batches = 1 + WORK // (PIPELINE * server.count(words, 20))
         # A busy machine can only add instructions: of timers, and of hand-offs between threads.
         count = min(server.count(words, batches) for _ in range(2))
+        for _ in range(RETRIES):
+            if count > limit(name):
+                count = min(count, server.count(words, batches))
         print(name, count, flush=True)
         yield name, count
 
@@ -145,8 +156,7 @@ def main(program, *options):
             server.process.wait()
     if "--update" in options:
         RECORD.write_text("".join(f"{name} {count}\n" for name, count in counts.items()))
-    recorded = dict(line.split() for line in RECORD.read_text().splitlines())
-    dearer = [name for name, count in counts.items() if count > TOLERANCE * int(recorded.get(name, 0))]
+    dearer = [name for name, count in counts.items() if count > limit(name)]
     if dearer:
         sys.exit(f"These have grown: {', '.join(dearer)}. If that is intended, run this with --update.")
 
