@@ -7,8 +7,15 @@ use ochre_resp::parse::Value;
 
 use crate::connection::{field, pairs, string};
 
+/// The reason why Ochre cannot load the index that `info` describes, if there is one.
+pub(super) fn index_problem(info: &Value) -> Option<String> {
+    let words = arguments(info);
+    let words = Vec::from_iter(words.iter().map(String::as_bytes));
+    ochre_search::check_definition(&words).err().map(|why| why.to_string())
+}
+
 /// The arguments of FT.CREATE after the index's name. `info` is a reply in RESP2.
-pub(super) fn arguments(info: &Value) -> Vec<String> {
+fn arguments(info: &Value) -> Vec<String> {
     let list = |name| field(info, name).and_then(Value::items).unwrap_or_default();
     let mut words = Vec::from_iter(list("index_options").iter().map(string));
     for (name, value) in field(info, "index_definition").map(pairs).unwrap_or_default() {

@@ -2,6 +2,7 @@
 
 mod compare;
 mod contents;
+#[cfg(feature = "search")]
 mod definition;
 mod doctor;
 mod eval;

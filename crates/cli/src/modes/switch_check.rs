@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use ochre_base::num::parse_memory;
 
-use super::definition;
+#[cfg(feature = "search")]
+use super::definition::index_problem;
 use super::key_sizes::{measure_of, with_types};
 use super::keyspace::primaries;
 use crate::connection::{Connection, field, pairs, string};
@@ -153,13 +154,16 @@ fn indexes(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     }
     for name in connection.ask_line("FT._LIST")?.items().unwrap_or_default() {
         let info = connection.ask(&[b"FT.INFO", name.bytes().unwrap_or_default()])?;
-        let words = definition::arguments(&info);
-        let words = Vec::from_iter(words.iter().map(String::as_bytes));
-        if let Err(why) = ochre_search::check_definition(&words) {
+        if let Some(why) = index_problem(&info) {
             findings.problems.insert(format!("The index {} cannot be loaded: {why}", string(name)));
         }
     }
     Ok(())
+}
+
+#[cfg(not(feature = "search"))]
+fn index_problem(_: &ochre_resp::parse::Value) -> Option<String> {
+    Some("this build of Ochre has no search".to_owned())
 }
 
 /// The arguments of a module that the server would refuse. `ON_TIMEOUT` stands for `search-on-timeout`.
