@@ -102,7 +102,6 @@ pub(crate) fn push_natives<H: Host>(
     });
     stack.add_function("translate", translate);
     stack.add_function("compile", compile);
-    stack.add_function("find", find);
     stack.add_function("collectgarbage", collect_garbage);
     stack.add_function("check_function", check_function);
     stack.add_function("cjson_new", |stack, _| {
@@ -343,18 +342,6 @@ fn compile(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     if let Err(text) = source::compile(stack, &code, &name) {
         stack.push(Value::Nil);
         stack.push_string(text);
-    }
-    Ok(())
-}
-
-/// Implements plain `string.find` for long strings. Returns the zero-based offset of the first
-/// match.
-fn find(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
-    let text = string(args, 1, "find")?;
-    let what = string(args, 2, "find")?;
-    let from = number(args, 3, "find")? as usize;
-    if let Some(at) = text.get(from..).and_then(|rest| memchr::memmem::find(rest, &what)) {
-        stack.push_number((from + at) as f64);
     }
     Ok(())
 }

@@ -200,7 +200,7 @@ impl Writer<'_, '_> {
         self.work.step(stack)?;
         match value {
             Value::String(text) => self.reply.bulk(text),
-            Value::Number(n) => self.reply.integer(cut(n)),
+            Value::Number(n) => self.reply.integer(crate::numbers::to_long(n)),
             Value::Boolean(value) if self.booleans => self.reply.boolean(value),
             Value::Boolean(true) => self.reply.integer(1),
             Value::Table(_) if depth > DEPTH_MAX => self.reply.error("ERR reached lua stack limit"),
@@ -266,12 +266,6 @@ fn count_pairs(stack: &mut Stack<'_>, table: Table<'_>) -> Native<usize> {
         Ok(())
     })?;
     Ok(count)
-}
-
-/// Converts a number to an integer as Redis' C cast does.
-fn cut(n: f64) -> i64 {
-    let fits = (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&n);
-    if fits { n as i64 } else { i64::MIN }
 }
 
 /// Strips trailing line terminators from an error message.

@@ -4,8 +4,9 @@
 //! * [`vm`]: one interpreter: compiling, running, limits; commands go out through [`Host`];
 //! * [`api`]: the `redis` table; [`convert`]: replies to Lua values and back;
 //! * [`lib_cjson`], [`lib_cmsgpack`], [`lib_struct`], [`lib_bit`]: the libraries, our own code;
-//! * `source`: translation of script source for Luau; `shape`: its limits;
-//!   `luau`: the safe interface to the interpreter;
+//! * `source`: the parser of Lua 5.1, and the only way to Luau's compiler;
+//! * `adapters`: Luau's library as that of Lua 5.1; `numbers`: C's conversions;
+//! * `luau`: the safe interface to the interpreter;
 //! * [`proof`]: finds scripts that access only their declared keys; `tokens`: the tokenizer;
 //! * [`shebang`]: the first line; [`store`]: scripts and libraries by name; [`dump`]: FUNCTION DUMP;
 //! * [`wording`]: Valkey's variants of error texts.
@@ -15,6 +16,7 @@
 // Only the `luau` module contains unsafe code.
 #![deny(unsafe_code)]
 
+mod adapters;
 pub mod api;
 pub mod convert;
 pub mod dump;
@@ -25,9 +27,9 @@ pub mod lib_struct;
 mod lua;
 #[expect(unsafe_code, reason = "calls Luau's C API")]
 mod luau;
+mod numbers;
 pub mod proof;
 mod random;
-mod shape;
 pub mod shebang;
 mod source;
 pub mod store;

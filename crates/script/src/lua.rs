@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use ochre_base::token;
 
 use crate::luau::{Args, Stack, Value};
+use crate::numbers;
 
 /// An error of a native function.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,31 +139,19 @@ pub(crate) fn number(args: Args<'_>, at: usize, function: &str) -> Native<f64> {
 pub(crate) fn to_number(value: Value<'_>) -> Option<f64> {
     match value {
         Value::Number(n) => Some(n),
-        Value::String(text) => parse_number(text),
+        Value::String(text) => numbers::parse(text),
         _ => None,
     }
 }
 
-/// Parses a decimal or hexadecimal number as Lua does, ignoring surrounding whitespace.
-fn parse_number(text: &[u8]) -> Option<f64> {
-    let text = std::str::from_utf8(text).ok()?.trim_matches(|c: char| c.is_ascii_whitespace());
-    let (sign, digits) = match text.strip_prefix('-') {
-        Some(rest) => (-1.0, rest),
-        None => (1.0, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if let Some(hex) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
-        return u64::from_str_radix(hex, 16).ok().map(|n| sign * n as f64);
-    }
-    // Rust's parser would also accept `inf`, `nan` and a second sign.
-    if !digits.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
-        return None;
-    }
-    Some(sign * digits.parse::<f64>().ok()?)
-}
-
 /// Reads an integer argument like `luaL_checkint`, truncated to 32 bits.
 pub(crate) fn int(args: Args<'_>, at: usize, function: &str) -> Native<i32> {
-    Ok(number(args, at, function)? as i64 as i32)
+    Ok(numbers::to_long(number(args, at, function)?) as i32)
+}
+
+/// Whether an optional argument is present and not nil.
+pub(crate) fn is_given(args: Args<'_>, at: usize) -> bool {
+    !matches!(args.get(at - 1), None | Some(Value::Nil))
 }
 
 /// Reads a string argument like `luaL_checkstring`, accepting numbers.
@@ -236,21 +225,6 @@ mod tests {
             (1e100, 17, "1e+100"),
         ] {
             assert_eq!(format_g(value, precision), text);
-        }
-    }
-
-    #[test]
-    fn numbers_are_parsed_as_in_lua() {
-        for (text, value) in [
-            ("3", Some(3.0)),
-            (" 0x10 ", Some(16.0)),
-            ("-2.5e1", Some(-25.0)),
-            ("x", None),
-            ("", None),
-            ("inf", None),
-            ("1x", None),
-        ] {
-            assert_eq!(parse_number(text.as_bytes()), value, "{text}");
         }
     }
 }

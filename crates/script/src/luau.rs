@@ -18,7 +18,7 @@ mod stack;
 
 use std::alloc::{self, Layout};
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
+use std::ffi::{CStr, c_int, c_void};
 use std::ptr;
 use std::rc::Rc;
 
@@ -26,7 +26,7 @@ use mlua_sys::{self as ffi, lua_State};
 use ochre_base::token::{self, Phase};
 use ochre_base::{memory, pool};
 
-pub(crate) use self::stack::{Args, Frame, Stack, Table, Value};
+pub(crate) use self::stack::{Adapter, Args, Frame, Next, Stack, Table, Value};
 
 /// Steps between checks of the clock. Few, because a single step may be a native function that
 /// takes a second.
@@ -193,12 +193,33 @@ unsafe extern "C-unwind" fn open(state: *mut lua_State) -> c_int {
             ffi::lua_pushcfunction(state, library);
             ffi::lua_call(state, 0, 0);
         }
+        hide_metamethod(state, c"__len");
+        hide_metamethod(state, c"__iter");
         // Only the prelude sees these globals, and it changes none.
         ffi::lua_setsafeenv(state, ffi::LUA_GLOBALSINDEX, 1);
         ffi::lua_pushcfunction(state, enter);
         *ffi::lua_tolightuserdata(state, 1).cast() = ffi::lua_ref(state, -1);
     }
     0
+}
+
+/// Disables a metamethod that the tables of Lua 5.1 do not have.
+///
+/// Luau interns the name at its start, and finds the metamethod by the address of that string. This
+/// function changes the string's first byte. A script that spells the name then gets another string,
+/// which is an ordinary key. The prelude checks the effect.
+///
+/// # Safety
+///
+/// `state` is in a protected call, and has not loaded any code.
+unsafe fn hide_metamethod(state: *mut lua_State, name: &CStr) {
+    // SAFETY: the string lies in writable memory from `allocate`, and nothing borrows it. Luau moves
+    // and frees a string by its stored hash and length, which do not change.
+    unsafe {
+        ffi::lua_pushlstring_(state, name.as_ptr(), name.count_bytes());
+        ffi::lua_tolstring(state, -1, ptr::null_mut()).cast_mut().write(0);
+        ffi::lua_pop(state, 1);
+    }
 }
 
 /// Runs the work of [`Interpreter::protect`].

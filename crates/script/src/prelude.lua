@@ -1,4 +1,4 @@
--- The globals of scripts: Luau's own functions where they behave as in Lua 5.1, and native ones beside them.
+-- The globals of scripts: Luau's own functions with their adapters, and native ones beside them.
 --
 -- Everything that scripts share is frozen here or by the caller: Luau refuses to change a frozen table, whichever
 -- function tries. So a script leaves nothing for the next but the settings of cjson and the state of math.random, as
@@ -9,14 +9,14 @@
 local native = ...
 
 assert(1 / 3 .. '' == '0.33333333333333', "Luau's texts of numbers are not those of Lua 5.1")
+assert(#setmetatable({}, { __len = error }) == 0)
 
-local error, type, tostring, tonumber, select = error, type, tostring, tonumber, select
-local pairs, next, rawset = pairs, next, rawset
+local error, type, tostring, select = error, type, tostring, select
+local pairs, next, rawget, rawset = pairs, next, rawget, rawset
 local getmetatable, setmetatable = getmetatable, setmetatable
 local pcall, xpcall, resume = pcall, xpcall, coroutine.resume
 local concat, freeze, isfrozen = table.concat, table.freeze, table.isfrozen
-local find, gsub, floor, max = string.find, string.gsub, math.floor, math.max
-local match, gmatch, sort = string.match, string.gmatch, table.sort
+local sort = table.sort
 local where, translate = native.where, native.translate
 
 local function missing(_, name)
@@ -122,65 +122,15 @@ function base.load(reader, name)
 end
 
 local lib_string = only(string, 'byte char find format gmatch gsub len lower match rep reverse sub upper')
-
--- Luau takes quadratic time to look for a long text, and cannot be interrupted.
-local LONG = 256
-
--- Luau repeats a class without a safe point, and reads the whole class for each byte of the text.
-local CLASS_WORK_MAX = 2 ^ 28
-
-local function check_pattern(text, pattern)
-  if type(pattern) == 'string' and #pattern > LONG and type(text) == 'string'
-    and #pattern * #text > CLASS_WORK_MAX and find(pattern, '%][%*%+]') then
-    error('pattern too complex', 3)
-  end
-end
-
-function lib_string.match(...)
-  check_pattern(...)
-  return match(...)
-end
-
-function lib_string.gmatch(...)
-  check_pattern(...)
-  return gmatch(...)
-end
 lib_string.gfind = lib_string.gmatch
-
-function lib_string.find(...)
-  local text, what, from, plain = ...
-  if type(what) == 'string' and #what > LONG and type(text) == 'string'
-    and (plain or not find(what, '[%^%$%*%+%?%.%(%[%%%-]')) then
-    from = tonumber(from) or 1
-    if from < 0 then
-      from = #text + from + 1
-    end
-    local at = native.find(text, what, max(floor(from), 1) - 1)
-    if not at then
-      return nil
-    end
-    return at + 1, at + #what
-  end
-  check_pattern(text, what)
-  return find(...)
-end
-
--- In a replacement, Lua 5.1 takes any character behind a percent sign for itself; Luau refuses all but digits and %.
-function lib_string.gsub(...)
-  local text, pattern, by, count = ...
-  check_pattern(text, pattern)
-  if type(by) == 'string' and find(by, '%%[^%d%%]') then
-    by = gsub(by, '%%(.)', function(char)
-      return find(char, '[^%d%%]') and char
-    end)
-    return gsub(text, pattern, by, count)
-  end
-  return gsub(...)
-end
 
 local lib_table = only(table, 'concat foreach foreachi getn insert maxn remove')
 
--- Luau's sort has safe points only in a comparison that is written in Lua. A list of more bytes gets one.
+function lib_table.setn()
+  error("'setn' is obsolete", 2)
+end
+
+-- Luau's sort has no safe points, so it gets no list of more bytes.
 local SORT_BYTES_MAX = 2 ^ 24
 local ITEM_BYTES = 64
 
@@ -195,17 +145,82 @@ local function is_heavy(list)
   return false
 end
 
+-- Quicksort with the median of three. It makes the same comparisons as Lua 5.1, which decide the order of equal
+-- elements, and whether an order function such as `a <= b` is an error.
+local function quicksort(list, low, high, less)
+  while low < high do
+    if less(list[high], list[low]) then
+      list[low], list[high] = list[high], list[low]
+    end
+    if high - low == 1 then
+      return
+    end
+
+    local middle = (low + high) // 2
+    if less(list[middle], list[low]) then
+      list[middle], list[low] = list[low], list[middle]
+    elseif less(list[high], list[middle]) then
+      list[middle], list[high] = list[high], list[middle]
+    end
+    if high - low == 2 then
+      return
+    end
+
+    local pivot = list[middle]
+    local up, down = low, high - 1
+    list[middle], list[down] = list[down], pivot
+    while true do
+      up += 1
+      while less(list[up], pivot) do
+        if up > high then
+          error('invalid order function for sorting')
+        end
+        up += 1
+      end
+
+      down -= 1
+      while less(pivot, list[down]) do
+        if down < low then
+          error('invalid order function for sorting')
+        end
+        down -= 1
+      end
+
+      if down < up then
+        break
+      end
+      list[up], list[down] = list[down], list[up]
+    end
+    list[up], list[high - 1] = list[high - 1], list[up]
+
+    -- Recursion into the smaller part keeps the stack low.
+    if up - low < high - up then
+      quicksort(list, low, up - 1, less)
+      low = up + 1
+    else
+      quicksort(list, up + 1, high, less)
+      high = up - 1
+    end
+  end
+end
+
+local function ascending(a, b)
+  return a < b
+end
+
 function lib_table.sort(...)
   local list, less = ...
-  if type(list) ~= 'table' or not is_heavy(list) then
-    return sort(...)
-  end
-  return sort(list, function(a, b)
-    if less == nil then
-      return a < b
+  if type(list) == 'table' then
+    if type(less) == 'function' then
+      return quicksort(list, 1, #list, less)
     end
-    return less(a, b)
-  end)
+    if less == nil and (type(rawget(list, 1)) == 'table' or is_heavy(list)) then
+      return quicksort(list, 1, #list, ascending)
+    end
+  end
+
+  -- Equal numbers or strings cannot be told apart, so any algorithm will do. Luau also reports wrong arguments.
+  return sort(...)
 end
 
 local lib_math = only(math, 'abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log '

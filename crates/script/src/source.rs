@@ -1,122 +1,92 @@
-//! Adapts Lua 5.1 source for Luau and compiles it.
+//! The one way from a script's text to Luau's compiler.
 //!
-//! Luau treats `\x41`, `\u{41}` and `\z` as escapes, but Lua 5.1 reads plain x, u and z, so the
-//! backslash is removed. Luau also stops at a NUL byte. To prevent silent truncation, a NUL is
-//! escaped in strings, replaced by a space in comments, and rejected elsewhere.
+//! **Invariant: the compiler never sees a client's text.** It cannot be interrupted, its memory has
+//! no limit, and it obeys types and comments. So a parser of Lua 5.1 reads the text, and writes a
+//! new one from the tokens that it has accepted. Each token stays on its line. The new text differs
+//! in these ways:
+//!
+//! | in the script | for Luau | reason |
+//! |---|---|---|
+//! | a comment | nothing | `--!native` and `--!optimize` change the compiler's options. |
+//! | a string or number | its value, in one fixed notation | Luau has other escapes and numerals. |
+//! | a statement | ends with `;` | Both parsers must end it at the same token. |
+//! | `arg` in a function with `...` | a declared local | Luau lacks it. |
+//! | `local function f`, `function() end` | `local f; f = function`, `(function() end)` | The compiler follows locals that are initialized with functions, in exponential time. |
+//!
+//! Failure: a syntax error has the message of Lua 5.1. Costs: O(text).
 
-use std::borrow::Cow;
+mod error;
+mod expression;
+mod parser;
+mod statement;
 
 use ochre_base::token;
 
-use crate::lua::NO_MEMORY;
-use crate::luau::Stack;
-use crate::shape;
-use crate::tokens::{long_bracket, long_end};
+use crate::lua::{NO_MEMORY, Native};
+use crate::luau::{Args, Stack, Value};
 
 /// The most memory that the compiler needs for one token of the source, in bytes.
 const TOKEN_BYTES: usize = 256;
 
+/// The most concatenations in a text that is optimized. The optimizer may make a constant of 4 kB
+/// for each.
+const FOLDED_MAX: usize = 256;
+
+/// Text that Luau's compiler may see. Only this module can make it.
+pub(crate) struct Checked {
+    text: Vec<u8>,
+    tokens: usize,
+    concatenations: usize,
+    /// The text takes [`pack`] as its argument, and returns the script's function.
+    needs_pack: bool,
+}
+
+impl Checked {
+    /// The prelude, which is part of the program.
+    pub(crate) fn prelude() -> Self {
+        let text = include_bytes!("prelude.lua").to_vec();
+        Self { text, tokens: 0, concatenations: 0, needs_pack: false }
+    }
+
+    pub(crate) fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// Whether the optimizer needs little memory for this text.
+    pub(crate) fn may_optimize(&self) -> bool {
+        self.concatenations <= FOLDED_MAX
+    }
+}
+
 /// Compiles code against the interpreter's current globals, and pushes the function. On failure,
 /// returns the error message.
 pub(crate) fn compile(stack: &mut Stack<'_>, code: &[u8], name: &[u8]) -> Result<(), Vec<u8>> {
-    let code = adapted(code).ok_or("the script has a zero byte outside of quotes")?;
     crate::luau::add_steps(code.len() / 16);
-    let size = shape::measure(&code)?;
+    token::reserve(4 * code.len()).map_err(|_| NO_MEMORY)?;
+    let checked = parser::translate(code).map_err(|error| error.message(name))?;
+
     // The compiler's memory comes from the system's allocator, which has no limit.
-    token::reserve(size.saturating_mul(TOKEN_BYTES) + 4 * code.len()).map_err(|_| NO_MEMORY)?;
-    stack.push_chunk(&code, name)
-}
+    let needed = checked.tokens.saturating_mul(TOKEN_BYTES) + 4 * checked.text.len();
+    token::reserve(needed).map_err(|_| NO_MEMORY)?;
+    stack.push_chunk(&checked, name)?;
 
-/// Rewrites Lua 5.1 source for Luau; `None` if it cannot be represented.
-fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
-    let differs = |pair: &[u8]| matches!(pair, [b'\\', b'x' | b'u' | b'z'] | [0, _] | [_, 0]);
-    if !code.windows(2).any(differs) {
-        return (code != [0]).then_some(Cow::Borrowed(code));
-    }
-    let mut out = Vec::with_capacity(code.len() + 16);
-    let mut at = 0;
-    while let Some(&byte) = code.get(at) {
-        let rest = &code[at..];
-        let len = if let Some(comment) = rest.strip_prefix(b"--") {
-            let long = long_len(comment);
-            let line = || comment.iter().position(|b| matches!(b, b'\n' | b'\r'));
-            let len = 2 + long.or_else(line).unwrap_or(comment.len());
-            out.extend(rest[..len].iter().map(|&b| if b == 0 { b' ' } else { b }));
-            len
-        } else if matches!(byte, b'"' | b'\'') {
-            quoted(rest, &mut out)
-        } else {
-            let len = long_len(rest).unwrap_or(1);
-            if rest[..len].contains(&0) {
-                return None;
-            }
-            out.extend_from_slice(&rest[..len]);
-            len
-        };
-        at += len;
-    }
-    Some(Cow::Owned(out))
-}
-
-/// The length of the long string at the start of `text`. One without an end takes all of the text.
-fn long_len(text: &[u8]) -> Option<usize> {
-    long_bracket(text).map(|level| long_end(text, level).unwrap_or(text.len()))
-}
-
-/// Copies a quoted string literal to `out`. Returns the number of input bytes consumed.
-fn quoted(text: &[u8], out: &mut Vec<u8>) -> usize {
-    out.push(text[0]);
-    let mut at = 1;
-    while let Some(&byte) = text.get(at) {
-        at += 1;
-        match (byte, text.get(at)) {
-            (b'\\', Some(b'x' | b'u' | b'z')) => {}
-            (b'\\', Some(0)) | (0, _) => {
-                out.extend_from_slice(b"\\000");
-                at += usize::from(byte != 0);
-            }
-            (b'\\', _) if text[at..].starts_with(b"\r\n") => {
-                out.extend_from_slice(b"\\\r\n");
-                at += 2;
-            }
-            (b'\\', Some(&next)) => {
-                out.extend_from_slice(&[byte, next]);
-                at += 1;
-            }
-            _ => {
-                out.push(byte);
-                // An unterminated string ends at the end of the line.
-                if byte == text[0] || matches!(byte, b'\n' | b'\r') {
-                    break;
-                }
-            }
+    if checked.needs_pack {
+        stack.push_function(pack);
+        if !stack.call(1, None) {
+            return Err(stack.pin().as_string().unwrap_or_default().to_vec());
         }
     }
-    at
+    Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escapes_and_zero_bytes_are_rewritten_for_luau() {
-        for (code, expected) in [
-            ("return 'a'", Some("return 'a'")),
-            (r"return '\x41\\x\65'", Some(r"return 'x41\\x\65'")),
-            (r#"return "\u{1}\z" .. [[\x41]]"#, Some(r#"return "u{1}z" .. [[\x41]]"#)),
-            ("return '\0'", Some(r"return '\000'")),
-            ("return '\\\0'", Some(r"return '\000'")),
-            ("-- a\0'b\rreturn '\\x'", Some("-- a 'b\rreturn 'x'")),
-            ("--[[\0]] return '\\x'", Some("--[[ ]] return 'x'")),
-            ("return 1 \0", None),
-            ("\0", None),
-            ("'\\\r\n\\z'", Some("'\\\r\nz'")),
-            ("return [[\0]]", None),
-            ("'a\\x\n'\\x'", Some("'ax\n'x'")),
-        ] {
-            let got = adapted(code.as_bytes());
-            assert_eq!(got.as_deref(), expected.map(str::as_bytes), "{code:?}");
-        }
+/// Makes the table `arg` of a function with `...`.
+fn pack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
+    stack.push_table(args.len(), 1);
+    for (index, value) in (1..).zip(args.iter()) {
+        stack.push(value);
+        stack.set_item(index);
     }
+
+    stack.add_field(c"n", Value::Number(args.len() as f64));
+    Ok(())
 }

@@ -179,7 +179,7 @@ impl Prelude {
         stack: &mut Stack<'_>,
         natives: Value<'_>,
     ) -> Result<Self, Vec<u8>> {
-        stack.push_chunk(include_bytes!("prelude.lua"), api::PRELUDE.as_bytes())?;
+        stack.push_chunk(&source::Checked::prelude(), api::PRELUDE.as_bytes())?;
         stack.push(natives);
         stack.call(1, None);
         let given = match stack.pin() {
@@ -275,6 +275,7 @@ impl<H: Host> Vm<H> {
         let lua = lua.ok_or(NO_MEMORY)?;
         let prelude = lua.protect(|stack| {
             stop_collector_in_simulation(stack);
+            crate::adapters::install(stack);
             api::push_natives(stack, &shared, constants);
             let natives = stack.pin();
             Prelude::new(&lua, stack, natives)

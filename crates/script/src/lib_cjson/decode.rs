@@ -212,7 +212,7 @@ impl Decoder<'_, '_> {
     }
 
     fn number(&mut self) -> Token {
-        match parse_number(&self.text[self.at..]) {
+        match crate::numbers::parse_prefix(&self.text[self.at..]) {
             Some((n, len)) => {
                 self.at += len;
                 Token::Number(n)
@@ -308,82 +308,5 @@ fn is_invalid_number(text: &[u8]) -> bool {
             word == *b"inf" || word == *b"nan"
         }
         _ => false,
-    }
-}
-
-/// Parses a leading number like C's `strtod`. Returns the value and its length in bytes.
-fn parse_number(text: &[u8]) -> Option<(f64, usize)> {
-    let (sign, start) = match text.first()? {
-        b'-' => (-1.0, 1),
-        b'+' => (1.0, 1),
-        _ => (1.0, 0),
-    };
-    let rest = &text[start..];
-    let word =
-        |word: &[u8]| rest.len() >= word.len() && rest[..word.len()].eq_ignore_ascii_case(word);
-    if word(b"infinity") {
-        return Some((sign * f64::INFINITY, start + 8));
-    }
-    if word(b"inf") {
-        return Some((sign * f64::INFINITY, start + 3));
-    }
-    if word(b"nan") {
-        return Some((f64::NAN, start + 3));
-    }
-    if word(b"0x") {
-        let digits = rest[2..].iter().take_while(|b| b.is_ascii_hexdigit()).count();
-        if digits > 0 {
-            let value = rest[2..2 + digits]
-                .iter()
-                .fold(0.0, |n, &b| n * 16.0 + f64::from(char::from(b).to_digit(16).unwrap_or(0)));
-            return Some((sign * value, start + 2 + digits));
-        }
-    }
-    let digits =
-        |from: usize| rest[from.min(rest.len())..].iter().take_while(|b| b.is_ascii_digit());
-    let whole = digits(0).count();
-    let mut len = whole;
-    let mut any = whole > 0;
-    if rest.get(len) == Some(&b'.') {
-        let fraction = digits(len + 1).count();
-        any |= fraction > 0;
-        if any {
-            len += 1 + fraction;
-        }
-    }
-    if !any {
-        return None;
-    }
-    if matches!(rest.get(len), Some(b'e' | b'E')) {
-        let signed = usize::from(matches!(rest.get(len + 1), Some(b'+' | b'-')));
-        let exponent = digits(len + 1 + signed).count();
-        if exponent > 0 {
-            len += 1 + signed + exponent;
-        }
-    }
-    let number: f64 = std::str::from_utf8(&rest[..len]).ok()?.parse().ok()?;
-    Some((sign * number, start + len))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_are_parsed_as_by_strtod() {
-        for (text, expected) in [
-            ("12,", Some((12.0, 2))),
-            ("-1.5e3]", Some((-1500.0, 6))),
-            ("1e", Some((1.0, 1))),
-            ("1.", Some((1.0, 2))),
-            ("-", None),
-            ("-.", None),
-            ("0x1F", Some((31.0, 4))),
-            ("0x", Some((0.0, 1))),
-            ("Infinity", Some((f64::INFINITY, 8))),
-            ("01", Some((1.0, 2))),
-        ] {
-            assert_eq!(parse_number(text.as_bytes()), expected, "{text}");
-        }
     }
 }

@@ -96,7 +96,7 @@ mod tests {
             for text_of in ["tostring({})", "({} .. '')", "('%s'):format({})"] {
                 let code = format!("return {}", text_of.replace("{}", &format!("({code})")));
                 let is_equal = lua.protect(|stack| {
-                    stack.push_chunk(code.as_bytes(), b"test").unwrap();
+                    crate::source::compile(stack, code.as_bytes(), b"test").unwrap();
                     assert!(stack.call(0, None));
                     matches!(stack.pin(), Value::String(found) if found == text.as_bytes())
                 });

@@ -22,6 +22,50 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::{Context, Handle, Heap, Interpreter};
 use crate::lua::Native;
+use crate::source::Checked;
+
+/// Globals about which the compiler may assume nothing. All but the first two exist only in Luau, whose
+/// bytecode would call them without a lookup.
+const UNKNOWN_GLOBALS: &[&CStr] =
+    &[c"KEYS", c"ARGV", c"bit32", c"buffer", c"integer", c"rawlen", c"typeof", c"vector"];
+
+/// Functions for which the bytecode may not use its built-in version.
+const DISABLED_BUILTINS: &[&CStr] = &[
+    // A builtin is looked up after its arguments, which would change which undefined name an error
+    // reports.
+    c"getmetatable",
+    // These would bypass their adapters. The other builtins take only arguments that need none.
+    c"math.ldexp",
+    c"math.log",
+    c"unpack",
+    // Lua 5.1 lacks these.
+    c"math.clamp",
+    c"math.isfinite",
+    c"math.isinf",
+    c"math.isnan",
+    c"math.lerp",
+    c"math.round",
+    c"math.sign",
+    c"table.unpack",
+];
+
+/// Runs before one of Luau's library functions: see [`Stack::adapt`].
+pub(crate) type Adapter = fn(&mut Stack<'_>, Args<'_>) -> Native<Next>;
+
+/// The step after an [`Adapter`].
+pub(crate) enum Next {
+    /// Run Luau's function. The adapter has pushed only by [`Stack::replace_argument`].
+    Luau,
+    /// Return the values that the adapter has pushed.
+    Return,
+}
+
+/// One of Luau's library functions with its adapter.
+#[derive(Clone, Copy)]
+struct Adapted {
+    adapter: Adapter,
+    original: ffi::lua_CFunction,
+}
 
 /// A pinned slot.
 #[derive(Debug, Clone, Copy)]
@@ -322,6 +366,15 @@ impl Stack<'_> {
         unsafe { ffi::lua_rawset(self.state, self.consume_into_table(2)) };
     }
 
+    /// `table[to] = table[from]`, without metamethods.
+    pub(crate) fn copy_item(&mut self, table: Table<'_>, from: i32, to: i32) {
+        // SAFETY: the slot holds a table. The second call pops what the first has pushed.
+        unsafe {
+            ffi::lua_rawgeti_(self.state, self.index(table.0), from);
+            ffi::lua_rawseti_(self.state, self.index(table.0), to);
+        }
+    }
+
     /// Sets a field of the top table.
     pub(crate) fn add_field(&mut self, name: &CStr, value: Value<'_>) {
         self.push(value);
@@ -386,32 +439,79 @@ impl Stack<'_> {
     where
         F: Fn(&mut Stack<'_>, Args<'_>) -> Native<()> + 'static,
     {
-        const { assert!(align_of::<F>() <= 8, "Luau aligns userdata to 8 bytes") };
         self.push_string(name);
+        self.push_function(function);
+        self.set_pair();
+    }
+
+    /// Pushes a native function.
+    pub(crate) fn push_function<F>(&mut self, function: F)
+    where
+        F: Fn(&mut Stack<'_>, Args<'_>) -> Native<()> + 'static,
+    {
+        const { assert!(align_of::<F>() <= 8, "Luau aligns userdata to 8 bytes") };
         // SAFETY: the userdata owns the function. It becomes the upvalue that `call_native` expects.
         unsafe {
             ffi::lua_newuserdata_t(self.state, function);
             ffi::lua_pushcclosure(self.state, call_native::<F>, 1);
         }
         self.top += 1;
-        self.set_pair();
+    }
+
+    /// Puts an adapter before a function of Luau's library. That function must have no upvalues, and
+    /// must not yield.
+    pub(crate) fn adapt(&mut self, library: &CStr, name: &'static CStr, adapter: Adapter) {
+        let state = self.state;
+        // SAFETY: the lookups raise an error for a value that is no table. The userdata becomes the
+        // upvalue that `call_adapted` expects. The last call restores the top.
+        unsafe {
+            ffi::lua_getglobal(state, library.as_ptr());
+            ffi::lua_getfield(state, -1, name.as_ptr());
+            assert!(ffi::lua_getupvalue(state, -1, 1).is_null());
+
+            if let Some(original) = ffi::lua_tocfunction(state, -1) {
+                ffi::lua_newuserdata_t(state, Adapted { adapter, original });
+                ffi::lua_pushcclosured(state, call_adapted, name.as_ptr(), 1);
+                ffi::lua_setfield(state, -3, name.as_ptr());
+            }
+            ffi::lua_settop(state, self.top);
+        }
+    }
+
+    /// Gives Luau's function another value for the argument at a position from 1. The arguments are
+    /// pinned, so the value and its position wait on the stack until the adapter has ended.
+    pub(crate) fn replace_argument(&mut self, at: usize, value: Value<'_>) {
+        self.push(value);
+        self.push_number(at as f64);
+    }
+
+    /// Calls a table's metamethod, and pushes the result. Returns false if there is no such method.
+    pub(crate) fn call_metamethod(&mut self, table: Table<'_>, name: &CStr) -> bool {
+        // SAFETY: the slot exists. The call pushes a value unless it returns 0.
+        let exists =
+            unsafe { ffi::luaL_callmeta(self.state, self.index(table.0), name.as_ptr()) != 0 };
+        self.top += c_int::from(exists);
+        exists
     }
 
     /// Compiles source text, and pushes it as a function. On failure, returns the message.
-    pub(crate) fn push_chunk(&mut self, code: &[u8], name: &[u8]) -> Result<(), Vec<u8>> {
+    pub(crate) fn push_chunk(&mut self, code: &Checked, name: &[u8]) -> Result<(), Vec<u8>> {
         let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
         let name = CString::new(name).unwrap_or_default();
-        let mutable = [c"KEYS".as_ptr(), c"ARGV".as_ptr(), ptr::null()];
-        // A builtin is looked up after its arguments, which would change which undefined name an
-        // error reports.
-        let disabled = [c"getmetatable".as_ptr(), ptr::null()];
+
+        let list = |names: &[&CStr]| {
+            Vec::from_iter(names.iter().map(|it| it.as_ptr()).chain([ptr::null()]))
+        };
+        let mutable = list(UNKNOWN_GLOBALS);
+        let disabled = list(DISABLED_BUILTINS);
         let mut options = ffi::lua_CompileOptions::default();
+        options.optimizationLevel = code.may_optimize().into();
         options.mutableGlobals = mutable.as_ptr();
         options.disabledBuiltins = disabled.as_ptr();
         // SAFETY: both lists end with null, and outlive the call. Only the compiler's own bytecode is
         // loaded. That pushes one value: the function, or a message.
         let status = unsafe {
-            let bytecode = ffi::luau_compile(code, options);
+            let bytecode = ffi::luau_compile(code.text(), options);
             ffi::luau_load(self.state, name.as_ptr(), bytecode.as_ptr().cast(), bytecode.len(), 0)
         };
         self.top += 1;
@@ -524,6 +624,41 @@ where
         stack.raise();
     }
     stack.top - stack.pinned
+}
+
+/// Runs an adapter, and then Luau's function in the same frame.
+///
+/// # Safety
+///
+/// Luau calls it as a closure whose upvalue is a userdata that holds an [`Adapted`].
+unsafe extern "C-unwind" fn call_adapted(state: *mut lua_State) -> c_int {
+    // SAFETY: the caller vouches for the upvalue.
+    let adapted =
+        unsafe { *ffi::lua_touserdata(state, ffi::lua_upvalueindex(1)).cast::<Adapted>() };
+    // SAFETY: Luau has called this function.
+    let mut stack = unsafe { Stack::of_call(state) };
+    let count = stack.top;
+
+    match (adapted.adapter)(&mut stack, Args(Slot { state, at: count, frame: PhantomData })) {
+        Ok(Next::Luau) => {}
+        Ok(Next::Return) => return stack.top - stack.pinned,
+        Err(fault) => {
+            fault.push(&mut stack);
+            stack.raise();
+        }
+    }
+
+    // SAFETY: the adapter has ended, so no argument is borrowed. Each pass pops two values above the
+    // arguments. Luau's function uses no upvalue, and checks its arguments.
+    unsafe {
+        for _ in 0..(stack.top - count) / 2 {
+            let at = ffi::lua_tonumber(state, -1) as c_int;
+            assert!((1..=count).contains(&at));
+            ffi::lua_pop(state, 1);
+            ffi::lua_replace(state, at);
+        }
+        (adapted.original)(state)
+    }
 }
 
 #[cfg(test)]

@@ -116,8 +116,8 @@ impl<'t> Parser<'t> {
 
     /// The whole number in the brackets that come next, if they hold nothing else.
     fn literal_index(&self) -> Option<usize> {
-        let Token::Number(digits) = self.peek(1)? else { return None };
-        std::str::from_utf8(digits).ok()?.parse().ok().filter(|_| self.sees(2, &["]"]))
+        let Token::Number(number) = self.peek(1)? else { return None };
+        (number.fract() == 0.0 && self.sees(2, &["]"])).then_some(number as usize)
     }
 
     fn index(&mut self) -> Option<()> {

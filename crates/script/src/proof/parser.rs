@@ -4,7 +4,7 @@
 //! Every method returns `None` to refuse the text. Syntax that only Luau has (types, `continue`,
 //! `if` expressions, compound assignment) does not fit the grammar, so it is refused.
 
-use crate::tokens::{Token, tokens};
+use crate::tokens::{KEYWORDS, Token, tokens};
 use crate::vm::Entry;
 
 /// Maximum nesting of blocks and expressions. Bounds the parser's stack.
@@ -12,11 +12,6 @@ const DEPTH_MAX: usize = 64;
 
 /// Maximum number of variables in scope. Bounds the cost of resolving a name.
 const SCOPE_MAX: usize = 1024;
-
-const KEYWORDS: &[&str] = &[
-    "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local",
-    "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
-];
 
 /// An index into [`Facts::variables`].
 pub(super) type VariableId = usize;
@@ -333,7 +328,11 @@ impl<'t> Parser<'t> {
                 parser.declare(b"self", parameters.next()?)?;
             }
             parser.expect("(")?;
-            while !parser.sees(0, &[")"]) && !parser.eat("...") {
+            while !parser.sees(0, &[")"]) {
+                if parser.eat("...") {
+                    parser.declare(b"arg", Value::Unknown)?;
+                    break;
+                }
                 let name = parser.name()?;
                 parser.declare(name, parameters.next()?)?;
                 if !parser.eat(",") {

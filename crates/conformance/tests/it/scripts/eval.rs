@@ -21,16 +21,8 @@ fn prepare(pair: &mut Pair) {
     );
 }
 
-/// Scripts whose runtime or compiler errors are worded differently: see docs/scripting.md.
-const OTHER_WORDS: &[&str] = &[
-    "return redis.register_function('a',1)",
-    "syntax error",
-    "while true do",
-    "return 1 +",
-    "return 'unfinished",
-    "goto x",
-    "local a = nil; a.b = 1",
-];
+/// Scripts whose runtime errors are worded differently: see docs/scripting.md.
+const OTHER_WORDS: &[&str] = &["return redis.register_function('a',1)", "local a = nil; a.b = 1"];
 
 /// Runs each script on both servers in both protocols.
 pub(super) fn check_scripts(scripts: &[&str]) {

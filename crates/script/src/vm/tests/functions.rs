@@ -50,9 +50,7 @@ fn invalid_libraries_are_refused() {
         ("", "ERR No functions registered".to_owned()),
         (
             "syntax err",
-            "ERR Error compiling function: user_function:2: Incomplete statement: expected \
-             assignment or a function call"
-                .to_owned(),
+            "ERR Error compiling function: user_function:2: '=' expected near 'err'".to_owned(),
         ),
         (
             "redis.call('get','a')",

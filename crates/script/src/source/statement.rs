@@ -1,0 +1,233 @@
+//! The statements of Lua 5.1. Source: section 8 of its reference manual.
+
+use super::error::Problem;
+use super::expression::Kind;
+use super::parser::{ArgPlace, Parsed, Parser};
+
+/// A `for` loop keeps its state in three locals without names.
+const LOOP_STATE: &[&[u8]] = &[b"", b"", b""];
+
+impl<'t> Parser<'t> {
+    /// Parses statements in a scope of their own.
+    pub(super) fn block(&mut self) -> Parsed {
+        let visible = self.locals.len();
+        let height = self.nested(Self::statements)?;
+        self.locals.truncate(visible);
+        Ok(height)
+    }
+
+    fn ends_block(&self) -> bool {
+        self.token.is_none() || matches!(self.word(), b"end" | b"else" | b"elseif" | b"until")
+    }
+
+    fn statements(&mut self) -> Parsed {
+        let mut height = 0;
+        let mut was_last = false;
+        while !was_last && !self.ends_block() {
+            was_last = matches!(self.word(), b"return" | b"break");
+            height = height.max(1 + self.statement()?);
+            if !self.eat(";")? {
+                self.write(b";");
+            }
+        }
+        Ok(1 + height)
+    }
+
+    fn statement(&mut self) -> Parsed {
+        let line = self.lexer.line;
+        if self.eat("local")? {
+            self.local()
+        } else if self.eat("if")? {
+            self.branches(line)
+        } else if self.eat("for")? {
+            self.for_loop(line)
+        } else if self.eat("while")? {
+            let condition = self.expression()?;
+            Ok(condition.max(self.loop_body("while", line)?))
+        } else if self.eat("repeat")? {
+            self.repeat_loop(line)
+        } else if self.eat("do")? {
+            let height = self.block()?;
+            self.close("do", "end", line)?;
+            Ok(height)
+        } else if self.eat("function")? {
+            self.function_statement(line)
+        } else if self.eat("return")? {
+            if self.ends_block() || self.word() == b";" { Ok(0) } else { self.expressions() }
+        } else if self.eat("break")? {
+            if self.function.loops == 0 { self.fail(Problem::NoLoop) } else { Ok(0) }
+        } else {
+            self.call_or_assignment()
+        }
+    }
+
+    /// Parses the names of new locals.
+    fn names(&mut self) -> Parsed<Vec<&'t [u8]>> {
+        let mut names = Vec::new();
+        while names.is_empty() || self.eat(",")? {
+            names.push(self.name()?);
+            self.check_locals(names.len())?;
+        }
+        Ok(names)
+    }
+
+    fn local(&mut self) -> Parsed {
+        if self.word() == b"function" {
+            self.skip()?;
+            let name = self.name()?;
+            self.declare(&[name])?;
+            self.write(&[b";", name, b"=function"].concat());
+            return self.body(false, self.lexer.line);
+        }
+
+        let names = self.names()?;
+        let height = if self.eat("=")? { self.expressions()? } else { 0 };
+        self.declare(&names)?;
+        Ok(height)
+    }
+
+    fn branches(&mut self, line: usize) -> Parsed {
+        let mut height = 0;
+        // Each `elseif` is a child of the branch before it.
+        let mut branches = 0;
+        while branches == 0 || self.eat("elseif")? {
+            branches += 1;
+            let condition = self.expression()?;
+            self.expect("then")?;
+            height = height.max(branches + condition.max(self.block()?));
+        }
+
+        if self.eat("else")? {
+            height = height.max(branches + self.block()?);
+        }
+        self.close("if", "end", line)?;
+        Ok(height)
+    }
+
+    fn for_loop(&mut self, line: usize) -> Parsed {
+        let names = self.names()?;
+        let header = if names.len() > 1 || self.word() == b"in" {
+            self.expect("in")?;
+            self.expressions()?
+        } else if self.eat("=")? {
+            self.range()?
+        } else {
+            return self.fail(Problem::ExpectedEither("=", "in"));
+        };
+
+        let visible = self.locals.len();
+        self.declare(LOOP_STATE)?;
+        self.declare(&names)?;
+        let body = self.loop_body("for", line)?;
+        self.locals.truncate(visible);
+        Ok(header.max(body))
+    }
+
+    /// Parses the start, limit and step of a numeric loop.
+    fn range(&mut self) -> Parsed {
+        let start = self.expression()?;
+        self.expect(",")?;
+        let limit = self.expression()?;
+        let step = if self.eat(",")? { self.expression()? } else { 0 };
+        Ok(start.max(limit).max(step))
+    }
+
+    fn loop_body(&mut self, keyword: &'static str, line: usize) -> Parsed {
+        self.expect("do")?;
+
+        self.function.loops += 1;
+        let height = self.block()?;
+        self.function.loops -= 1;
+
+        self.close(keyword, "end", line)?;
+        Ok(height)
+    }
+
+    fn repeat_loop(&mut self, line: usize) -> Parsed {
+        let visible = self.locals.len();
+        self.function.loops += 1;
+        let body = self.nested(Self::statements)?;
+        self.function.loops -= 1;
+        self.close("repeat", "until", line)?;
+
+        // The condition sees the locals of the body.
+        let condition = self.expression()?;
+        self.locals.truncate(visible);
+        Ok(body.max(condition))
+    }
+
+    /// Parses `function a.b:c() ... end` after its first word.
+    fn function_statement(&mut self, line: usize) -> Parsed {
+        self.variable()?;
+
+        let mut height = 1;
+        let mut is_method = false;
+        while !is_method && matches!(self.word(), b"." | b":") {
+            is_method = self.word() == b":";
+            self.accept()?;
+            self.name()?;
+            height += 1;
+        }
+
+        Ok(height.max(self.body(is_method, line)?))
+    }
+
+    /// Parses the parameters and block of a function.
+    pub(super) fn body(&mut self, is_method: bool, line: usize) -> Parsed {
+        self.begin_function(line);
+        if is_method {
+            self.declare(&[b"self"])?;
+        }
+
+        self.expect("(")?;
+        if self.word() != b")" {
+            self.parameters()?;
+        }
+        self.expect(")")?;
+
+        let offset = self.out.len();
+        let height = self.block()?;
+        self.close("function", "end", line)?;
+
+        if self.function.has_varargs && self.locals.last().is_some_and(|arg| arg.is_used) {
+            self.arg_places.push(ArgPlace { offset, is_nil: self.function.uses_varargs });
+        }
+        self.end_function();
+        Ok(1 + height)
+    }
+
+    fn parameters(&mut self) -> Parsed<()> {
+        while self.sees_name() {
+            let name = self.name()?;
+            self.declare(&[name])?;
+            if !self.eat(",")? {
+                return Ok(());
+            }
+        }
+
+        if !self.eat("...")? {
+            return self.fail(Problem::ExpectedParameter);
+        }
+        self.function.has_varargs = true;
+        self.declare(&[b"arg"])
+    }
+
+    fn call_or_assignment(&mut self) -> Parsed {
+        let mut height = 0;
+        for earlier_targets in 0.. {
+            let (kind, target) = self.suffixed()?;
+            self.check_targets(earlier_targets)?;
+            match kind {
+                Kind::Call if earlier_targets == 0 => return Ok(target),
+                Kind::Variable => height = height.max(target),
+                _ => return self.fail(Problem::NotAssignable),
+            }
+            if !self.eat(",")? {
+                break;
+            }
+        }
+
+        self.expect("=")?;
+        Ok(height.max(self.expressions()?))
+    }
+}
