@@ -31,7 +31,8 @@ use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
 use self::parser::{Command, Facts, FunctionId, Value, VariableId};
 use crate::vm::Entry;
 
-/// Finds the spec of a command by its name and its first argument.
+/// Finds the spec of a command by its name and its first argument. A command with subcommands has
+/// no spec of its own.
 pub type Lookup<'l, 's> = &'l dyn Fn(&[u8], Option<&[u8]>) -> Option<&'s CommandSpec>;
 
 /// The reason why code must run in exclusive mode.
@@ -259,7 +260,7 @@ impl Shape {
     /// Checks that all keys of a command with this shape are declared. The error is the reason.
     fn check(&self, spec: &CommandSpec) -> Result<(), &'static str> {
         let loose = Flags::BEYOND_KEYS.union(Flags::MOVABLEKEYS);
-        if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
+        if spec.flags.intersects(loose) {
             return Err(LOOSE);
         }
         if spec.keys.iter().all(|keys| self.declares(keys)) { Ok(()) } else { Err(UNDECLARED) }

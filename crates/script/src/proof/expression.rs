@@ -1,7 +1,7 @@
 //! The expressions of the parser, including every use of the `redis` table.
 //!
 //! Naming a variable marks it as shared. The exceptions cannot leak its value: `list[index]`,
-//! `#list`, `unpack(list)`, `ipairs(list)` or `pairs(list)` as a loop header, and a callback being
+//! `#list`, `unpack(list)`, `next(list)`, the header of a loop over the list, and a callback being
 //! registered. Operator precedence is ignored, because the result of any operator is unknown.
 
 use super::parser::{Command, Parser, Value, VariableId};
@@ -18,7 +18,6 @@ const FORBIDDEN: &[&str] = &[
     "rawget",
     "setmetatable",
     "getmetatable",
-    "next",
     "__redis__err__handler",
 ];
 
@@ -49,6 +48,19 @@ impl<'t> Parser<'t> {
             }
             Some(value)
         })
+    }
+
+    /// Parses the initial value of a local. Only here may `redis.call` stand without its arguments.
+    pub(super) fn initial_value(&mut self) -> Option<Value<'t>> {
+        let is_api = self.sees(0, &["redis", "server"]) && self.variable(0).is_none();
+        let is_caller = is_api && self.sees(1, &["."]) && self.sees(2, &["call", "pcall"]);
+        if !is_caller || self.begins_arguments(3) {
+            return self.expression();
+        }
+
+        // An operator or suffix after these tokens begins no statement, so it fails the proof.
+        self.at += 3;
+        Some(Value::Caller)
     }
 
     /// Parses a value with its unary operators.
@@ -156,7 +168,10 @@ impl<'t> Parser<'t> {
             return Some(Value::Unknown);
         }
         if let Some(variable) = self.variable(0) {
-            self.at += 1;
+            let name = self.name()?;
+            if self.facts.variables[variable].value == Value::Caller {
+                return self.command(name);
+            }
             if self.sees(0, &["["]) {
                 let index = self.literal_index();
                 self.index()?;
@@ -167,6 +182,9 @@ impl<'t> Parser<'t> {
         }
         if let Some(list) = self.builtin_on_list(&["unpack"]) {
             return Some(Value::Elements(list));
+        }
+        if self.builtin_on_list(&["next"]).is_some() {
+            return Some(Value::Many);
         }
         if self.eat("redis") || self.eat("server") {
             return self.api();
@@ -208,17 +226,20 @@ impl<'t> Parser<'t> {
     fn api(&mut self) -> Option<Value<'t>> {
         self.expect(".")?;
         match self.name()? {
-            place @ (b"call" | b"pcall") => {
-                let arguments = self.arguments()?;
-                self.facts.commands.push(Command { place, function: self.function, arguments });
-                Some(Value::Many)
-            }
+            place @ (b"call" | b"pcall") => self.command(place),
             b"register_function" => self.registration().map(|()| Value::Many),
             name => {
                 let is_constant = name.iter().all(|b| b.is_ascii_uppercase() || *b == b'_');
                 (is_constant || HARMLESS.contains(&name)).then_some(Value::Unknown)
             }
         }
+    }
+
+    /// Parses the arguments of a command.
+    fn command(&mut self, place: &'t [u8]) -> Option<Value<'t>> {
+        let arguments = self.arguments()?;
+        self.facts.commands.push(Command { place, function: self.function, arguments });
+        Some(Value::Many)
     }
 
     /// Parses the arguments of `redis.register_function`. The function's name must be a literal.

@@ -33,6 +33,8 @@ pub(super) enum Value<'t> {
     Text(&'t [u8]),
     /// A local variable, KEYS or ARGV.
     Variable(VariableId),
+    /// `redis.call` or `redis.pcall` as the initial value of a local, which may then only be called.
+    Caller,
     /// Any other global variable.
     Global,
     /// `list[index]`, with the index if it is known. In a variable it may also be nil.
@@ -64,7 +66,7 @@ pub(super) struct Variable<'t> {
 /// One `redis.call` or `redis.pcall` in the text.
 #[derive(Debug)]
 pub(super) struct Command<'t> {
-    /// The word `call` or `pcall` in the text.
+    /// The name of the called function in the text.
     pub(super) place: &'t [u8],
     /// The innermost function around the call.
     pub(super) function: FunctionId,
@@ -257,7 +259,7 @@ impl<'t> Parser<'t> {
             return self.body(false).map(drop);
         }
         let names = self.list(Self::name)?;
-        let values = if self.eat("=") { self.list(Self::expression)? } else { Vec::new() };
+        let values = if self.eat("=") { self.list(Self::initial_value)? } else { Vec::new() };
         for (index, name) in names.into_iter().enumerate() {
             let value = match (values.get(index), values.last()) {
                 (Some(&Value::Elements(list)), _) | (None, Some(&Value::Elements(list))) => {
@@ -286,10 +288,8 @@ impl<'t> Parser<'t> {
     fn for_loop(&mut self) -> Option<()> {
         let names = self.list(Self::name)?;
         let mut element = Value::Unknown;
-        // `ipairs(list)` returns the list, so it is safe only as the whole header of a loop.
         if self.eat("in")
-            && self.sees(4, &["do"])
-            && let Some(list) = self.builtin_on_list(&["ipairs", "pairs"])
+            && let Some(list) = self.traversed_list()
         {
             element = Value::Element(list, None);
         } else {
@@ -302,6 +302,19 @@ impl<'t> Parser<'t> {
         }
         self.expect("do")?;
         self.block()
+    }
+
+    /// Consumes `ipairs(list)`, `pairs(list)` or `next, list`. Each yields the list, so it is safe
+    /// only as the whole header of a loop.
+    fn traversed_list(&mut self) -> Option<VariableId> {
+        let is_next = self.sees(0, &["next"]) && self.variable(0).is_none();
+        if is_next && self.sees(1, &[","]) && self.sees(3, &["do"]) {
+            let list = self.variable(2)?;
+            self.at += 3;
+            return Some(list);
+        }
+
+        if self.sees(4, &["do"]) { self.builtin_on_list(&["ipairs", "pairs"]) } else { None }
     }
 
     /// Parses `function a.b:c() ... end` after its first word. Its name must begin with a local.
@@ -365,6 +378,7 @@ impl<'t> Parser<'t> {
             Value::Variable(variable) => {
                 let known = &mut self.facts.variables[variable].value;
                 *known = match (*known, value) {
+                    (Value::Caller, _) => return None,
                     // A variable that is older than the list could keep a key for a later call.
                     (Value::Unset, Value::Element(list, _)) if list < variable => value,
                     (Value::Element(old, _), Value::Element(list, _)) if old == list => {

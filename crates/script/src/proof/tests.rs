@@ -267,6 +267,37 @@ fn a_script_that_changes_or_shares_its_key_list_is_not_proven() {
     }
 }
 
+#[test]
+fn another_name_of_redis_call_and_next_are_followed() {
+    for code in [
+        "local rcall = redis.call return rcall('get', KEYS[1])",
+        "local a, b = redis.call, server.pcall; local function f() a('time') b('get', KEYS[1]) end",
+        "local c = redis.call do local c = type c('get', 'x') end",
+        "if next(KEYS) and next(GET(KEYS[1])) then end",
+        "for _, key in next, KEYS do GET(key) end",
+    ] {
+        assert!(proven(&expanded(code)), "{code}");
+    }
+
+    for code in [
+        "local c = redis.call pcall(c, 'get', 'x')",
+        "local c = redis.call local d = c d('get', 'x')",
+        "local c = redis.call local t = {c} t[1]('get', 'x')",
+        "local c = redis.call; (c)('get', 'x')",
+        "local c = redis.call if a then c = f end c('get', 'x')",
+        "local c = redis.call if a then function c() end end c('get', 'x')",
+        "local c = redis.call for _ in c, 'get', 'x' do end",
+        "local c = redis.call or f c('get', 'x')",
+        "local c c = redis.call c('get', 'x')",
+        "GET(next(KEYS))",
+        "for key in next, KEYS do GET(key) end",
+        "local next = f for _, key in next, KEYS do GET(key) end",
+        "local arg = KEYS[1] local function f(...) GET(arg) end",
+    ] {
+        assert!(!proven(&expanded(code)), "{code}");
+    }
+}
+
 fn verdict(code: &str, name: &str) -> Result<(), Doubt> {
     of_script(expanded(code).as_bytes(), &lookup).check(&[b"time", name.as_bytes()], &lookup)
 }

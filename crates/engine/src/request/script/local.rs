@@ -121,7 +121,7 @@ pub(crate) fn lookup(
             Some(first) => engine.registry.resolve_called(&[name, first]),
             None => engine.registry.find_called(name),
         };
-        row.map(|row| &row.spec)
+        row.filter(|row| row.subcommands.is_empty()).map(|row| &row.spec)
     }
 }
 
