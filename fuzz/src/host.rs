@@ -2,7 +2,7 @@
 
 use ochre_resp::{Output, Protocol, Reply};
 use ochre_script::api::Constants;
-use ochre_script::vm::{Callee, Done, Entry};
+use ochre_script::vm::{Callee, Done, Entry, Propagation};
 use ochre_script::{Host, Limits, Tick, Vm};
 
 /// A stub server that supports no commands.
@@ -23,7 +23,9 @@ impl Host for Nobody {
         None
     }
 
-    fn set_logged(&mut self, _: bool) {}
+    fn set_propagation(&mut self, _: Propagation) -> bool {
+        true
+    }
 
     fn cpu_seconds(&self) -> f64 {
         0.0

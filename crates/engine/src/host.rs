@@ -11,6 +11,7 @@ use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
+use ochre_config::snapshot::LogLevel;
 use ochre_config::{Id, Settings};
 use ochre_observe::deletions::{Deletion, Hold};
 use ochre_resp::parse::Value;
@@ -152,8 +153,13 @@ pub trait Host: Send + Sync {
     /// Blocks the calling thread: DEBUG SLEEP.
     fn sleep(&self, seconds: f64);
 
-    /// Writes a line to the log.
-    fn log(&self, text: &str);
+    /// Writes a warning to the log.
+    fn log(&self, text: &str) {
+        self.log_at(LogLevel::Warning, text);
+    }
+
+    /// Writes a line to the log, unless `loglevel` is above `level`.
+    fn log_at(&self, level: LogLevel, text: &str);
 
     /// Logs a fatal error and exits the process.
     fn fail(&self, why: &str);

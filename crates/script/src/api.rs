@@ -13,8 +13,9 @@ use crate::lua::{
     Fault, Native, STEP_BYTES, bad_argument, format_g, int, number, reserve, string, to_number,
 };
 use crate::luau::{Args, Frame, Stack, Value};
+use crate::numbers::to_long;
 use crate::random::Random;
-use crate::vm::{Host, Shared};
+use crate::vm::{Host, Propagation, Shared};
 use crate::{luau, shebang, source, wording};
 
 /// The constants exposed in the `redis` table.
@@ -212,29 +213,24 @@ fn log<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Na
     if args.len() < 2 {
         return Err(fault("ERR redis.log() requires two arguments or more."));
     }
-    let level = match args.get(0).unwrap_or(Value::Nil) {
-        Value::Number(n) => n as i64,
-        _ => return Err(fault("ERR First argument must be a number (log level).")),
+
+    let Some(level) = args.get(0).and_then(to_number) else {
+        return Err(fault("ERR First argument must be a number (log level)."));
     };
-    let level = u8::try_from(level).ok().filter(|level| *level <= 3);
-    let level = level.ok_or_else(|| fault("ERR Invalid debug level."))?;
+    let Ok(level @ 0..=3) = u8::try_from(to_long(level)) else {
+        return Err(fault("ERR Invalid debug level."));
+    };
+
     let mut line = Vec::new();
-    for arg in args.iter().skip(1) {
-        if !line.is_empty() {
+    for at in 2..=args.len() {
+        let Ok(text) = string(args, at, "log") else { continue };
+        reserve(text.len())?;
+        if at > 2 {
             line.push(b' ');
         }
-        match arg {
-            Value::String(text) => {
-                reserve(text.len())?;
-                line.extend_from_slice(text);
-            }
-            other => {
-                if let Some(n) = to_number(other) {
-                    line.extend_from_slice(format_g(n, 14).as_bytes());
-                }
-            }
-        }
+        line.extend_from_slice(&text);
     }
+
     if let Some(host) = &mut shared.host {
         host.log(level, &String::from_utf8_lossy(&line));
     }
@@ -275,14 +271,23 @@ fn set_repl<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) 
     if args.len() != 1 {
         return Err(fault("ERR redis.set_repl() requires one argument."));
     }
-    let bits = args.get(0).and_then(to_number).map_or(0, |n| n as i64);
-    if !(0..=3).contains(&bits) {
+
+    let targets = match args.get(0).and_then(to_number).map_or(0, to_long) {
+        0 => Propagation::None,
+        1 => Propagation::Aof,
+        2 => Propagation::Replicas,
+        3 => Propagation::All,
+        _ => {
+            return Err(fault(
+                "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+            ));
+        }
+    };
+
+    if shared.host.as_mut().is_some_and(|host| !host.set_propagation(targets)) {
         return Err(fault(
-            "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+            "ERR The AOF and the replicas cannot get different writes. Use REPL_ALL or REPL_NONE.",
         ));
-    }
-    if let Some(host) = &mut shared.host {
-        host.set_logged(bits != 0);
     }
     Ok(())
 }

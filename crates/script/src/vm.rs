@@ -49,6 +49,19 @@ pub struct Limits {
     pub instructions: u64,
 }
 
+/// The targets of a script's writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Propagation {
+    /// Neither the AOF nor the replicas.
+    None,
+    /// Only the AOF.
+    Aof,
+    /// Only the replicas.
+    Replicas,
+    /// The AOF and the replicas.
+    All,
+}
+
 /// Whether a script continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tick {
@@ -72,8 +85,9 @@ pub trait Host: 'static {
     /// Whether the script's user may run a command; `None` when there is no such command.
     fn allows(&mut self, args: &[&[u8]]) -> Option<bool>;
 
-    /// Sets whether the effects of subsequent commands are logged, for `redis.set_repl`.
-    fn set_logged(&mut self, logged: bool);
+    /// Sets where the effects of subsequent commands go, for `redis.set_repl`. Returns false if the
+    /// server cannot separate these targets.
+    fn set_propagation(&mut self, targets: Propagation) -> bool;
 
     /// CPU time used by the process, in seconds: `os.clock`.
     fn cpu_seconds(&self) -> f64;

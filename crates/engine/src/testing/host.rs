@@ -11,6 +11,7 @@ use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
+use ochre_config::snapshot::LogLevel;
 use ochre_config::{Id, Settings};
 use ochre_observe::deletions::{Deletion, Hold};
 use ochre_os::thread;
@@ -186,7 +187,7 @@ impl Host for NoProcess {
         thread::sleep(Duration::from_secs_f64(seconds));
     }
 
-    fn log(&self, text: &str) {
+    fn log_at(&self, _: LogLevel, text: &str) {
         println!("{text}");
     }
 

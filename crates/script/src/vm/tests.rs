@@ -38,7 +38,9 @@ impl Host for Fake {
         (args[0] == b"echo").then_some(true)
     }
 
-    fn set_logged(&mut self, _: bool) {}
+    fn set_propagation(&mut self, _: Propagation) -> bool {
+        true
+    }
 
     fn cpu_seconds(&self) -> f64 {
         1.5

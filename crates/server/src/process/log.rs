@@ -196,7 +196,8 @@ pub(crate) fn last_words(text: &str) {
     }
 }
 
-fn line(level: LogLevel, text: &str) {
+/// Logs at the given level.
+pub(crate) fn line(level: LogLevel, text: &str) {
     with(|log| {
         let rules = log.rules();
         let is_heard = rules.file.is_some() || rules.syslog.is_some() || owns_process();

@@ -14,7 +14,7 @@ use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
-use ochre_config::snapshot::{OomMode, Supervised};
+use ochre_config::snapshot::{LogLevel, OomMode, Supervised};
 use ochre_config::{Id, Settings, table};
 use ochre_disk as disk;
 use ochre_engine::actions::events;
@@ -652,8 +652,8 @@ impl Host for Process {
         thread::sleep(std::time::Duration::from_secs_f64(seconds));
     }
 
-    fn log(&self, text: &str) {
-        log::warning(text);
+    fn log_at(&self, level: LogLevel, text: &str) {
+        log::line(level, text);
     }
 
     fn fail(&self, why: &str) {

@@ -376,8 +376,10 @@ impl Running {
         let is_watched = request::watch::may_take_long(row) && !self.worker.must_obey();
         let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
         let Self { engine, worker, session, locked, .. } = self;
-        // The script has turned replication off, so this command's effects are dropped.
-        let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
+        // The script has turned replication off, so this command's effects are dropped. The
+        // effects of a read are expirations, which the replicas still need.
+        let is_dropped = !self.logged && !row.spec.flags.contains(Flags::READONLY);
+        let kept = is_dropped.then(|| std::mem::take(&mut worker.work.effects));
         let call = handler::Call { row, args, keys: &keys, may_block: false };
         let reply = out.reply(protocol);
         let result = handler::run_data(engine, worker, session, locked, call, reply);

@@ -2,7 +2,9 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::token::{self, Stop};
+use ochre_config::snapshot::LogLevel;
 use ochre_resp::{Output, Protocol};
+use ochre_script::vm::Propagation;
 use ochre_script::{Host, Tick, wording};
 
 use super::{Running, UNDECLARED};
@@ -74,8 +76,14 @@ impl Host for Box<Running> {
         Tick::Continue
     }
 
-    fn log(&mut self, _level: u8, text: &str) {
-        self.engine.host.log(text);
+    fn log(&mut self, level: u8, text: &str) {
+        let level = match level {
+            0 => LogLevel::Debug,
+            1 => LogLevel::Verbose,
+            2 => LogLevel::Notice,
+            _ => LogLevel::Warning,
+        };
+        self.engine.host.log_at(level, text);
     }
 
     fn allows(&mut self, args: &[&[u8]]) -> Option<bool> {
@@ -85,8 +93,22 @@ impl Host for Box<Running> {
         sound.then(|| acl::may_run(&self.cx(), row, args))
     }
 
-    fn set_logged(&mut self, logged: bool) {
+    /// The AOF and the replicas read one log. So a write can go to only one of them just while the
+    /// other does not exist.
+    fn set_propagation(&mut self, targets: Propagation) -> bool {
+        let has_aof = self.worker.runtime.settings.append_only;
+        let (logged, reaches_other) = match targets {
+            Propagation::None => (false, false),
+            Propagation::Aof => (has_aof, has_aof && self.engine.replicas.count() > 0),
+            Propagation::Replicas => (true, has_aof),
+            Propagation::All => (true, false),
+        };
+        if reaches_other && !self.worker.must_obey() {
+            return false;
+        }
+
         self.logged = logged;
+        true
     }
 
     fn cpu_seconds(&self) -> f64 {
