@@ -43,7 +43,7 @@ const LOAD_INSTRUCTIONS: u64 = 500_000_000;
 /// Resource limits of a script.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// The interpreter's memory limit in bytes; 0 for no limit.
+    /// Bytes by which one command may grow the interpreter; 0 for no limit.
     pub memory: usize,
     /// Maximum instructions per run; 0 for no limit.
     pub instructions: u64,
@@ -260,6 +260,8 @@ pub struct Vm<H: Host> {
     limits: Limits,
     /// The memory limit that is in force, in bytes.
     ceiling: usize,
+    /// Memory at the start of the current command, in bytes. It does not count towards the limit.
+    inherited: usize,
     /// Memory after the last full collection, in bytes.
     settled: Cell<usize>,
 }
@@ -302,6 +304,7 @@ impl<H: Host> Vm<H> {
             prelude,
             limits: Limits::default(),
             ceiling: usize::MAX,
+            inherited: 0,
             settled: Cell::new(0),
         })
     }
@@ -314,7 +317,14 @@ impl<H: Host> Vm<H> {
     }
 
     fn limit_memory(&self, bytes: usize) {
-        self.lua.heap().limit.set(bytes);
+        self.lua.heap().limit.set(bytes.saturating_add(self.inherited));
+    }
+
+    /// Gives the next command its whole memory limit, whatever earlier ones have left: garbage,
+    /// compiled code, or the locals of libraries. [`Vm::is_exhausted`] bounds those.
+    pub fn begin_command(&mut self) {
+        self.inherited = self.used_memory();
+        self.limit_memory(self.ceiling);
     }
 
     /// Bytes that the interpreter uses.

@@ -101,6 +101,21 @@ fn the_memory_of_one_script_is_not_charged_to_the_next() {
     }
 }
 
+/// The library keeps too little for its interpreter to be replaced.
+#[test]
+fn the_locals_of_a_library_are_not_charged_to_a_script() {
+    // On simulated time, no other thread with another interpreter takes over.
+    simulate!();
+    let server = Server::ochre(&["--script-memory-limit", "16mb"]);
+    let mut client = server.client();
+    let library = "#!lua name=l\nlocal kept
+        redis.register_function('keep', function() kept = ('x'):rep(1e7) return #kept end)";
+    client.cmd(&["FUNCTION", "LOAD", library]);
+
+    assert_eq!(client.integer("FCALL keep 0"), 10_000_000);
+    assert_eq!(client.cmd(&["EVAL", "return #('y'):rep(1e7)", "0"]), Value::Integer(10_000_000));
+}
+
 /// `redis-cli --ldb` continues after SCRIPT DEBUG has failed.
 #[test]
 fn a_script_to_debug_does_not_run() {

@@ -96,6 +96,7 @@ pub(crate) fn with<R>(
         Some(local) => local,
         None => Box::new(Local::new(cx)?),
     };
+    local.vm.begin_command();
     local.set_limits(cx);
     let _budget = Narrowed::to(local.limits.memory);
     let result = with(&mut local, cx);
