@@ -32,11 +32,16 @@ const TOKEN_BYTES: usize = 256;
 /// for each.
 const FOLDED_MAX: usize = 256;
 
+/// The limit of an optimized text's longest string times its tokens. The optimizer hashes a constant
+/// string again for each use of a local that holds it.
+const HASHED_BYTES_MAX: usize = 1 << 24;
+
 /// Text that Luau's compiler may see. Only this module can make it.
 pub(crate) struct Checked {
     text: Vec<u8>,
     tokens: usize,
     concatenations: usize,
+    longest_string: usize,
     /// The text takes [`pack`] as its argument, and returns the script's function.
     needs_pack: bool,
 }
@@ -45,16 +50,17 @@ impl Checked {
     /// The prelude, which is part of the program.
     pub(crate) fn prelude() -> Self {
         let text = include_bytes!("prelude.lua").to_vec();
-        Self { text, tokens: 0, concatenations: 0, needs_pack: false }
+        Self { text, tokens: 0, concatenations: 0, longest_string: 0, needs_pack: false }
     }
 
     pub(crate) fn text(&self) -> &[u8] {
         &self.text
     }
 
-    /// Whether the optimizer needs little memory for this text.
+    /// Whether the optimizer needs little time and memory for this text.
     pub(crate) fn may_optimize(&self) -> bool {
         self.concatenations <= FOLDED_MAX
+            && self.longest_string.saturating_mul(self.tokens) <= HASHED_BYTES_MAX
     }
 }
 

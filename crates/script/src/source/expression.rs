@@ -98,9 +98,13 @@ impl Parser<'_> {
             if self.word() == b"[" {
                 height = height.max(self.index()?);
                 self.expect("=")?;
-            } else if self.sees_name() && self.lexer.peek() == Some(Token::Sign(b"=")) {
-                self.name()?;
-                self.expect("=")?;
+            } else if self.sees_name() {
+                let second = self.lexer.peek();
+                self.is_call_certain = second == Some(Token::Sign(b"("));
+                if second == Some(Token::Sign(b"=")) {
+                    self.name()?;
+                    self.expect("=")?;
+                }
             }
 
             height = height.max(self.expression()?);
@@ -163,9 +167,14 @@ impl Parser<'_> {
         let line = self.lexer.line;
         match self.token {
             Some(Token::Sign(b"{") | Token::Text(_)) => self.operand(),
-            Some(Token::Sign(b"(")) if line != self.out_line => self.fail(Problem::AmbiguousCall),
             Some(Token::Sign(b"(")) => {
-                self.accept()?;
+                if !std::mem::take(&mut self.is_call_certain) && line != self.out_line {
+                    return self.fail(Problem::AmbiguousCall);
+                }
+
+                // Luau always needs the parenthesis on the function's line.
+                self.write(b"(");
+                self.skip()?;
                 let height = if self.word() == b")" { 0 } else { self.expressions()? };
                 self.close("(", ")", line)?;
                 Ok(height)

@@ -37,7 +37,9 @@ pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
         out: DISTINCT_CLOSURES.to_vec(),
         out_line: 1,
         tokens: 0,
+        longest_string: 0,
         concatenations: 0,
+        is_call_certain: false,
         levels: 0,
         locals: Vec::new(),
         function: Function { has_varargs: true, ..Function::default() },
@@ -51,10 +53,10 @@ pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
         return parser.fail(Problem::Expected("<eof>"));
     }
 
-    let Parser { out, tokens, concatenations, arg_places, .. } = parser;
+    let Parser { out, tokens, concatenations, longest_string, arg_places, .. } = parser;
     let needs_pack = !arg_places.is_empty();
     let text = if needs_pack { with_arg(&out, arg_places) } else { out };
-    Ok(Checked { text, tokens, concatenations, needs_pack })
+    Ok(Checked { text, tokens, concatenations, longest_string, needs_pack })
 }
 
 /// Inserts the declarations of `arg`. They use no global, because a script may hide any.
@@ -114,7 +116,10 @@ pub(super) struct Parser<'t> {
     /// The line of the last token in `out`.
     pub(super) out_line: usize,
     tokens: usize,
+    longest_string: usize,
     pub(super) concatenations: usize,
+    /// The next call begins a field of a table. Only there may a line break precede its parenthesis.
+    pub(super) is_call_certain: bool,
     levels: usize,
     /// The visible variables, innermost last.
     pub(super) locals: Vec<Local<'t>>,
@@ -157,7 +162,11 @@ impl<'t> Parser<'t> {
         self.out_line = self.lexer.line;
 
         match self.token {
-            Some(Token::Text(_)) => write_string(&mut self.out, self.lexer.string_value()),
+            Some(Token::Text(_)) => {
+                let value = self.lexer.string_value();
+                self.longest_string = self.longest_string.max(value.len());
+                write_string(&mut self.out, value);
+            }
             Some(Token::Number(f64::INFINITY)) => self.write(b"1e999"),
             Some(Token::Number(number)) => self.write(format!("{number:e}").as_bytes()),
             _ => self.write(self.word()),
