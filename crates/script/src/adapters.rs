@@ -48,13 +48,13 @@ pub(crate) fn install(stack: &mut Stack<'_>) {
 }
 
 /// The argument at a position from 1, if it is a number or can be converted to one.
-#[inline]
+#[inline(always)]
 fn number(args: Args<'_>, at: usize) -> Option<f64> {
-    args.get(at - 1).and_then(to_number)
+    to_number(args.get(at - 1)?)
 }
 
 /// Adapts an argument that Lua 5.1 reduces to its low 32 bits, and returns that value.
-#[inline]
+#[inline(always)]
 fn int(stack: &mut Stack<'_>, args: Args<'_>, at: usize) -> Option<i32> {
     let long = to_long(number(args, at)?);
     let int = long as i32;

@@ -10,7 +10,8 @@ use smallvec::SmallVec;
 
 use crate::convert;
 use crate::lua::{
-    Fault, Native, STEP_BYTES, bad_argument, format_g, int, number, reserve, string, to_number,
+    Fault, Native, STEP_BYTES, bad_argument, format_g, int, long_or, number, reserve, string,
+    to_number,
 };
 use crate::luau::{Args, Frame, Stack, Value};
 use crate::numbers::to_long;
@@ -105,10 +106,6 @@ pub(crate) fn push_natives<H: Host>(
     stack.add_function("compile", compile);
     stack.add_function("collectgarbage", collect_garbage);
     stack.add_function("check_function", check_function);
-    stack.add_function("cjson_new", |stack, _| {
-        crate::lib_cjson::push_library(stack);
-        Ok(())
-    });
     push_constants(stack, of);
     stack.set_field(c"constants");
     crate::lib_bit::push_library(stack);
@@ -259,9 +256,9 @@ fn setresp<H: Host>(_: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -
     if args.len() != 1 {
         return Err(fault("ERR redis.setresp() requires one argument."));
     }
-    shared.protocol = match args.get(0).and_then(to_number) {
-        Some(2.0) => Protocol::Resp2,
-        Some(3.0) => Protocol::Resp3,
+    shared.protocol = match args.get(0).and_then(to_number).map(to_long) {
+        Some(2) => Protocol::Resp2,
+        Some(3) => Protocol::Resp3,
         _ => return Err(fault("ERR RESP version must be 2 or 3.")),
     };
     Ok(())
@@ -323,12 +320,14 @@ fn random<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>
             (draw * high).floor() + 1.0
         }
         2 => {
-            let low = f64::from(int(args, 1, "random")?);
-            let high = f64::from(int(args, 2, "random")?);
+            let low = int(args, 1, "random")?;
+            let high = int(args, 2, "random")?;
             if low > high {
                 return empty(2);
             }
-            (draw * (high - low + 1.0)).floor() + low
+            // The width overflows as in Redis.
+            let width = high.wrapping_sub(low).wrapping_add(1);
+            (draw * f64::from(width)).floor() + f64::from(low)
         }
         _ => {
             number(args, 1, "random")?;
@@ -343,7 +342,9 @@ fn random<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>
 /// error.
 fn compile(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let code = string(args, 1, "loadstring")?;
-    let name = string(args, 2, "loadstring")?;
+    let has_name = !matches!(args.get(1), None | Some(Value::Nil));
+    let name = string(args, if has_name { 2 } else { 1 }, "loadstring")?;
+
     if let Err(text) = source::compile(stack, &code, &name) {
         stack.push(Value::Nil);
         stack.push_string(text);
@@ -353,20 +354,31 @@ fn compile(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
 
 /// Implements `collectgarbage`. Stopping the collector, or tuning it, would outlive the script.
 fn collect_garbage(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
-    let result = match args.get(0) {
-        Some(Value::String(b"count")) => Value::Number(stack.value_kilobytes()),
-        Some(Value::String(b"step")) => {
-            let kilobytes = args.get(1).and_then(to_number).unwrap_or(0.0);
+    const NAME: &str = "collectgarbage";
+    let option = match args.get(0) {
+        None | Some(Value::Nil) => b"collect".into(),
+        _ => string(args, 1, NAME)?,
+    };
+    let kilobytes = long_or(args, 2, NAME, 0)?;
+
+    let result = match &*option {
+        b"count" => Value::Number(stack.value_kilobytes()),
+        b"step" => {
             luau::add_steps(luau::WINDOW as usize);
             Value::Boolean(stack.collect_some(kilobytes as i32))
         }
-        None | Some(Value::Nil | Value::String(b"collect")) => {
+        b"collect" => {
             luau::add_steps(stack.heap().used.get() / STEP_BYTES);
             stack.collect();
             Value::Number(0.0)
         }
-        _ => Value::Number(0.0),
+        b"stop" | b"restart" | b"setpause" | b"setstepmul" => Value::Number(0.0),
+        other => {
+            let text = format!("invalid option '{}'", String::from_utf8_lossy(other));
+            return Err(bad_argument(1, NAME, &text));
+        }
     };
+
     stack.push(result);
     Ok(())
 }

@@ -5,7 +5,7 @@
 //!
 //! Source: the documentation of LuaBitOp 1.0; texts and edges of redis-server 7.0.15.
 
-use crate::lua::{Native, int, number};
+use crate::lua::{Native, number};
 use crate::luau::{Args, Stack};
 
 /// Converts a number to 32 bits by adding a bias and taking the low mantissa bits. Above 2^51 the
@@ -64,7 +64,7 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
 /// selects uppercase.
 fn tohex(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let value = operand(args, 1, "tohex")?;
-    let digits = if args.len() < 2 { 8 } else { int(args, 2, "tohex")? };
+    let digits = if args.len() < 2 { 8 } else { operand(args, 2, "tohex")? as i32 };
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
     let count = digits.unsigned_abs().min(8) as usize;
     stack.push_string(&text[8 - count..]);

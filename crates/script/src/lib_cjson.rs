@@ -1,7 +1,7 @@
 //! The `cjson` library: JSON to Lua values and back.
 //!
-//! A table whose keys are all positive integers is an array (unless it is too sparse), any other an
-//! object; `cjson.null` is a light userdata with a null pointer. Nesting is bounded by the settings
+//! A table whose keys are all positive 32-bit integers is an array (unless it is too sparse), any
+//! other an object; `cjson.null` is a light userdata with a null pointer. Nesting is bounded by the settings
 //! and by a hard limit of 1000, which protects the native stack.
 //!
 //! Cost: O(bytes). Error messages include the character position.
@@ -13,7 +13,7 @@ mod decode;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::lua::{Fault, Native, Work, bad_argument, format_g, made, number, string, type_name};
+use crate::lua::{Fault, Native, Work, bad_argument, format_g, int, made, string, type_name};
 use crate::luau::{Args, Stack, Table, Value};
 
 /// Hard limit on nesting depth. Each level uses a few hundred bytes of stack.
@@ -72,6 +72,10 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
     stack.add_field(c"_NAME", Value::String(b"cjson"));
     stack.add_field(c"_VERSION", Value::String(b"2.1.0"));
     stack.add_field(c"null", Value::Null);
+    stack.add_function("new", |stack, _| {
+        push_library(stack);
+        Ok(())
+    });
     let mut add = |name: &str, run: fn(&mut Stack<'_>, &Shared, Args<'_>) -> Native<()>| {
         let shared = Rc::clone(&shared);
         stack.add_function(name, move |stack, args| run(stack, &shared, args));
@@ -170,12 +174,12 @@ fn count(args: Args<'_>, at: usize, function: &str, now: i32, min: i32, max: i32
     if matches!(args.get(at - 1), None | Some(Value::Nil)) {
         return Ok(now);
     }
-    let n = number(args, at, function)?;
-    if n < f64::from(min) || n > f64::from(max) || n.is_nan() {
+    let n = int(args, at, function)?;
+    if !(min..=max).contains(&n) {
         let text = format!("expected integer between {min} and {max}");
         return Err(bad_argument(at, function, &text));
     }
-    Ok(n as i32)
+    Ok(n)
 }
 
 /// Parses an optional boolean argument, also accepting `on` and `off`.
@@ -271,7 +275,7 @@ impl Encoder<'_> {
             items += 1.0;
             Ok(())
         })?;
-        if has_other_keys || items == 0.0 {
+        if has_other_keys || items == 0.0 || max > f64::from(i32::MAX) {
             return Ok(None);
         }
         let settings = self.settings;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 00..7f int   80..8f map   90..9f array   a0..bf str   c0 nil   c2 false   c3 true
-//! c4 c5 c6 bin 8/16/32   ca float   cb double   cc..cf uint 8..64   d0..d3 int 8..64
+//! ca float   cb double   cc..cf uint 8..64   d0..d3 int 8..64
 //! d9 da db str 8/16/32   dc dd array 16/32   de df map 16/32   e0..ff negative int
 //! ```
 //!
@@ -12,8 +12,9 @@
 //!
 //! Source: the MessagePack specification; texts and edges of redis-server 7.0.15.
 
-use crate::lua::{Fault, Native, Work, bad_argument, int, made, string};
+use crate::lua::{Fault, Native, Work, bad_argument, long_or, made, number, string};
 use crate::luau::{Args, Stack, Table, Value};
+use crate::numbers::to_long;
 
 /// Maximum nesting depth when packing.
 const PACK_DEPTH: usize = 16;
@@ -31,13 +32,14 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
     stack.add_function("pack", pack);
     stack.add_function("unpack", |stack, args| unpack(stack, args, "unpack", Mode::All));
     stack.add_function("unpack_one", |stack, args| {
-        let offset = if args.len() > 1 { int(args, 2, "unpack_one")? } else { 0 };
+        let offset = long_or(args, 2, "unpack_one", 0)?;
         unpack(stack, args, "unpack_one", Mode::Some { limit: 1, offset })
     });
     stack.add_function("unpack_limit", |stack, args| {
-        let limit = int(args, 2, "unpack_limit")?;
-        let offset = if args.len() > 2 { int(args, 3, "unpack_limit")? } else { 0 };
-        unpack(stack, args, "unpack_limit", Mode::Some { limit, offset })
+        let limit = to_long(number(args, 2, "unpack_limit")?);
+        let offset = long_or(args, 3, "unpack_limit", 0)?;
+        let mode = if limit == 0 && offset == 0 { Mode::All } else { Mode::Some { limit, offset } };
+        unpack(stack, args, "unpack_limit", mode)
     });
 }
 
@@ -181,13 +183,13 @@ fn pack_table(
 
 enum Mode {
     All,
-    Some { limit: i32, offset: i32 },
+    Some { limit: i64, offset: i64 },
 }
 
 fn unpack(stack: &mut Stack<'_>, args: Args<'_>, function: &str, mode: Mode) -> Native<()> {
     let text = string(args, 1, function)?;
     let (limit, offset) = match mode {
-        Mode::All => (i32::MAX, 0),
+        Mode::All => (i64::MAX, 0),
         Mode::Some { limit, offset } => (limit, offset),
     };
     if offset < 0 || limit < 0 {
@@ -256,15 +258,12 @@ impl<'a> Reader<'a> {
             0xC3 => Value::Boolean(true),
             0xCA => Value::Number(f64::from(f32::from_bits(self.uint(4)? as u32))),
             0xCB => Value::Number(f64::from_bits(self.uint(8)?)),
-            0xCC..=0xCF => Value::Number(self.uint(1 << (kind - 0xCC))? as f64),
+            // Redis reads an unsigned integer of 64 bits as a signed one.
+            0xCC..=0xCF => Value::Number(self.uint(1 << (kind - 0xCC))? as i64 as f64),
             0xD0..=0xD3 => Value::Number(self.int(1 << (kind - 0xD0))? as f64),
             0xA0..=0xBF => Value::String(self.take(usize::from(kind & 0x1F))?),
             0xD9..=0xDB => {
                 let len = self.uint(1 << (kind - 0xD9))?;
-                Value::String(self.take(len as usize)?)
-            }
-            0xC4..=0xC6 => {
-                let len = self.uint(1 << (kind - 0xC4))?;
                 Value::String(self.take(len as usize)?)
             }
             0x90..=0x9F => return self.array(stack, u64::from(kind & 0x0F), depth + 1),

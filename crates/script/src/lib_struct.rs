@@ -1,7 +1,7 @@
 //! The `struct` library: numbers and strings to and from packed bytes.
 //!
 //! ```text
-//! > < =  big, little, native endian      !n  alignment n (a power of two; 8 without n)   blank  nothing
+//! > <  big, little endian      !n  alignment n (a power of two; 8 without n)   blank  nothing
 //! b B h H l L T  signed and unsigned of 1, 2, 8, 8 bytes     i I [n]  n bytes, 4 by default
 //! f d  float, double     s  ends with a zero byte     c[n]  n bytes, c0: the size is the number before
 //! x  a zero byte
@@ -11,8 +11,9 @@
 
 use std::borrow::Cow;
 
-use crate::lua::{Fault, Native, bad_argument, int, number, string};
-use crate::luau::{Args, Stack, Value};
+use crate::lua::{Fault, Native, bad_argument, long_or, number, string, to_number};
+use crate::luau::{Args, Stack};
+use crate::numbers::{before_nul, to_unsigned_long};
 
 /// Maximum width of a packed integer, in bytes.
 const INT_MAX_BYTES: i32 = 32;
@@ -46,7 +47,7 @@ struct Item {
 
 impl<'a> Format<'a> {
     fn new(text: &'a [u8]) -> Self {
-        Self { text, at: 0, big: false, align: 1 }
+        Self { text: before_nul(text), at: 0, big: false, align: 1 }
     }
 
     /// Returns the next data item, applying any control options. `total` is the number of bytes
@@ -104,7 +105,7 @@ impl<'a> Format<'a> {
         match option {
             b' ' => {}
             b'>' => self.big = true,
-            b'<' | b'=' => self.big = false,
+            b'<' => self.big = false,
             b'!' => {
                 let align = self.digits(NATIVE_ALIGN as i32)?;
                 if align <= 0 || align & (align - 1) != 0 {
@@ -112,6 +113,7 @@ impl<'a> Format<'a> {
                 }
                 self.align = align as usize;
             }
+            _ if function == "size" && option.is_ascii_alphanumeric() => {}
             _ => {
                 let text = format!("invalid format option '{}'", char::from(option));
                 return Err(bad_argument(1, function, &text));
@@ -209,7 +211,7 @@ fn string_or_nil(args: Args<'_>, at: usize) -> Native<Cow<'_, [u8]>> {
 fn put_int(n: f64, size: usize, big: bool, out: &mut Vec<u8>) {
     // Cast non-negative values as unsigned to keep their full range. Bytes beyond 64 bits are zero
     // even for negative values, as in Redis and Valkey.
-    let bits = if n < 0.0 { n as i64 as u64 } else { n as u64 };
+    let bits = to_unsigned_long(n);
     let low = bits.to_le_bytes();
     let byte = |at: usize| low.get(at).copied().unwrap_or(0);
     if big {
@@ -222,14 +224,17 @@ fn put_int(n: f64, size: usize, big: bool, out: &mut Vec<u8>) {
 fn unpack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let text = string(args, 1, "unpack")?;
     let data = string(args, 2, "unpack")?;
-    let start = if args.len() > 2 { int(args, 3, "unpack")? } else { 1 };
+    let start = long_or(args, 3, "unpack", 1)?;
     if start == 0 {
         return Err(bad_argument(3, "unpack", "offset must be 1 or greater"));
     }
-    let mut at = (start as i64 - 1) as usize;
+    let mut at = start.wrapping_sub(1) as usize;
     let mut format = Format::new(&text);
     let mut has_results = false;
     let short = || bad_argument(2, "unpack", "data string too short");
+    if at > data.len() && !format.text.is_empty() {
+        return Err(short());
+    }
     while let Some(item) = format.next(at, "unpack")? {
         at = at.checked_add(item.padding).ok_or_else(short)?;
         let end = at.checked_add(item.size).filter(|end| *end <= data.len()).ok_or_else(short)?;
@@ -271,7 +276,7 @@ fn unpack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
         }
         has_results = true;
     }
-    stack.push_number(at as f64 + 1.0);
+    stack.push_number(at.wrapping_add(1) as i64 as f64);
     Ok(())
 }
 
@@ -283,10 +288,8 @@ fn counted<'d>(
     data: &'d [u8],
     at: usize,
 ) -> Native<(&'d [u8], usize)> {
-    let size = match stack.peek() {
-        Value::Number(n) if has_results && n >= 0.0 => n as usize,
-        _ => return Err("format 'c0' needs a previous size".into()),
-    };
+    let size = to_number(stack.peek()).filter(|_| has_results);
+    let size = to_unsigned_long(size.ok_or("format 'c0' needs a previous size")?) as usize;
     stack.pop();
     let end = at.checked_add(size).filter(|end| *end <= data.len());
     let end = end.ok_or_else(|| bad_argument(2, "unpack", "data string too short"))?;

@@ -136,6 +136,7 @@ pub(crate) fn number(args: Args<'_>, at: usize, function: &str) -> Native<f64> {
 }
 
 /// Coerces a Lua value to a number, if possible.
+#[inline]
 pub(crate) fn to_number(value: Value<'_>) -> Option<f64> {
     match value {
         Value::Number(n) => Some(n),
@@ -149,9 +150,12 @@ pub(crate) fn int(args: Args<'_>, at: usize, function: &str) -> Native<i32> {
     Ok(numbers::to_long(number(args, at, function)?) as i32)
 }
 
-/// Whether an optional argument is present and not nil.
-pub(crate) fn is_given(args: Args<'_>, at: usize) -> bool {
-    !matches!(args.get(at - 1), None | Some(Value::Nil))
+/// Reads an optional integer argument of 64 bits, like `luaL_optinteger`.
+pub(crate) fn long_or(args: Args<'_>, at: usize, function: &str, default: i64) -> Native<i64> {
+    match args.get(at - 1) {
+        None | Some(Value::Nil) => Ok(default),
+        _ => number(args, at, function).map(numbers::to_long),
+    }
 }
 
 /// Reads a string argument like `luaL_checkstring`, accepting numbers.

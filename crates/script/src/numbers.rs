@@ -7,8 +7,9 @@
 const SIGN_BIT: f64 = 9_223_372_036_854_775_808.0;
 
 /// Casts a number to C's `long`.
+#[inline]
 pub(crate) fn to_long(number: f64) -> i64 {
-    if (-SIGN_BIT..SIGN_BIT).contains(&number) { number as i64 } else { i64::MIN }
+    if number.abs() < SIGN_BIT { number as i64 } else { i64::MIN }
 }
 
 /// Casts a number to C's `unsigned long`.
@@ -46,7 +47,7 @@ pub(crate) fn parse_prefix(text: &[u8]) -> Option<(f64, usize)> {
     } else if begins(b"inf") {
         (f64::INFINITY, 3)
     } else if begins(b"nan") {
-        (f64::NAN, 3)
+        (f64::NAN, 3 + nan_suffix_len(&rest[3..]))
     } else if begins(b"0x") {
         hexadecimal(&rest[2..]).map_or((0.0, 1), |(number, len)| (number, 2 + len))
     } else {
@@ -56,6 +57,13 @@ pub(crate) fn parse_prefix(text: &[u8]) -> Option<(f64, usize)> {
     };
 
     Some((if text[0] == b'-' { -number } else { number }, start + len))
+}
+
+/// The length of the name in parentheses that may follow `nan`; 0 if there is none.
+fn nan_suffix_len(text: &[u8]) -> usize {
+    let Some(rest) = text.strip_prefix(b"(") else { return 0 };
+    let len = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count();
+    if rest.get(len) == Some(&b')') { len + 2 } else { 0 }
 }
 
 fn decimal(text: &[u8]) -> Option<f64> {

@@ -73,33 +73,43 @@ local function told(ok, ...)
   if type(err) == 'table' then
     local text = err.err
     if type(text) == 'string' or type(text) == 'number' then
-      err = text
+      return false, text
     end
+    return false, err, text
   end
   return false, err
 end
 
-function base.pcall(...)
-  return told(pcall(...))
+function base.pcall(f, ...)
+  return told(pcall(f, ...))
 end
 
-function base.xpcall(f, on_error)
+function base.xpcall(...)
+  local f, on_error = ...
+  if select('#', ...) < 2 then
+    error("bad argument #2 to 'xpcall' (value expected)", 2)
+  end
+
   return xpcall(f, function(err)
     return on_error(translate(err))
   end)
 end
 
 base.collectgarbage = native.collectgarbage
+base.loadstring = native.compile
 
-function base.loadstring(text, name)
-  if type(text) == 'number' then
-    text = tostring(text)
+local function read_all(reader)
+  local pieces = {}
+  for piece in function() return reader() end do
+    if piece == '' then
+      break
+    end
+    if type(piece) ~= 'string' and type(piece) ~= 'number' then
+      error('reader function must return a string')
+    end
+    pieces[#pieces + 1] = piece
   end
-  if type(text) ~= 'string' then
-    local got = text == nil and 'no value' or type(text)
-    error("bad argument #1 to 'loadstring' (string expected, got " .. got .. ')', 2)
-  end
-  return native.compile(text, name and tostring(name) or text)
+  return concat(pieces)
 end
 
 function base.load(reader, name)
@@ -107,18 +117,12 @@ function base.load(reader, name)
     local got = reader == nil and 'no value' or type(reader)
     error("bad argument #1 to 'load' (function expected, got " .. got .. ')', 2)
   end
-  local pieces = {}
-  while true do
-    local piece = reader()
-    if piece == nil or piece == '' then
-      break
-    end
-    if type(piece) ~= 'string' then
-      error('reader function must return a string', 2)
-    end
-    pieces[#pieces + 1] = piece
+
+  local ok, text = caught(pcall(read_all, reader))
+  if not ok then
+    return nil, text
   end
-  return base.loadstring(concat(pieces), name or '=(load)')
+  return native.compile(text, if name == nil then '=(load)' else name)
 end
 
 local lib_string = only(string, 'byte char find format gmatch gsub len lower match rep reverse sub upper')
@@ -235,8 +239,6 @@ function lib_coroutine.resume(...)
   return caught(resume(...))
 end
 
-native.cjson.new = native.cjson_new
-
 local libraries = {
   bit = native.bit,
   cjson = native.cjson,
@@ -264,11 +266,13 @@ local function error_reply(...)
   if select('#', ...) ~= 1 or type(text) ~= 'string' then
     return { err = 'ERR wrong number or type of arguments' }
   end
-  text = text:gsub('^%-', ''):gsub('[\r\n]+$', '')
-  if not text:find(' ', 1, true) then
-    text = 'ERR ' .. text
+
+  text = text:match('^%-?(%Z*)')
+  local code, message = text:match('^([^ ]*) (.*)')
+  if not code then
+    code, message = 'ERR', text
   end
-  return { err = text }
+  return { err = code .. ' ' .. (message:match('[^\r\n].*') or ''):gsub('[\r\n]+$', '') }
 end
 
 local function status_reply(...)

@@ -18,7 +18,7 @@ const LONG_PATTERN: usize = 256;
 const CLASS_WORK_MAX: usize = 1 << 28;
 
 /// The first argument. Unlike [`string`], charges no steps: a search may read only a few bytes.
-#[inline]
+#[inline(always)]
 fn subject<'f>(args: Args<'f>, function: &str) -> Native<Cow<'f, [u8]>> {
     match args.get(0) {
         Some(Value::String(text)) => Ok(text.into()),
@@ -27,7 +27,7 @@ fn subject<'f>(args: Args<'f>, function: &str) -> Native<Cow<'f, [u8]>> {
 }
 
 /// Reads a position in a string of `len` bytes. A negative one counts from the end.
-#[inline]
+#[inline(always)]
 fn position(args: Args<'_>, at: usize, function: &str, len: usize) -> Native<Option<usize>> {
     let position = to_long(match args.get(at - 1) {
         None | Some(Value::Nil) => return Ok(None),
@@ -131,8 +131,7 @@ fn search(
         return Err("pattern too complex".into());
     }
 
-    let differs = |pair: &[u8]| matches!(pair, [0, _] | b"%g" | b"%G");
-    if pattern.last() == Some(&0) || pattern.windows(2).any(differs) {
+    if has_nul_or_class_g(pattern) {
         reserve(2 * pattern.len())?;
         stack.replace_argument(2, Value::String(&without_class_g(before_nul(pattern))));
     }
@@ -143,6 +142,16 @@ fn search(
     Ok(Next::Luau)
 }
 
+fn has_nul_or_class_g(mut pattern: &[u8]) -> bool {
+    loop {
+        match pattern {
+            [] => return false,
+            [0, ..] | [b'%', b'g' | b'G', ..] => return true,
+            [_, rest @ ..] => pattern = rest,
+        }
+    }
+}
+
 /// Rewrites `%g`, which is a class in Luau and the letter in Lua 5.1.
 fn without_class_g(mut pattern: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(pattern.len());
@@ -150,7 +159,7 @@ fn without_class_g(mut pattern: &[u8]) -> Vec<u8> {
     loop {
         let len = match (pattern, is_in_set) {
             ([], _) => return out,
-            ([b'%', b'b', _, _, ..], false) => 4,
+            ([b'%', b'b', _, _, ..] | [b'%', b'f', b'%', _, ..], false) => 4,
             ([b'[', b'^', b']', ..], false) => 3,
             ([b'[', b']', ..], false) | ([b'%', _, ..], _) => 2,
             _ => 1,
@@ -167,10 +176,16 @@ fn without_class_g(mut pattern: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether a replacement may have a percent sign that Luau refuses.
-fn has_plain_escape(replacement: &[u8]) -> bool {
-    let is_plain = |pair: &[u8]| pair[0] == b'%' && !matches!(pair[1], b'%' | b'0'..=b'9');
-    replacement.last() == Some(&b'%') || replacement.windows(2).any(is_plain)
+/// Whether a replacement has a percent sign that Luau refuses.
+fn has_plain_escape(mut replacement: &[u8]) -> bool {
+    loop {
+        replacement = match replacement {
+            [] => return false,
+            [b'%', b'%' | b'0'..=b'9', rest @ ..] => rest,
+            [b'%', ..] => return true,
+            [_, rest @ ..] => rest,
+        };
+    }
 }
 
 /// In a replacement of Lua 5.1, `%x` is `x`, and a percent sign at the end is a zero byte.
@@ -196,10 +211,10 @@ pub(super) fn format(stack: &mut Stack<'_>, args: Args<'_>) -> Native<Next> {
     let mut copied = 0;
     let mut at = 1;
 
-    let mut bytes = template.iter().copied().enumerate();
-    while let Some((start, _)) = bytes.find(|(_, byte)| *byte == b'%') {
-        let is_modifier = |byte| matches!(byte, b'-' | b'+' | b' ' | b'#' | b'.' | b'0'..=b'9');
-        let Some((end, conversion)) = bytes.find(|(_, byte)| !is_modifier(*byte)) else { break };
+    let mut scanned = 0;
+    while let Some((start, end)) = next_directive(template, scanned) {
+        scanned = end + 1;
+        let conversion = template[end];
         if conversion == b'%' {
             continue;
         }
@@ -224,6 +239,19 @@ pub(super) fn format(stack: &mut Stack<'_>, args: Args<'_>) -> Native<Next> {
         stack.replace_argument(1, Value::String(&changed));
     }
     Ok(Next::Luau)
+}
+
+/// The offsets of the next directive's percent sign and of its conversion letter.
+fn next_directive(template: &[u8], mut start: usize) -> Option<(usize, usize)> {
+    while *template.get(start)? != b'%' {
+        start += 1;
+    }
+
+    let mut end = start + 1;
+    while matches!(template.get(end)?, b'-' | b'+' | b' ' | b'#' | b'.' | b'0'..=b'9') {
+        end += 1;
+    }
+    Some((start, end))
 }
 
 fn format_argument(stack: &mut Stack<'_>, args: Args<'_>, at: usize, conversion: u8) -> Native<()> {
@@ -255,10 +283,12 @@ fn is_nul(number: f64) -> bool {
     i32::try_from(to_long(number)).unwrap_or(0) as u8 == 0
 }
 
-/// The number of spaces before a single character; `None` if the width is invalid.
+/// The number of spaces before a single character; `None` if the flags or the width are invalid.
 fn left_padding(modifiers: &[u8]) -> Option<usize> {
     let width = modifiers.iter().take_while(|byte| **byte != b'.').filter(|it| it.is_ascii_digit());
     let width = width.fold(0, |width, digit| (width * 10 + usize::from(digit - b'0')).min(100));
     let padding = if modifiers.contains(&b'-') { 0 } else { width.saturating_sub(1) };
-    (width < 100).then_some(padding)
+
+    let flags = modifiers.iter().take_while(|byte| !matches!(byte, b'1'..=b'9' | b'.')).count();
+    (flags <= 5 && width < 100).then_some(padding)
 }

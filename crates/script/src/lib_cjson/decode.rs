@@ -178,7 +178,7 @@ impl Decoder<'_, '_> {
             b']' => Token::ArrayEnd,
             b':' => Token::Colon,
             b',' => Token::Comma,
-            0 if self.at >= self.text.len() => Token::End,
+            0 => Token::End,
             b'"' => return Ok(self.string()),
             _ => return Ok((self.word(), start)),
         };
@@ -293,11 +293,12 @@ impl Decoder<'_, '_> {
     }
 }
 
-/// Whether `text` starts with a number that JSON forbids: hexadecimal, with a leading zero,
+/// Whether `text` starts with a number that JSON forbids: hexadecimal, with a plus or a leading zero,
 /// infinite or NaN.
 fn is_invalid_number(text: &[u8]) -> bool {
     let digits = match text {
-        [b'+' | b'-', rest @ ..] => rest,
+        [b'+', ..] => return true,
+        [b'-', rest @ ..] => rest,
         _ => text,
     };
     match digits {

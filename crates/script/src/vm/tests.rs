@@ -381,7 +381,7 @@ fn a_script_cannot_catch_the_error_that_stops_it() {
         "local t = setmetatable({}, {__index = function() while true do end end}) return t.x",
         "local t = {} for i = 1, 900 do t = {t, t} end return cjson.encode(t)",
         "local t = {} for i = 1, 200 do t[i] = t end return cmsgpack.pack(t)",
-        "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^50] = 1})",
+        "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^30] = 1})",
     ] {
         let mut vm = vm();
         let host = Fake { stop_after: Some(3), ..Fake::default() };
@@ -615,8 +615,8 @@ fn scripts_can_log_and_read_the_constants() {
 }
 
 #[test]
-fn a_native_function_that_sort_calls_can_be_stopped() {
-    let code = "local t = {} for i = 1, 100 do t[i] = 'collect' end table.sort(t, collectgarbage)";
+fn a_native_function_that_another_calls_can_be_stopped() {
+    let code = "table.foreachi({('x'):rep(7000):byte(1, -1)}, math.randomseed)";
     let host = Fake { stop_after: Some(100), ..Fake::default() };
     let reply = eval_in(&mut vm(), host, code, &[], &[]);
     assert!(reply.starts_with("!ERR stopped"), "{reply}");
