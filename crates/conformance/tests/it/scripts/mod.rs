@@ -6,4 +6,7 @@ mod environment;
 mod eval;
 mod function;
 mod hostile;
+mod libraries;
 mod limits;
+mod server_api;
+mod syntax;
