@@ -5,6 +5,10 @@
 //! keys with blocked clients, and collecting effects for the log. A handler calls [`Data::changed`]
 //! once for each key it changed; its arguments are logged verbatim unless it supplies other effects
 //! ([`Data::effect`]).
+//!
+//! **Order of effects.** A key or field that a command finds expired was gone before the command
+//! began. So [`Data::finish`] logs its deletion before all effects of that command, in whichever order
+//! the handler has looked keys up and supplied effects.
 
 use ochre_base::clock::{Millis, Now};
 use ochre_base::compat::{Compat, Readers};
@@ -522,30 +526,40 @@ impl<'a> Data<'a> {
 
     /// Logs `args` instead of the command's own arguments. May be called several times.
     pub fn effect<A: AsRef<[u8]>>(&mut self, args: impl ExactSizeIterator<Item = A>) {
-        self.work.own_effects = true;
+        self.no_effect();
         if self.env.log.is_on() {
             self.work.effects.push(self.db, args);
         }
     }
 
+    /// Logs the removal of expired fields from the hash at `key`. Like the deletion of an expired key,
+    /// it precedes the command's effects and does not replace them.
+    pub fn log_expired_fields(&mut self, key: Key<'_>, fields: &[&[u8]]) {
+        if self.env.log.is_on() {
+            self.work.effects.push_expiration(self.db, &[&[b"HDEL", key.name], fields].concat());
+        }
+    }
+
     /// Logs nothing for this command, whatever changed.
     pub fn no_effect(&mut self) {
-        self.work.own_effects = true;
+        self.work.own_effects.get_or_insert(self.work.effects.len());
     }
 
     /// Resets the effect state before a command. Returns the count of changes so far, for
     /// [`Data::finish`].
     #[inline]
     pub fn begin(&mut self) -> u64 {
-        self.work.own_effects = false;
+        self.work.own_effects = None;
         self.work.counts.dirty
     }
 
-    /// Records a finished command verbatim if it changed data and supplied no effects. `before` is
-    /// the result of [`Data::begin`].
+    /// Puts a finished command's effects behind the expirations that it has found. Records it verbatim
+    /// if it changed data and supplied no effects. `before` is the result of [`Data::begin`].
     #[inline]
     pub fn finish(&mut self, before: u64, args: &[&[u8]]) {
-        if self.work.counts.dirty != before && !self.work.own_effects && self.env.log.is_on() {
+        if let Some(first) = self.work.own_effects {
+            self.work.effects.put_expirations_first(first);
+        } else if self.work.counts.dirty != before && self.env.log.is_on() {
             self.work.effects.push(self.db, args.iter());
         }
     }

@@ -163,8 +163,9 @@ pub struct PendingEffects {
     pub large_argument: Option<LargeArgument>,
     /// The number of keys in the selected database, for a command that got it instead of all locks.
     pub key_count: usize,
-    /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
-    pub(crate) own_effects: bool,
+    /// The index in `effects` at which the running command began to supply or suppress its own
+    /// effects. `None` if it is logged verbatim.
+    pub(crate) own_effects: Option<usize>,
 }
 
 impl PendingEffects {
@@ -186,7 +187,7 @@ impl PendingEffects {
             counts: Counts::default(),
             deleted: Deleted::default(),
             rng: Rng::new(seed),
-            own_effects: false,
+            own_effects: None,
         }
     }
 

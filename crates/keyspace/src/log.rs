@@ -59,6 +59,8 @@ pub struct Effects {
     bytes: Vec<u8>,
     /// Each effect's end offset in `bytes`, and its database.
     ends: Vec<(usize, DbIndex)>,
+    /// The indexes of the effects that delete an expired key or field, in ascending order.
+    expirations: Vec<usize>,
     /// At least one effect is a write; expirations alone need no MULTI.
     done: bool,
     /// Whether the effects change data. Messages such as PUBLISH do not.
@@ -87,8 +89,43 @@ impl Effects {
 
     /// Adds the deletion of an expired key. Such deletions need no MULTI.
     pub fn push_expired(&mut self, log: &ReplicationLog, db: DbIndex, name: &[u8]) {
+        self.push_expiration(db, &[log.deletion(), name]);
+    }
+
+    /// Adds a command that deletes an expired key or expired fields.
+    pub fn push_expiration(&mut self, db: DbIndex, args: &[&[u8]]) {
         self.changes_data = true;
-        self.add(db, [log.deletion(), name].iter());
+        self.expirations.push(self.len());
+        self.add(db, args.iter());
+    }
+
+    /// Reorders the effects from index `first` on, so that the expirations precede the others. Each
+    /// kind keeps its own order. O(1) if there is nothing to move.
+    #[inline]
+    pub fn put_expirations_first(&mut self, first: usize) {
+        if self.expirations.last().is_some_and(|last| *last > first) {
+            self.reorder(first);
+        }
+    }
+
+    #[cold]
+    fn reorder(&mut self, first: usize) {
+        let late = self.expirations.split_off(self.expirations.partition_point(|at| *at < first));
+        let others = (first..self.len()).filter(|at| late.binary_search(at).is_err());
+        let start_of = |at: usize| at.checked_sub(1).map_or(0, |before| self.ends[before].0);
+
+        let base = start_of(first);
+        let bytes = self.bytes.split_off(base);
+        let mut ends = Vec::new();
+        for at in late.iter().copied().chain(others) {
+            let mut end = self.ends[at];
+            self.bytes.extend_from_slice(&bytes[start_of(at) - base..end.0 - base]);
+            end.0 = self.bytes.len();
+            ends.push(end);
+        }
+
+        self.ends[first..].copy_from_slice(&ends);
+        self.expirations.extend(first..first + late.len());
     }
 
     fn add<A: AsRef<[u8]>>(&mut self, db: DbIndex, args: impl ExactSizeIterator<Item = A>) {
@@ -118,6 +155,7 @@ impl Effects {
     pub fn clear(&mut self) {
         recycle(&mut self.bytes);
         recycle(&mut self.ends);
+        recycle(&mut self.expirations);
         self.done = false;
         self.changes_data = false;
         self.mark = None;
@@ -623,6 +661,27 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expirations_move_before_the_effects_of_their_command_only() {
+        let log = ReplicationLog::new(0);
+        let build = |names: [&str; 6]| {
+            let mut effects = Effects::default();
+            for name in names {
+                let db = name.len() as DbIndex;
+                if name.starts_with('x') {
+                    effects.push_expired(&log, db, name.as_bytes());
+                } else {
+                    effects.push(db, ["INCR", name].iter());
+                }
+            }
+            effects
+        };
+
+        let mut effects = build(["a", "x", "bb", "xxx", "cccc", "xx"]);
+        effects.put_expirations_first(2);
+        assert!(effects.iter().eq(build(["a", "x", "xxx", "xx", "bb", "cccc"]).iter()));
+    }
 
     #[test]
     fn the_aof_skips_what_only_replicas_receive() {

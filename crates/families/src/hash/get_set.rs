@@ -376,7 +376,7 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
     }
     if !expired.is_empty() {
         // Otherwise KEEPTTL would keep the past expiry of these fields at replay.
-        log_removal(&mut ctx.data, key, &expired);
+        ctx.data.log_expired_fields(key, &expired);
     }
     let mut count_room = [0; I64_TEXT_MAX];
     let count = format_i64((pairs.len() / 2) as i64, &mut count_room);

@@ -117,7 +117,7 @@ pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> us
     };
     if !names.is_empty() {
         let fields: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
-        log_removal(data, key, &fields);
+        data.log_expired_fields(key, &fields);
         note_expired(data, key, left, &fields);
     }
     names.len()

@@ -154,7 +154,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
             collection::changed(&mut ctx.data, key, left, deleted.len(), Class::Hash, "hdel");
             tell_fields(&mut ctx.data, key, "hdel", &deleted);
         } else if !expired.is_empty() {
-            ctx.data.effect(ctx.args.iter());
+            ctx.data.log_expired_fields(key, &expired);
             note_expired(&mut ctx.data, key, left, &expired);
         }
     }

@@ -121,3 +121,20 @@ fn debug_can_withhold_writes_and_replicate_any_command() {
     assert!(began.elapsed().as_millis() >= 300);
     client.cmd(&["DEBUG", "AOF-FLUSH-SLEEP", "0"]);
 }
+
+#[test]
+fn an_expired_key_is_deleted_before_the_command_that_finds_it() {
+    simulate!();
+    let server = debug_server(&DISK_SYNC);
+    let mut client = server.client();
+    client.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    client.line("MSET a 3 b 0");
+    client.line("SET d x PX 1");
+    let mut stream = stream(&server);
+    ochre_testkit::time::sleep(std::time::Duration::from_millis(3));
+
+    for line in ["MULTI", "DEL b", "BITOP DIFF d a b", "EXEC"] {
+        client.line(line);
+    }
+    assert_eq!(commands(&mut stream, "EXEC"), ["MULTI", "DEL b", "DEL d", "SET d 3", "EXEC"]);
+}
