@@ -3,7 +3,7 @@
 //! Reads walk the shards one by one and hold one lock at a time (all of them in a transaction);
 //! flushes hold all locks for as long as it takes to unhook the tables, which are freed afterwards.
 
-use ochre_base::clock::{Millis, has_expired};
+use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, is_match_all, matches};
 use ochre_base::slot::{slot_of, slot_of_pattern, stretch};
@@ -96,10 +96,6 @@ impl<'a> Visibility<'a> {
         Self { now: ctx.expiry_now(), hidden: ctx.data.env.hidden }
     }
 
-    fn lives(&self, expiry: Option<Millis>) -> bool {
-        !expiry.is_some_and(|at| has_expired(at, self.now))
-    }
-
     fn is_here(&self, name: &[u8]) -> bool {
         self.hidden.is_none_or(|hidden| !hidden.contains(slot_of(name)))
     }
@@ -131,7 +127,7 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
                     return;
                 }
                 let fits = all || matches(pattern, key.name, Case::Sensitive);
-                if shown.lives(key.expiry) && fits && shown.is_here(key.name) {
+                if key.is_live(shown.now) && fits && shown.is_here(key.name) {
                     reply.bulk(key.name);
                     count += 1;
                 }
@@ -182,7 +178,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     {
         let next = ctx.data.with_shard(ctx.data.env.shards.of(stretch.hash), |shard| {
             shard.view(db).scan_slot(slot, cursor.try_into().ok()?, count as usize, |key| {
-                if token::goes_on(1) && shown.lives(key.expiry) && is_wanted(&key) {
+                if token::goes_on(1) && key.is_live(shown.now) && is_wanted(&key) {
                     names.push(key.name.to_vec());
                 }
             })
@@ -207,7 +203,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             }
             let next = view.scan(inner, |key| {
                 seen += 1;
-                if !shown.lives(key.expiry) {
+                if !key.is_live(shown.now) {
                     expired.push(key.name.to_vec());
                 } else if is_wanted(&key) {
                     names.push(key.name.to_vec());
@@ -273,7 +269,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
         let sample = ctx.data.with_shard(id, |shard| {
             let db = shard.db(db);
             let entry = db.entry_of(db.table().sample(|| rng.next_u64())?);
-            shown.is_here(entry.key).then(|| (entry.key.to_vec(), shown.lives(entry.expiry)))
+            shown.is_here(entry.key).then(|| (entry.key.to_vec(), entry.is_live(shown.now)))
         });
         ctx.data.work.rng = rng;
         match sample {
@@ -291,7 +287,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let found = ctx.data.env.shards.ids().find_map(|id| {
         ctx.data.with_shard(id, |shard| {
             let mut keys = shard.view(db).keys();
-            let key = keys.find(|key| shown.lives(key.expiry) && shown.is_here(key.name))?;
+            let key = keys.find(|key| key.is_live(shown.now) && shown.is_here(key.name))?;
             Some(key.name.to_vec())
         })
     });

@@ -49,6 +49,8 @@ pub(crate) struct KeyState {
     db: DbIndex,
     pub(crate) kind: Type,
     pub(crate) expiry: Option<Millis>,
+    /// The key had not expired at the time of the command that holds it.
+    pub(crate) is_live: bool,
 }
 
 /// The states of one name, in all databases that have it.
@@ -66,17 +68,18 @@ pub struct Before {
 impl Before {
     /// Records the state of keys whose shards are locked, replacing all earlier records.
     pub fn note<'a>(&mut self, locked: &Locked<'_>, keys: impl Iterator<Item = Key<'a>>) {
+        let now_ms = locked.time_ms();
         self.states.clear();
         self.has_labels = false;
         for key in keys {
             let shard = locked.shard(key.hash);
-            self.states.push((key.hash, states_of(shard, key)));
+            self.states.push((key.hash, states_of(shard, key, now_ms)));
             self.has_labels |= shard.is_labelled(key);
         }
     }
 }
 
-fn states_of(shard: &Shard, key: Key<'_>) -> KeyStates {
+fn states_of(shard: &Shard, key: Key<'_>, now_ms: Millis) -> KeyStates {
     let mut states = KeyStates::new();
     for (index, db) in shard.dbs() {
         let Some(slot) = db.find(key) else { continue };
@@ -85,6 +88,7 @@ fn states_of(shard: &Shard, key: Key<'_>) -> KeyStates {
             db: index,
             kind: type_of(&db.stored(&entry)),
             expiry: entry.expiry,
+            is_live: entry.is_live(now_ms),
         });
     }
     states
@@ -148,6 +152,7 @@ impl<'k> Locked<'k> {
         let kept = lock(&shards.private).pop();
         let private = kept.unwrap_or_else(|| Box::leak(Box::new(Shards::new(1))));
         let ids = self.ids().collect();
+        let now_ms = self.time_ms();
         let mut names: Vec<Box<[u8]>> = Vec::with_capacity(keys.len());
         private.visit(0, |target| {
             target.begin_changes();
@@ -157,7 +162,7 @@ impl<'k> Locked<'k> {
                     continue;
                 }
                 let shard = self.shard_mut(key.hash);
-                let now = states_of(shard, *key);
+                let now = states_of(shard, *key, now_ms);
                 for state in &now {
                     shard.db_mut(state.db).move_to(target.db_mut(state.db), *key);
                 }

@@ -463,6 +463,12 @@ impl<'k> Locked<'k> {
         is_fresh
     }
 
+    /// The time of the command that holds these shards: see [`Locked::stamp`].
+    pub(crate) fn time_ms(&self) -> Millis {
+        let times = self.held.guards().iter().map(|guard| guard.cell.0.time_ms.load(Relaxed));
+        times.max().unwrap_or(0)
+    }
+
     /// Like [`Locked::stamp`], but keeps a later time.
     pub fn stamp_at_least(&self, now_ms: Millis) {
         for time_ms in self.held.guards().iter().map(|guard| &guard.cell.0.time_ms) {

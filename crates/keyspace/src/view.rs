@@ -35,8 +35,8 @@ pub struct Listed<'s> {
 enum Storage<'s> {
     /// The key is in the shard's database.
     Here(&'s Db, Entry<'s>),
-    /// A slow command has detached the key, so only its type is known.
-    Detached(Type),
+    /// A slow command has detached the key, so its value is unknown.
+    Detached { kind: Type, is_live: bool },
 }
 
 impl<'s> Listed<'s> {
@@ -44,11 +44,20 @@ impl<'s> Listed<'s> {
         Self { name: entry.key, expiry: entry.expiry, storage: Storage::Here(db, entry) }
     }
 
+    /// Whether the key has not expired at `now`. A detached key does not expire, because its command
+    /// runs at an earlier time and may still remove the TTL.
+    pub fn is_live(&self, now: Millis) -> bool {
+        match &self.storage {
+            Storage::Here(_, entry) => entry.is_live(now),
+            Storage::Detached { is_live, .. } => *is_live,
+        }
+    }
+
     /// The memory of the key with its value, in bytes; 0 while a slow command has it.
     pub fn bytes(&self) -> usize {
         match &self.storage {
             Storage::Here(db, entry) => db.entry_bytes(entry),
-            Storage::Detached(_) => 0,
+            Storage::Detached { .. } => 0,
         }
     }
 
@@ -56,7 +65,7 @@ impl<'s> Listed<'s> {
     pub fn kind(&self) -> Type {
         match &self.storage {
             Storage::Here(db, entry) => type_of(&db.stored(entry)),
-            Storage::Detached(kind) => *kind,
+            Storage::Detached { kind, .. } => *kind,
         }
     }
 }
@@ -87,7 +96,7 @@ impl<'s> View<'s> {
         self.shard.detached(self.index).map(|(name, state)| Listed {
             name,
             expiry: state.expiry,
-            storage: Storage::Detached(state.kind),
+            storage: Storage::Detached { kind: state.kind, is_live: state.is_live },
         })
     }
 

@@ -228,6 +228,31 @@ fn keyless_reads_see_the_keys_held_by_a_slow_script() {
     assert!(client.info("keyspace", "db0").starts_with("keys=1,"));
 }
 
+/// The script may still remove the TTL, so the key must not vanish meanwhile.
+#[test]
+fn a_key_does_not_expire_for_keyless_reads_while_a_slow_script_holds_it() {
+    let server = Server::ochre(&["--busy-reply-threshold", "60000"]);
+    let mut client = server.client();
+    let mut runner = server.client();
+    let script = format!("if redis.call('PERSIST', KEYS[1]) == 1 then {ENDLESS} end");
+
+    // On a busy machine, the key may expire before the script begins.
+    let has_begun = || server.log().contains("it has begun");
+    while !has_begun() {
+        runner.line("SET k v PX 100");
+        runner.send(&["EVAL", &script, "1", "k"]);
+        eventually("the script has begun or ended", || {
+            has_begun() || runner.reply_within(Duration::from_millis(1)).unwrap().is_some()
+        });
+    }
+    client.line("SET later v PX 100");
+    eventually("the time has passed", || client.integer("EXISTS later") == 0);
+
+    assert_eq!(client.shown("KEYS *"), r#"["k"]"#);
+    assert_eq!(client.shown("SCAN 0 COUNT 1000"), r#"["0", ["k"]]"#);
+    assert_eq!(client.shown("RANDOMKEY"), r#""k""#);
+}
+
 #[test]
 fn info_counts_a_new_key_whose_shard_a_script_holds() {
     for first in ["", "redis.call('DEL', KEYS[1])", "redis.call('DEL', 'k' .. #KEYS)"] {

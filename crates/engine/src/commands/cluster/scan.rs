@@ -13,7 +13,6 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use ochre_base::clock::has_expired;
 use ochre_base::glob::{Case, matches};
 use ochre_base::hash::hash;
 use ochre_base::slot::{SLOTS, slot_of, slot_of_pattern};
@@ -183,7 +182,7 @@ fn step(
     visit_slot(cx, slot, |db| {
         after = db.scan_slot(slot, from, query.count - *seen, |key| {
             *seen += 1;
-            let is_live = !key.expiry.is_some_and(|at| has_expired(at, now));
+            let is_live = key.is_live(now);
             let fits = query.pattern.is_none_or(|p| matches(p, key.name, Case::Sensitive));
             if is_live && fits && query.kind.is_none_or(|wanted| is(wanted, key.kind().name())) {
                 names.push(key.name.to_vec());
