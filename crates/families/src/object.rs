@@ -9,6 +9,7 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_keyspace::db::{Stored, Text};
 use ochre_keyspace::entry::Kind;
+use ochre_types::form::Named;
 use ochre_types::hash::HashRef;
 use ochre_types::list::ListRef;
 use ochre_types::set::SetRef;
@@ -85,6 +86,11 @@ pub fn encoding_name(stored: &Stored<'_>, compat: Compat) -> &'static str {
         Stored::Inline(Kind::Bytes, bytes) if bytes.len() <= EMBSTR_MAX => "embstr",
         Stored::Object(Value::Stream(_)) => "stream",
         Stored::Object(Value::Module(value)) => value.module_type().encoding,
+        _ if compat == Compat::Redis8
+            && matches!(stored.hash(), Some(HashRef::PackedEx(_, Named::Small))) =>
+        {
+            "listpackex"
+        }
         _ => {
             let list = || stored.list().map(ListRef::encoding);
             let hash = || stored.hash().map(HashRef::encoding);
@@ -93,6 +99,15 @@ pub fn encoding_name(stored: &Stored<'_>, compat: Compat) -> &'static str {
             list().or_else(hash).or_else(set).or_else(zset).unwrap_or("raw")
         }
     }
+}
+
+/// The bytes of a value in an RDB file, for DEBUG OBJECT. O(size of the value).
+pub fn serialized_length(stored: &Stored<'_>, compress: bool) -> usize {
+    /// A DUMP payload also has the type, a version and a checksum.
+    const ENVELOPE: usize = 1 + 2 + 8;
+
+    let dialect = ochre_rdb::Dialect::REDIS_8.compress(compress);
+    ochre_rdb::dump(crate::dump::value_ref(stored), &dialect).len() - ENVELOPE
 }
 
 fn freq(ctx: &mut Ctx<'_>) -> Result {

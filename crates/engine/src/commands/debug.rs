@@ -491,12 +491,13 @@ fn object(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let index = cx.session.db;
     let clock = cx.worker.access_clock();
     let compat = cx.runtime().settings.compat;
+    let compress = cx.runtime().settings.rdb_compression;
     let text = under_all_locks(cx, |locked| {
         let key = Key::new(args[2]);
         let db = locked.db(index, key);
         let entry = db.entry(db.find(key)?);
         let encoding = ochre_families::object::encoding_name(&db.stored(&entry), compat);
-        let length = entry.value.len();
+        let length = ochre_families::object::serialized_length(&db.stored(&entry), compress);
         let idle = clock.idle_seconds(entry.access);
         Some(format!(
             "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{length} lru:{} \

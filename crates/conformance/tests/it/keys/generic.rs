@@ -295,3 +295,16 @@ fn digest_of_equal_data_is_equal() {
     );
     pair.finish();
 }
+
+#[test]
+fn debug_object_reports_the_length_of_the_saved_value() {
+    let server = crate::support::debug_server(&["--rdbcompression", "no"]);
+    let mut client = server.client();
+
+    for (write, length) in [("SET k hello", 6), ("SETRANGE k 999999 x", 1_000_005), ("SET k 7", 2)]
+    {
+        client.line(write);
+        let reply = client.shown("DEBUG OBJECT k");
+        assert!(reply.contains(&format!(" serializedlength:{length} ")), "{reply}");
+    }
+}

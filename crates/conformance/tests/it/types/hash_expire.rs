@@ -177,3 +177,17 @@ fn an_expired_field_is_never_seen() {
     }
     pair.finish();
 }
+
+#[test]
+fn a_small_hash_with_a_field_ttl_is_a_listpackex() {
+    crate::check_encodings(
+        "
+        HSET h a 1 b 2
+        OBJECT ENCODING h
+        HEXPIRE h 5000 FIELDS 1 a
+        OBJECT ENCODING h
+        COPY h c
+        OBJECT ENCODING c
+        ",
+    );
+}
