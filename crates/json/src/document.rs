@@ -53,7 +53,15 @@ pub struct Json {
 impl Json {
     /// Parses a document. The error is the parser's text, without an error code.
     pub fn parse(text: &[u8]) -> std::result::Result<Self, String> {
-        Self::new(parse::parse(text)?).map_err(|error| error.to_string())
+        Self::parse_with(text, parse::Trailing::Refuse)
+    }
+
+    /// Like [`Json::parse`], with a choice for text behind the value.
+    pub(crate) fn parse_with(
+        text: &[u8],
+        trailing: parse::Trailing,
+    ) -> std::result::Result<Self, String> {
+        Self::new(parse::parse(text, trailing)?).map_err(|error| error.to_string())
     }
 
     fn new(mut bytes: Vec<u8>) -> Result<Self> {

@@ -1,7 +1,8 @@
 //! Turns JSON text into packed bytes, without a tree in between.
 //!
 //! `serde_json` reads the text. RedisJSON uses it too, so the error texts and the limit on nesting
-//! are the same. Text behind the first value is ignored, as there.
+//! are the same. Text behind the value is an error. RedisJSON 2.8 ignores it in some commands and
+//! propagates it, so a replay ignores it too.
 
 use serde_core::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
@@ -11,11 +12,22 @@ use crate::node::{self, Kind, Node, Number};
 /// Maximum number of object members for which duplicate names are searched pairwise.
 const FEW_MEMBERS: usize = 12;
 
+/// The treatment of text behind the first value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trailing {
+    Refuse,
+    Ignore,
+}
+
 /// Packs the first value of `text`. The error is the parser's text, without an error code.
-pub(crate) fn parse(text: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn parse(text: &[u8], trailing: Trailing) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut parser = serde_json::Deserializer::from_slice(text);
     Packer(&mut out).deserialize(&mut parser).map_err(|error| error.to_string())?;
+
+    if trailing == Trailing::Refuse {
+        parser.end().map_err(|error| error.to_string())?;
+    }
     Ok(out)
 }
 

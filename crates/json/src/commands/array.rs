@@ -88,7 +88,7 @@ fn add(
     let mut packed = Vec::new();
     let mut height = 0;
     for arg in &ctx.args[first..] {
-        let json = value(arg)?;
+        let json = value(ctx.data.env, arg)?;
         height = height.max(json.root().height());
         packed.extend_from_slice(json.root().bytes());
     }
@@ -147,7 +147,7 @@ fn index(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let text = ctx.arg(2);
     let path = Path::parse(text)?;
-    let wanted = operand(ctx.arg(3))?;
+    let wanted = operand(ctx.data.env, ctx.arg(3))?;
     let bound = |at: usize| ctx.args.get(at).map_or(Ok(0), |arg| integer(arg));
     let start = bound(4)?;
     let stop = bound(5)?;

@@ -13,13 +13,14 @@ pub(crate) mod set;
 
 use ochre_base::num::parse_i64;
 use ochre_base::token;
-use ochre_command::data::Class;
+use ochre_command::data::{Class, Env};
 use ochre_command::outcome::{Reply, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, Handler, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 
 use crate::document::{Edits, Json};
 use crate::node::Node;
+use crate::parse::Trailing;
 use crate::path::{self, Path};
 
 const SINCE: &str = "8.0.0";
@@ -69,13 +70,14 @@ fn integer(arg: &[u8]) -> Result<i64> {
 }
 
 /// Parses an argument as a document.
-fn value(arg: &[u8]) -> Result<Json> {
-    Json::parse(arg).map_err(ReplyError::new)
+fn value(env: &Env<'_>, arg: &[u8]) -> Result<Json> {
+    let trailing = if env.is_obeyed { Trailing::Ignore } else { Trailing::Refuse };
+    Json::parse_with(arg, trailing).map_err(ReplyError::new)
 }
 
 /// Like [`value`], for the commands whose error has a code.
-fn operand(arg: &[u8]) -> Result<Json> {
-    Json::parse(arg).map_err(|why| ReplyError::new(format!("ERR {why}")))
+fn operand(env: &Env<'_>, arg: &[u8]) -> Result<Json> {
+    value(env, arg).map_err(|why| ReplyError::new(format!("ERR {why}")))
 }
 
 /// The error for a path without a match. It quotes the path as given.

@@ -58,7 +58,7 @@ fn calculate(
     let text = ctx.arg(2);
     let path = Path::parse(ctx.arg(2))?;
     // A bad operand is an error only if the path finds a number.
-    let given = operand(ctx.arg(3));
+    let given = operand(ctx.data.env, ctx.arg(3));
     let results = change_each(ctx, &path, event, |node, edits| {
         let Kind::Number(old) = node.kind() else { return Ok(None) };
         let Kind::Number(by) = given.as_ref().map_err(Clone::clone)?.root().kind() else {
@@ -112,7 +112,7 @@ fn strappend(ctx: &mut Ctx<'_>) -> Result {
         _ => (&b"."[..], ctx.arg(2)),
     };
     let path = Path::parse(text)?;
-    let given = operand(given);
+    let given = operand(ctx.data.env, given);
     let mut seen = std::collections::BTreeSet::new();
     let results = change_each(ctx, &path, "json.strappend", |node, edits| {
         let Kind::String(old) = node.kind() else { return Ok(None) };

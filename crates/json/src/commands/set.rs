@@ -79,9 +79,10 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     let key = ctx.key(1);
-    let max = ctx.data.env.string_max;
+    let env = ctx.data.env;
+    let max = env.string_max;
     let old = peek(&mut ctx.data, key)?;
-    let mut new = value(ctx.args[3])?;
+    let mut new = value(env, ctx.args[3])?;
     if let Some(precision) = precision {
         new = new.rounded(precision)?;
     }
@@ -192,7 +193,7 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
     for [name, path, text] in triples {
         let exists = peek(&mut ctx.data, Key::new(name))?.is_some();
         let path = Path::parse(path)?;
-        let new = value(text)?;
+        let new = value(ctx.data.env, text)?;
         if !exists && !path.is_root() {
             return Err(NOT_AT_ROOT);
         }
@@ -244,9 +245,10 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
         return Err(SYNTAX);
     }
     let key = ctx.key(1);
-    let max = ctx.data.env.string_max;
+    let env = ctx.data.env;
+    let max = env.string_max;
     let old = peek(&mut ctx.data, key)?;
-    let patch = value(ctx.args[3])?;
+    let patch = value(env, ctx.args[3])?;
     let path = Path::parse(ctx.args[2])?;
     let Some(old) = old else {
         if !path.is_root() {

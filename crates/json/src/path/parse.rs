@@ -241,7 +241,7 @@ impl<'a> Parser<'a> {
         }
         let from = self.at;
         let word = self.run(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-        crate::parse::parse(word).map(Term::Literal).map_err(|_| {
+        crate::parse::parse(word, crate::parse::Trailing::Refuse).map(Term::Literal).map_err(|_| {
             self.at = from;
             self.expected("decimal, from_current, from_root, boolean_true, boolean_false, null")
         })

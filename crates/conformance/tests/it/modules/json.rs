@@ -131,3 +131,25 @@ fn rounded_arrays_are_logged_without_their_precision() {
     let log = std::fs::read_to_string(path).unwrap();
     assert!(log.contains("[2048.0]") && !log.contains("FPHA") && !log.contains("[7.5]"), "{log}");
 }
+
+/// RedisJSON 2.8 accepts such text in some commands, so it may be in a log.
+#[test]
+fn text_behind_a_value_is_refused_except_in_a_replay() {
+    let server = crate::support::debug_server(&["--appendonly", "yes"]);
+    let mut client = server.client();
+    assert_eq!(client.shown("JSON.SET j $ ' [true, 1] '"), "OK");
+
+    for name in ["SET", "MSET", "MERGE", "ARRAPPEND", "ARRINDEX"] {
+        for text in ["trueish", "nullx", "1x", "1 2", "[1]]", "{}{}"] {
+            let reply = client.shown(&format!("JSON.{name} j $ '{text}'"));
+            assert!(reply.contains("trailing characters"), "{name} {text}: {reply}");
+        }
+    }
+    for line in ["JSON.NUMINCRBY j $[1] 1x", "JSON.GET j $[?(@==trueish)]"] {
+        assert!(client.line(line).error().is_some(), "{line}");
+    }
+
+    client.line("DEBUG REPLICATE JSON.SET j $ trueish");
+    assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
+    assert_eq!(client.shown("JSON.GET j"), r#""true""#);
+}
