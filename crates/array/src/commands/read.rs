@@ -129,7 +129,14 @@ fn arlastitems(ctx: &mut Ctx<'_>) -> Result {
     };
     let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
-    let mut ranges = array.ending_at(array.newest(), array.count().min(count as u64));
+
+    // The reply has an item for every index, so a gap must not use up the places of older elements.
+    let width = array.len().max(array.cursor).min(count as u64);
+    if width.saturating_sub(array.count()) > WIDTH_MAX {
+        return Err(TOO_WIDE);
+    }
+
+    let mut ranges = array.ending_at(array.newest(), width);
     if is_descending {
         ranges.reverse();
     }
