@@ -447,6 +447,8 @@ pub struct CommandSpec {
     pub complexity: &'static str,
     /// Arguments in the usual notation: `key [NX | XX] value [value ...]`.
     pub syntax: &'static str,
+    /// Names in `syntax` with their types in COMMAND DOCS, where the name suggests another type.
+    pub types: &'static [(&'static str, &'static str)],
     /// The version that deprecated the command, and its replacement.
     pub deprecated: Option<(&'static str, &'static str)>,
     /// Hints to proxies and clients.
@@ -491,6 +493,7 @@ impl CommandSpec {
             summary: "",
             complexity: "",
             syntax: "",
+            types: &[],
             deprecated: None,
             tips: &[],
             subcommands: &[],
@@ -582,6 +585,13 @@ impl CommandSpec {
         self
     }
 
+    /// Sets the types of the arguments whose names suggest another one.
+    #[must_use]
+    pub const fn types(mut self, types: &'static [(&'static str, &'static str)]) -> Self {
+        self.types = types;
+        self
+    }
+
     /// Sets the ACL categories that the flags and group do not imply.
     pub const fn also(mut self, extra: Categories) -> Self {
         self.extra = extra;
@@ -635,6 +645,8 @@ impl CommandSpec {
         all | match self.group {
             // WAIT and WAITAOF access no keys.
             Group::Generic if flags.contains(Flags::BLOCKING) => Categories::empty(),
+            // SORT belongs to the types that it sorts.
+            Group::Generic if self.extra.contains(Categories::LIST) => Categories::empty(),
             Group::Generic => Categories::KEYSPACE,
             Group::String => Categories::STRING,
             Group::List => Categories::LIST,

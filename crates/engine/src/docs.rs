@@ -12,6 +12,7 @@
 //! argument with that token (`EX seconds`). `name [name ...]` means that name may repeat.
 
 use ochre_command::Reply;
+use ochre_command::spec::{CommandSpec, Group};
 
 use crate::state::registry::{Registry, Row};
 
@@ -236,22 +237,50 @@ fn value(name: &str) -> Argument {
 /// Infers an argument's COMMAND DOCS type from its name.
 fn type_of(name: &str) -> &'static str {
     match name {
-        "key" | "key1" | "key2" | "newkey" | "source" | "destination" | "src" | "dst" => "key",
+        "key" | "key1" | "key2" | "newkey" | "source" | "destination" | "src" | "dst"
+        | "destkey" | "sourcekey" => "key",
         "pattern" => "pattern",
-        "increment-float" | "score" | "weight" | "min-score" | "max-score" => "double",
+        "float" | "score" | "weight" | "delta" => "double",
         _ if name.starts_with("unix-time") => "unix-time",
         "seconds" | "milliseconds" | "count" | "start" | "stop" | "end" | "offset" | "index"
         | "increment" | "decrement" | "numkeys" | "numfields" | "limit" | "cursor" | "rank"
-        | "len" | "maxlen" | "db" | "destination-db" | "index1" | "index2" | "port" => "integer",
-        "timeout" | "longitude" | "latitude" | "radius" | "width" | "height" => "double",
+        | "len" | "maxlen" | "db" | "destination-db" | "index1" | "index2" | "port" | "timeout"
+        | "bits" | "size" | "bit" | "client-id" | "maxage" | "slot" | "start-slot" | "end-slot"
+        | "cluster-bus-port" | "config-epoch" | "protover" | "k" | "ratio" | "integer"
+        | "min-match-len" | "version" | "num-matches" | "ttl" | "frequency" | "ef" | "links"
+        | "dim" | "effort" | "numreplicas" | "numlocal" | "numids" | "idmp-duration"
+        | "idmp-maxsize" | "ms" | "entries-read" | "entries-added" | "min-idle-time" => "integer",
+        "longitude" | "latitude" | "radius" | "width" | "height" => "double",
         _ => "string",
+    }
+}
+
+/// Corrects the types that depend on the command or its group, and not only on the argument's name.
+fn adjust_types(spec: &CommandSpec, arguments: &mut [Argument]) {
+    for Argument { name, kind, .. } in arguments {
+        match kind {
+            Kind::PureToken => {}
+            Kind::OneOf(inner) | Kind::Block(inner) => adjust_types(spec, inner),
+            Kind::Value(kind) => {
+                let in_group = match (spec.group, name.as_str()) {
+                    (Group::List | Group::SortedSet, "timeout") => "double",
+                    (Group::Stream, "start" | "end") | (Group::Cluster, "key") => "string",
+                    (Group::Bitmap, "value") => "integer",
+                    _ => *kind,
+                };
+                let stated = spec.types.iter().find(|(stated, _)| stated == name);
+                *kind = stated.map_or(in_group, |(_, kind)| *kind);
+            }
+        }
     }
 }
 
 /// Writes a command's name and its documentation.
 pub(crate) fn write(registry: &Registry, row: &Row, reply: &mut Reply<'_>) {
     let spec = &row.spec;
-    let arguments = parse(spec.syntax);
+    let mut arguments = parse(spec.syntax);
+    adjust_types(spec, &mut arguments);
+
     let fields = 4
         + usize::from(spec.deprecated.is_some()) * 3
         + usize::from(!arguments.is_empty())

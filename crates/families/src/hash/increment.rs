@@ -27,6 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key field increment",
         ),
     CommandSpec::new("hincrbyfloat", 4, GROW_FAST, Group::Hash, hincrbyfloat)
+        .types(&[("increment", "double")])
         .keys(&[KeySpec::one(1, UPDATES_READS)])
         .docs(
             "2.6.0",

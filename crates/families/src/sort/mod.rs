@@ -40,8 +40,10 @@ use order::{Elements, part};
 use pattern::Pattern;
 
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-const CATEGORIES: Categories =
-    Categories::SET.union(Categories::SORTEDSET).union(Categories::DANGEROUS);
+const CATEGORIES: Categories = Categories::LIST
+    .union(Categories::SET)
+    .union(Categories::SORTEDSET)
+    .union(Categories::DANGEROUS);
 const COST: &str = "O(N+M*log(M)) where N is the number of elements and M that of the returned \
                     ones; O(N) when they are not sorted.";
 const PATTERN: KeyFlags = READS.union(KeyFlags::INCOMPLETE).union(KeyFlags::PATTERN);
@@ -66,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "sort",
         -2,
         Flags::WRITE.union(Flags::DENYOOM).union(Flags::MOVABLEKEYS).union(Flags::ALL_KEYS),
-        Group::List,
+        Group::Generic,
         sort,
     )
     .keys(&[KeySpec::one(1, READS), BY, GET, STORE])
@@ -83,7 +85,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "sort_ro",
         -2,
         Flags::READONLY.union(Flags::MOVABLEKEYS).union(Flags::ALL_KEYS),
-        Group::List,
+        Group::Generic,
         sort_ro,
     )
     .keys(&[KeySpec::one(1, READS), BY, GET])

@@ -25,6 +25,7 @@ const VARIES: &[&str] = &["nondeterministic_output"];
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xclaim", -6, FAST, Family::Stream, xclaim)
+        .types(&[("min-idle-time", "string")])
         .keys(&[KeySpec::one(1, UPDATES.union(KeyFlags::REVEALS))])
         .tips(VARIES)
         .docs(
@@ -35,6 +36,7 @@ pub const COMMANDS: &[CommandSpec] = &[
              [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
         ),
     CommandSpec::new("xautoclaim", -6, FAST, Family::Stream, xautoclaim)
+        .types(&[("min-idle-time", "string")])
         .keys(&[KeySpec::one(1, DELETES.union(KeyFlags::REVEALS))])
         .tips(VARIES)
         .extent(Extent::CountOption)

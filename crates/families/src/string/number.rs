@@ -43,6 +43,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "key decrement",
     ),
     CommandSpec::new("incrbyfloat", 3, WRITE_FAST, Group::String, incrbyfloat)
+        .types(&[("increment", "double")])
         .keys(&[COUNTS])
         .docs(
             "2.6.0",

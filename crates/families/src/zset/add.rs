@@ -31,6 +31,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
         ),
     CommandSpec::new("zincrby", 4, WRITE_FAST, Group::SortedSet, zincrby)
+        .types(&[("increment", "double")])
         .element(3)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))])
         .docs(

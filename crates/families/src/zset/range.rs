@@ -20,6 +20,7 @@ const COST: &str = "O(log(N)+M) where N is the number of members of the set and 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrange", -4, READ, Group::SortedSet, zrange)
+        .types(&[("start", "string"), ("stop", "string")])
         .keys(&[READS])
         .extent(Extent::Ranks)
         .estimate(|call| count(call, None, None))
@@ -41,6 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key start stop [WITHSCORES]",
         ),
     CommandSpec::new("zrangebyscore", -4, READ, Group::SortedSet, zrangebyscore)
+        .types(&[("min", "double"), ("max", "double")])
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
         .extent(Extent::Bounds)
@@ -52,6 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key min max [WITHSCORES] [LIMIT offset count]",
         ),
     CommandSpec::new("zrevrangebyscore", -4, READ, Group::SortedSet, zrevrangebyscore)
+        .types(&[("min", "double"), ("max", "double")])
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
         .extent(Extent::Bounds)

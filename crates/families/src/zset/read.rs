@@ -48,12 +48,15 @@ pub const COMMANDS: &[CommandSpec] = &[
             "O(log(N)) where N is the number of members of the set.",
             "key member [WITHSCORE]",
         ),
-    CommandSpec::new("zcount", 4, READ_FAST, Group::SortedSet, zcount).keys(&[READS]).docs(
-        "2.0.0",
-        "Counts the members with scores in a range.",
-        "O(log(N)) where N is the number of members of the set.",
-        "key min max",
-    ),
+    CommandSpec::new("zcount", 4, READ_FAST, Group::SortedSet, zcount)
+        .types(&[("min", "double"), ("max", "double")])
+        .keys(&[READS])
+        .docs(
+            "2.0.0",
+            "Counts the members with scores in a range.",
+            "O(log(N)) where N is the number of members of the set.",
+            "key min max",
+        ),
     CommandSpec::new("zlexcount", 4, READ_FAST, Group::SortedSet, zlexcount).keys(&[READS]).docs(
         "2.8.9",
         "Counts the members in a range of names, all scores being equal.",

@@ -31,7 +31,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zremrangebyrank", 4, Flags::WRITE, Group::SortedSet, by_rank)
         .keys(&[REMOVES])
         .estimate(|call| count(call, ranks(call.args))).docs("2.0.0", "Removes the members in a range of ranks.", COST, "key start stop"),
-    CommandSpec::new("zremrangebyscore", 4, Flags::WRITE, Group::SortedSet, by_score)
+    CommandSpec::new("zremrangebyscore", 4, Flags::WRITE, Group::SortedSet, by_score).types(&[("min", "double"), ("max", "double")])
         .keys(&[REMOVES])
         .estimate(|call| count(call, scores(call.args))).docs("1.2.0", "Removes the members in a range of scores.", COST, "key min max"),
     CommandSpec::new("zremrangebylex", 4, Flags::WRITE, Group::SortedSet, by_lex)

@@ -68,12 +68,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "O(N) where N is the absolute value of the count",
             "key [count]",
         ),
-    row("vrange", -4, Flags::READONLY, vrange).keys(KEY_READ).extent(Extent::Whole).docs(
-        "8.4.0",
-        "Lists the elements of a vector set whose names lie in a range.",
-        "O(log(N)+M) where M is the number of elements returned",
-        "key start end [count]",
-    ),
+    row("vrange", -4, Flags::READONLY, vrange)
+        .types(&[("start", "string"), ("end", "string")])
+        .keys(KEY_READ)
+        .extent(Extent::Whole)
+        .docs(
+            "8.4.0",
+            "Lists the elements of a vector set whose names lie in a range.",
+            "O(log(N)+M) where M is the number of elements returned",
+            "key start end [count]",
+        ),
 ];
 
 /// The largest sample with repetitions, as for SRANDMEMBER.
