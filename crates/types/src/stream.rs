@@ -119,7 +119,8 @@ impl Stream {
         }
         self.len += 1;
         debug_assert!(self.blocks.len() as u64 <= self.len, "a block has no live entry");
-        self.entries_added += 1;
+        // XSETID and the file formats take no larger count.
+        self.entries_added = (self.entries_added + 1).min(i64::MAX as u64);
         self.last_id = id;
         if self.len == 1 {
             self.first_id = id;
@@ -276,6 +277,27 @@ impl Stream {
         None
     }
 
+    /// Sets the last ID, which no live entry may exceed. Drops the deleted entries above it, because
+    /// the IDs in the blocks must ascend after the next append too.
+    pub fn set_last_id(&mut self, id: StreamId) {
+        self.last_id = id;
+
+        if let Some((&master, block)) = self.blocks.last_key_value()
+            && block.last_id() > id
+        {
+            self.keep_block(master);
+            self.blocks.edit(master, |block| block.truncate_above(id));
+        }
+    }
+
+    /// Sets the number of entries ever added, and caps each group's entries-read counter at it.
+    pub fn set_entries_added(&mut self, added: u64) {
+        self.entries_added = added;
+        for group in self.groups.values_mut() {
+            group.entries_read = group.entries_read.map(|read| read.min(added as i64));
+        }
+    }
+
     /// Number of entries that a group has yet to read; `None` if it cannot be determined.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let added = self.entries_added as i64;
@@ -287,10 +309,11 @@ impl Stream {
             Some(read) if !self.has_gap_from(group.last_id) => Some(read),
             _ => self.count_up_to(group.last_id),
         };
-        read.map(|read| added.saturating_sub(read))
+        read.map(|read| added.saturating_sub(read).max(0))
     }
 
-    /// The entries-read counter of a group at `last_id` after it reads the next entry, `id`.
+    /// The entries-read counter of a group at `last_id` after it reads the next entry, `id`. It never
+    /// exceeds the number of entries added, because a replay of XGROUP SETID would cap it there.
     pub fn advance(
         &self,
         entries_read: Option<i64>,
@@ -300,7 +323,7 @@ impl Stream {
         // Trimming only removes entries before the current first entry.
         let is_whole = last_id >= self.first_id && !self.has_gap_from(last_id);
         match entries_read {
-            Some(read) if is_whole => Some(read.saturating_add(1)),
+            Some(read) if is_whole => Some(read.saturating_add(1).min(self.entries_added as i64)),
             old if self.entries_added == 0 => old,
             _ => self.count_up_to(id),
         }

@@ -85,6 +85,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     let absent = if options.create { Absent::Create } else { Absent::Leave };
     let automatic = message_id(pairs);
     let message = options.message.map(|m| (m.producer, m.id.unwrap_or(&automatic)));
+    let mut recorded = Vec::new();
     let done = edit(&mut ctx.data, key, absent, |stream, limits, _| {
         if let Some((producer, message)) = message
             && new_id == NewId::Auto
@@ -94,7 +95,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
         }
         let id = add(stream, new_id, pairs, limits, now_ms)?;
         if let Some((producer, message)) = message {
-            seen(stream, limits).record(producer, message, id, now_ms);
+            recorded = remember(stream, limits, key.name, [producer, message], id, now_ms);
         }
         let trimmed = options.trim.map(|trim| stream.trim(&trim));
         Ok((Added::New(id, trimmed), stream.len()))
@@ -119,8 +120,8 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     }
     if ctx.data.env.log.is_on() {
         log(ctx, id, at, trimmed.map(|trimmed| (trimmed, len)));
-        if let Some((producer, message)) = message {
-            ctx.data.effect(effects::message(key.name, producer, message, id).iter());
+        for effect in recorded {
+            ctx.data.effect(effect.iter());
         }
     }
     Ok(())
@@ -134,6 +135,24 @@ fn seen<'s>(stream: &'s mut Stream, limits: &Limits) -> &'s mut Idempotence {
         stream.idempotence_mut().configure(Some(duration_s), Some(count));
     }
     stream.idempotence_mut()
+}
+
+/// Records a producer's message, and returns the effects to log. The first message also logs the
+/// limits, because a replay may have other defaults.
+fn remember(
+    stream: &mut Stream,
+    limits: &Limits,
+    key: &[u8],
+    [producer, message]: [&[u8]; 2],
+    id: StreamId,
+    now_ms: i64,
+) -> Vec<Vec<Vec<u8>>> {
+    let is_first = stream.idempotence().is_none();
+    let seen = seen(stream, limits);
+    seen.record(producer, message, id, now_ms);
+
+    let limits = is_first.then(|| effects::limits(key, seen));
+    limits.into_iter().chain([effects::message(key, producer, message, id)]).collect()
 }
 
 /// Returns the entry ID of a message that the producer has already added, and counts the duplicate.
@@ -266,24 +285,23 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
     }
     let now_ms = ctx.now().unix_ms;
     let is_replay = ctx.data.env.is_replay();
-    let is_new = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
+    let done = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
         // A logged message may be one whose entry is trimmed, or one that has expired at its source.
         if !is_replay && !stream.contains(entry) {
             return Err(NO_ENTRY);
         }
         match stream.idempotence().and_then(|seen| seen.find(producer, message, now_ms)) {
-            Some(other) if other == entry => Ok(false),
+            Some(other) if other == entry => Ok(Vec::new()),
             Some(_) if !is_replay => Err(OTHER),
-            _ => {
-                seen(stream, limits).record(producer, message, entry, now_ms);
-                Ok(true)
-            }
+            _ => Ok(remember(stream, limits, key.name, [producer, message], entry, now_ms)),
         }
     })?;
-    let (is_new, _) = is_new.ok_or(NO_SUCH_KEY)?;
-    if is_new {
+    let (recorded, _) = done.ok_or(NO_SUCH_KEY)?;
+    if !recorded.is_empty() {
         ctx.data.changed_aside(key, Class::Stream, "xidmprecord");
-        ctx.data.effect(effects::message(key.name, producer, message, entry).iter());
+    }
+    for effect in recorded {
+        ctx.data.effect(effect.iter());
     }
     ctx.reply.ok();
     Ok(())

@@ -256,7 +256,8 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
         let (owner, made) = Claimer::appear(stream, name, consumer, now_ms);
         claims.consumer_made = made;
         let Some(owner) = owner else { return Ok((claims, 0)) };
-        let delivered_ms = options.delivery(now_ms);
+        // In a snapshot, an empty name with the time 0 marks an entry without an owner.
+        let delivered_ms = options.delivery(now_ms).max(consumer.is_empty().into());
         let Options { retries, force, just_id, .. } = options;
         let claimer = Claimer {
             group: name,

@@ -207,8 +207,10 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
         return Err(TOO_FEW);
     }
     edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
-        stream.last_id = last_id;
-        stream.entries_added = added.unwrap_or(stream.entries_added);
+        stream.set_last_id(last_id);
+        if let Some(added) = added {
+            stream.set_entries_added(added);
+        }
         if deleted != StreamId::MIN {
             stream.max_deleted_id = deleted;
         }

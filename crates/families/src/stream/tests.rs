@@ -142,11 +142,11 @@ fn duplicate_messages_add_no_entry() {
     assert_eq!(bench.run("XADD s IDMPAUTO p * a 1"), "$6|1000-2|");
     assert_eq!(bench.run("XADD s IDMPAUTO p * a 1"), "$6|1000-2|");
     assert_eq!(bench.run("XLEN s"), ":3|");
-    assert!(
-        bench.log_text().contains(
-            "MULTI; XADD s 1000-0 a 1; XACK s ochre:extension XIDMPRECORD p m 1000-0; EXEC"
-        )
-    );
+    assert!(bench.log_text().contains(
+        "MULTI; XADD s 1000-0 a 1; \
+             XACK s ochre:extension XCFGSET IDMP-DURATION 100 IDMP-MAXSIZE 100; \
+             XACK s ochre:extension XIDMPRECORD p m 1000-0; EXEC"
+    ));
     bench.now_ms = 200_000;
     assert_eq!(bench.run("XADD s IDMP p m * a 1"), "$8|200000-0|");
     assert_eq!(bench.run("XIDMPRECORD s p m 200000-0"), "+OK|");

@@ -32,10 +32,10 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
         return Err(LoadError::Corrupt("stream length"));
     }
     let last_id = id(input)?;
-    if last_id < stream.last_id {
+    if stream.last().is_some_and(|last| last_id < last.id) {
         return Err(LoadError::Corrupt("stream: last id before the last entry"));
     }
-    stream.last_id = last_id;
+    stream.set_last_id(last_id);
     if kind == kind::STREAM_1 {
         stream.entries_added = stream.len();
     } else {
@@ -134,7 +134,17 @@ fn consumer<R: Read>(
         }
         Some(owner)
     };
-    assign(input, owner, pending)
+    assign(input, owner, pending)?;
+
+    // A real consumer with the placeholder's name is saved together with the unowned entries.
+    if name == NOBODY {
+        for (entry, _) in pending.values_mut() {
+            if entry.owner == owner && entry.delivered_ms == 0 {
+                entry.owner = None;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Reads a list of pending IDs, and gives their entries to `owner`.

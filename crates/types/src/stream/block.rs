@@ -255,6 +255,21 @@ impl Block {
         self.live += 1;
     }
 
+    /// Removes the entries above `id`, which must all be deleted.
+    pub(super) fn truncate_above(&mut self, id: StreamId) {
+        let places = std::iter::successors(self.place(self.first_at()), |it| self.place(it.next));
+        let above = Vec::from_iter(places.filter(|place| place.id > id));
+
+        for place in above.iter().rev() {
+            debug_assert!(place.deleted, "a live entry is above the last ID");
+            let elements = if place.same { place.fields + 4 } else { 2 * place.fields + 5 };
+            self.elements -= elements as u32;
+            self.dead -= 1;
+            self.body.truncate(place.at);
+        }
+        self.lately = Hint::default();
+    }
+
     fn has_fields(&self, pairs: &[&[u8]]) -> bool {
         if pairs.len() / 2 != self.fields as usize {
             return false;

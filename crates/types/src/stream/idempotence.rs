@@ -88,6 +88,10 @@ impl Idempotence {
             known.entries.remove(oldest);
             known.order.pop_front();
         }
+
+        if known.order.is_empty() {
+            self.producers.remove(producer);
+        }
     }
 
     /// Number of producers with recorded messages.

@@ -389,3 +389,21 @@ fn the_lag_counts_no_trimmed_entry() {
         assert_eq!(group.last().unwrap().integer(), Some(left));
     }
 }
+
+/// Redis 8.8 reports a negative lag here.
+#[test]
+fn a_group_has_never_read_more_entries_than_were_added() {
+    crate::check_pinned(
+        ochre_testkit::oracle::Resp::Two,
+        r#"
+        XADD s 1 f v ==> "1-0"
+        XADD s 2 f v ==> "2-0"
+        XSETID s 2 ENTRIESADDED 9 ==> OK
+        XGROUP CREATE s g 1 ENTRIESREAD 8 ==> OK
+        XSETID s 2 ENTRIESADDED 2 ==> OK
+        XINFO GROUPS s ==> [["name", "g", "consumers", (int) 0, "pending", (int) 0, "last-delivered-id", "1-0", "entries-read", (int) 2, "lag", (int) 0]]
+        XREADGROUP GROUP g c NOACK STREAMS s > ==> [["s", [["2-0", ["f", "v"]]]]]
+        XINFO GROUPS s ==> [["name", "g", "consumers", (int) 1, "pending", (int) 0, "last-delivered-id", "2-0", "entries-read", (int) 2, "lag", (int) 0]]
+        "#,
+    );
+}
