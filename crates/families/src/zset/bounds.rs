@@ -88,6 +88,13 @@ pub(super) enum Bounds<'a> {
 }
 
 impl Bounds<'_> {
+    /// Whether the range is lexicographic although the scores differ. Its members then depend on the
+    /// set's layout in memory, so a write must log its result.
+    pub(super) fn depends_on_layout(&self, set: ZsetRef<'_>) -> bool {
+        let first = |order| set.iter_span(0..set.len(), order).next().map(|entry| entry.score);
+        matches!(self, Self::Members(_)) && first(Order::Ascending) != first(Order::Descending)
+    }
+
     /// The span of ranks that is in the range; ranks are counted in `order`.
     pub(super) fn span(&self, set: ZsetRef<'_>, order: Order) -> Range<usize> {
         match self {

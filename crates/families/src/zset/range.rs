@@ -181,11 +181,16 @@ fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
     let target = ctx.key(1);
     let source = ctx.key(2);
     let limits = ctx.data.env.limits;
-    let result = match read(&mut ctx.data, source)? {
+
+    let set = read(&mut ctx.data, source)?;
+    let depends_on_layout = set.is_some_and(|set| query.bounds.depends_on_layout(set));
+    let logged = if depends_on_layout { Logged::Members } else { Logged::Command };
+
+    let result = match set {
         None => Zset::new(),
         Some(set) => Zset::from_sorted(set.iter_span(query.span(set), Order::Ascending), 0, limits),
     };
-    store(ctx, target, result, "zrangestore", Logged::Command)?;
+    store(ctx, target, result, "zrangestore", logged)?;
     Ok(())
 }
 

@@ -92,9 +92,16 @@ fn remove_range(ctx: &mut Ctx<'_>, bounds: Bounds<'_>, event: &'static str) -> R
     let key = ctx.key(1);
     let done = edit(&mut ctx.data, key, false, |zset, _, _| {
         let span = bounds.span(zset.view(), Order::Ascending);
-        Ok(zset.remove_span(span))
+        let ranks = bounds.depends_on_layout(zset.view()).then(|| span.clone());
+        Ok((zset.remove_span(span), ranks))
     })?;
-    if let Some((count @ 1.., left)) = done {
+
+    if let Some(((count @ 1.., ranks), left)) = done {
+        if let Some(ranks) = ranks {
+            let [first, last] = [ranks.start, ranks.end - 1].map(|rank| rank.to_string());
+            ctx.data
+                .effect([b"ZREMRANGEBYRANK", key.name, first.as_bytes(), last.as_bytes()].iter());
+        }
         removed(&mut ctx.data, key, count, event, left);
         ctx.reply.integer(count as i64);
     } else {

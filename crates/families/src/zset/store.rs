@@ -14,7 +14,7 @@ use ochre_types::zset::Zset;
 pub(crate) enum Logged {
     /// The command as it was given.
     Command,
-    /// The members of the result, because not all servers know the command.
+    /// The members of the result, because not all servers know the command or get the same result.
     Members,
 }
 
