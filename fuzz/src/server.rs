@@ -130,7 +130,7 @@ pub fn payloads(data: &[u8]) {
     let reply = subject.client.cmd(&[b"RESTORE", key.as_bytes(), b"0", &payload, b"REPLACE"]);
     if !matches!(reply, Value::Error(_)) {
         subject.is_fresh = false;
-        run(subject, |row| row.key.is_none_or(|own| own == key), choices);
+        run(subject, |row| row.key().is_none_or(|own| own == key), choices);
         subject.client.cmd(&["DUMP", key]);
     }
 }

@@ -7,6 +7,7 @@
 //! * [`port`]: ports that no earlier server of this process has had;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
+//! * [`generator`]: calls of every command with every option, and a comparison of all data;
 //! * [`sample`]: a key of every type, and arbitrary commands on them;
 //! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
@@ -24,6 +25,7 @@
 mod access;
 pub mod child;
 pub mod folder;
+pub mod generator;
 pub mod line;
 pub mod linear;
 pub mod model;

@@ -318,6 +318,23 @@ enum Filled {
     Closed,
 }
 
+impl crate::generator::Connection for Client {
+    fn pipeline(&mut self, commands: &[crate::generator::Command]) -> Vec<Value> {
+        let mut replies = Vec::new();
+        // A server may stop reading while its replies are not read.
+        for batch in commands.chunks(200) {
+            let mut bytes = Vec::new();
+            for command in batch {
+                crate::push_command(&mut bytes, command);
+            }
+
+            self.send_raw(&bytes);
+            replies.extend(batch.iter().map(|_| self.reply()));
+        }
+        replies
+    }
+}
+
 /// Polls `done` until it returns a value. Panics after [`PATIENCE`].
 pub fn wait_for<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;

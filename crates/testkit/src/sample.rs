@@ -1,8 +1,10 @@
 //! A key of every type, and arbitrary commands on them.
 //!
-//! The commands follow the syntax in the server's COMMAND DOCS, so a new row needs no entry here. A
+//! The commands have the syntax of [`crate::generator`], but their values are often nonsense. A
 //! string of bytes makes every choice ([`Choices`]). A fuzzer mutates it; a test makes it at random.
 
+pub use crate::generator::table::Row;
+use crate::generator::table::{self, Argument, Walker};
 use crate::{Client, Value, line, push_command};
 
 /// The keys of [`fill`], each with the group or the prefix of its commands.
@@ -26,12 +28,6 @@ pub const KEYS: [&str; 18] = [
     "ts",
     "vectors",
 ];
-
-/// The groups whose commands work on data.
-const GROUPS: &str =
-    "generic string list hash set sorted-set stream geo hyperloglog bitmap array module";
-/// Commands that wait for other servers.
-const LEFT_OUT: [&str; 3] = ["migrate", "wait", "waitaof"];
 
 const CREATE: &str = r#"
     XGROUP CREATE stream g 0 MKSTREAM
@@ -136,104 +132,56 @@ impl Choices<'_> {
     }
 }
 
-/// One command of the server's command table.
-#[derive(Debug)]
-pub struct Row {
-    /// The name, with a bar before a subcommand.
-    pub name: String,
-    /// The group of COMMAND DOCS.
-    pub group: String,
-    /// The flags and the tips of COMMAND INFO, joined by spaces.
-    pub flags: String,
-    /// The one of [`KEYS`] that suits the command, if any.
-    pub key: Option<&'static str>,
-    arguments: Vec<Value>,
-}
-
-/// The value of `name` in a flat list of names and values.
-fn field<'a>(pairs: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = pairs.items()?.chunks_exact(2);
-    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
-}
-
-fn text(value: Option<&Value>) -> &str {
-    value.and_then(|it| str::from_utf8(it.bytes()?).ok()).unwrap_or_default()
-}
-
-fn items(value: Option<&Value>) -> &[Value] {
-    value.and_then(Value::items).unwrap_or_default()
-}
-
 /// The descriptions of all data commands, by name.
 pub fn rows(client: &mut Client) -> Vec<Row> {
-    let docs = client.line("COMMAND DOCS");
-    let mut rows = Vec::new();
-    let mut open = Vec::from_iter(items(Some(&docs)).chunks_exact(2));
-    while let Some(pair) = open.pop() {
-        let name = text(pair.first());
-        let group = text(field(&pair[1], "group"));
-        let subcommands = items(field(&pair[1], "subcommands"));
-        open.extend(subcommands.chunks_exact(2));
-        if !subcommands.is_empty()
-            || !GROUPS.split(' ').any(|it| it == group)
-            || LEFT_OUT.contains(&name)
-        {
-            continue;
+    table::rows(client, table::is_on_data)
+}
+
+/// A call that [`Choices`] decide.
+struct Arbitrary<'a, 'c> {
+    row: &'a Row,
+    choices: &'a mut Choices<'c>,
+    words: Vec<Vec<u8>>,
+}
+
+impl Walker<'_> for Arbitrary<'_, '_> {
+    fn times(&mut self, argument: &Argument) -> usize {
+        if argument.is_optional && self.choices.below(3) < 2 {
+            return 0;
         }
-        let info = client.cmd(&["COMMAND", "INFO", name]);
-        let facts = items(items(Some(&info)).first());
-        let flags = [items(facts.get(2)), items(facts.get(7))].concat();
-        let family = match name.split_once('.') {
-            Some((prefix, _)) => prefix,
-            None if group == "module" => "vectors",
-            None => group,
-        };
-        rows.push(Row {
-            name: name.to_owned(),
-            group: group.to_owned(),
-            flags: Vec::from_iter(flags.iter().map(|flag| text(Some(flag)))).join(" "),
-            key: KEYS.into_iter().find(|key| *key == family),
-            arguments: items(field(&pair[1], "arguments")).to_vec(),
-        });
+        if argument.is_multiple { self.choices.below(4).max(1) } else { 1 }
     }
-    rows.sort_by(|a, b| a.name.cmp(&b.name));
-    rows
+
+    fn alternative(&mut self, choice: &Argument) -> usize {
+        self.choices.below(choice.parts.len())
+    }
+
+    fn token(&mut self, argument: &Argument) {
+        self.words.push(argument.token.clone().into());
+    }
+
+    fn value(&mut self, argument: &Argument) {
+        self.words.push(self.row.value(&argument.kind, &argument.name, self.choices));
+    }
 }
 
 impl Row {
-    /// Generates one invocation of this command.
-    pub fn command(&self, choices: &mut Choices<'_>) -> Vec<Vec<u8>> {
-        let mut words = Vec::from_iter(self.name.split('|').map(Vec::from));
-        for argument in &self.arguments {
-            self.expand(argument, choices, &mut words);
-        }
-        words
+    /// The one of [`KEYS`] that suits the command, if any.
+    pub fn key(&self) -> Option<&'static str> {
+        KEYS.into_iter().find(|key| *key == self.family())
     }
 
-    fn expand(&self, argument: &Value, choices: &mut Choices<'_>, words: &mut Vec<Vec<u8>>) {
-        let flags = items(field(argument, "flags"));
-        let has_flag = |name| flags.iter().any(|flag| text(Some(flag)) == name);
-        if has_flag("optional") && choices.below(3) < 2 {
-            return;
-        }
-        let times = if has_flag("multiple") { choices.below(4).max(1) } else { 1 };
-        let parts = items(field(argument, "arguments"));
-        for time in 0..times {
-            if time == 0 || has_flag("multiple_token") {
-                words.extend(field(argument, "token").and_then(Value::bytes).map(Vec::from));
-            }
-            match text(field(argument, "type")) {
-                "pure-token" => {}
-                "block" => parts.iter().for_each(|part| self.expand(part, choices, words)),
-                "oneof" => self.expand(&parts[choices.below(parts.len())], choices, words),
-                kind => words.push(self.value(kind, text(field(argument, "name")), choices)),
-            }
-        }
+    /// Generates one invocation of this command.
+    pub fn command(&self, choices: &mut Choices<'_>) -> Vec<Vec<u8>> {
+        let words = Vec::from_iter(self.name.split('|').map(Vec::from));
+        let mut call = Arbitrary { row: self, choices, words };
+        self.walk(&mut call);
+        call.words
     }
 
     fn value(&self, kind: &str, name: &str, choices: &mut Choices<'_>) -> Vec<u8> {
         if kind == "key" {
-            let own = self.key.filter(|_| choices.below(8) < 7);
+            let own = self.key().filter(|_| choices.below(8) < 7);
             return own.unwrap_or_else(|| KEYS[choices.below(KEYS.len())]).into();
         }
         choices.word(match name {

@@ -1,5 +1,6 @@
 //! COMMAND and its subcommands, and a walk over every data command with 0 to n arguments.
 
+use ochre_testkit::generator::table::{self, Argument};
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::skip::may_use;
 use ochre_testkit::{NO_PASSWORD, Server, Value, line};
@@ -316,4 +317,60 @@ fn module_commands_match_redis_without_modules() {
         COMMAND INFO MODULE|LIST MODULE|LOAD MODULE|UNLOAD
         "#,
     );
+}
+
+/// The arguments that are values, each with the nearest keyword at or above it.
+fn values<'a>(arguments: &'a [Argument], outer: &'a str) -> Vec<(&'a str, &'a Argument)> {
+    let mut all = Vec::new();
+    for argument in arguments.iter().filter(|it| it.kind != "pure-token") {
+        let token = if argument.token.is_empty() { outer } else { &argument.token };
+        if argument.parts.is_empty() {
+            all.push((token, argument));
+        }
+        all.extend(values(&argument.parts, token));
+    }
+    all
+}
+
+#[test]
+fn docs_have_the_groups_and_argument_types_of_redis() {
+    let mut pair = crate::redis_pair(&[]);
+    let (ours, theirs) = pair.client("a");
+    let [ours, theirs] = [ours, theirs].map(|client| table::rows(client, |_, _| true));
+
+    let mut differences = Vec::new();
+    let mut compared = 0;
+    for row in &ours {
+        let Some(other) = theirs.iter().find(|it| it.name.eq_ignore_ascii_case(&row.name)) else {
+            continue;
+        };
+        if row.group != other.group {
+            differences.push(format!("{} is in {}, not {}", row.name, row.group, other.group));
+        }
+
+        // A value is matched by its keyword, and then by its name or else its position.
+        let mut unmatched = values(&other.arguments, "");
+        for (token, value) in values(&row.arguments, "") {
+            let by_name = unmatched.iter().position(|it| it.0 == token && it.1.name == value.name);
+            let at = by_name.or_else(|| unmatched.iter().position(|it| it.0 == token));
+            // Redis has symbols such as `*` as keywords.
+            let Some(at) = at.filter(|_| value.name.contains(char::is_alphabetic)) else {
+                continue;
+            };
+
+            // Redis 8.8 calls these integers, although it accepts more.
+            let expected = match (row.name.as_str(), value.name.as_str(), unmatched.remove(at).1) {
+                ("zincrby", "increment", _) | (_, "weight", _) => "double",
+                (_, "ifdeq-digest" | "ifdne-digest", _) => "string",
+                (_, _, theirs) => &theirs.kind,
+            };
+            compared += 1;
+            if value.kind != expected {
+                differences.push(format!("{} of {} is no {expected}", value.name, row.name));
+            }
+        }
+    }
+
+    assert!(differences.is_empty() && compared > 800, "{compared} compared: {differences:#?}");
+    pair.finish();
 }

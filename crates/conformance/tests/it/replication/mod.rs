@@ -9,6 +9,7 @@ mod link_cuts;
 mod primary;
 mod propagation;
 pub(crate) mod relay;
+mod replay;
 pub(crate) mod replica;
 mod restart;
 mod roles;
