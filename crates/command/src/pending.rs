@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ochre_base::rng::Rng;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Reader;
+use ochre_keyspace::record::RecordBytes;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::LargeArgument;
 
@@ -154,7 +155,7 @@ pub struct PendingEffects {
     pub writes: bool,
     /// On a replica, the running command or transaction as received from the primary. Logged
     /// instead of its effects.
-    pub raw: Vec<u8>,
+    pub raw: RecordBytes,
     /// The log offset after the last record; 0 if not yet recorded.
     pub logged_to: u64,
     /// The size of the last record, for slot statistics.
@@ -181,7 +182,7 @@ impl PendingEffects {
             flushed_all: false,
             writer: 0,
             writes: false,
-            raw: Vec::new(),
+            raw: RecordBytes::default(),
             logged_to: 0,
             logged_bytes: 0,
             counts: Counts::default(),
@@ -200,7 +201,7 @@ impl PendingEffects {
     pub fn discard(&mut self) {
         self.effects.clear();
         self.ready.clear();
-        ochre_keyspace::log::recycle(&mut self.raw);
+        self.raw.clear();
         self.deleted.keys = 0;
         self.pushes = None;
     }

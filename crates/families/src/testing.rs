@@ -154,7 +154,7 @@ impl Bench {
                 reply.error(error.0.as_bytes());
             }
             if !data.work.effects.is_empty() {
-                self.log.append(&data.work.effects);
+                self.log.append(&mut data.work.effects);
                 data.work.effects.clear();
             }
             self.blocked = block.is_some();

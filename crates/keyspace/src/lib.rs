@@ -18,6 +18,7 @@ pub mod lazyfree;
 pub mod lock;
 pub mod log;
 pub mod notify;
+pub mod record;
 pub mod shard;
 pub mod snapshot;
 mod sync;

@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ochre_base::memory::{Uncounted, occupied};
 use ochre_base::num::{I64_TEXT_MAX, format_i64, push_header};
 
+use crate::record::RecordBytes;
 use crate::shard::DbIndex;
 use crate::sync::{Mutex, lock};
 
@@ -56,7 +57,7 @@ pub fn recycle<T>(buffer: &mut Vec<T>) {
 /// Effects of one command, transaction or script, in order; built without a lock and appended once.
 #[derive(Debug, Default)]
 pub struct Effects {
-    bytes: Vec<u8>,
+    bytes: RecordBytes,
     /// Each effect's end offset in `bytes`, and its database.
     ends: Vec<(usize, DbIndex)>,
     /// The indexes of the effects that delete an expired key or field, in ascending order.
@@ -71,6 +72,12 @@ pub struct Effects {
 }
 
 impl Effects {
+    /// Marks the start of a command. Earlier effects are no longer reordered.
+    #[inline]
+    pub fn begin_command(&mut self) {
+        self.bytes.begin_command();
+    }
+
     /// Records a write command as an effect.
     pub fn push<A: AsRef<[u8]>>(&mut self, db: DbIndex, args: impl ExactSizeIterator<Item = A>) {
         self.changes_data = true;
@@ -115,11 +122,11 @@ impl Effects {
         let start_of = |at: usize| at.checked_sub(1).map_or(0, |before| self.ends[before].0);
 
         let base = start_of(first);
-        let bytes = self.bytes.split_off(base);
+        let bytes = self.bytes.last.split_off(base - self.bytes.last_offset());
         let mut ends = Vec::new();
         for at in late.iter().copied().chain(others) {
             let mut end = self.ends[at];
-            self.bytes.extend_from_slice(&bytes[start_of(at) - base..end.0 - base]);
+            self.bytes.last.extend_from_slice(&bytes[start_of(at) - base..end.0 - base]);
             end.0 = self.bytes.len();
             ends.push(end);
         }
@@ -129,9 +136,9 @@ impl Effects {
     }
 
     fn add<A: AsRef<[u8]>>(&mut self, db: DbIndex, args: impl ExactSizeIterator<Item = A>) {
-        push_header(&mut self.bytes, b'*', args.len() as i64);
+        push_header(&mut self.bytes.last, b'*', args.len() as i64);
         for arg in args {
-            write_bulk(&mut self.bytes, arg.as_ref());
+            write_bulk(&mut self.bytes.last, arg.as_ref());
         }
         self.ends.push((self.bytes.len(), db));
     }
@@ -153,7 +160,7 @@ impl Effects {
 
     /// Removes all effects.
     pub fn clear(&mut self) {
-        recycle(&mut self.bytes);
+        self.bytes.clear();
         recycle(&mut self.ends);
         recycle(&mut self.expirations);
         self.done = false;
@@ -161,10 +168,20 @@ impl Effects {
         self.mark = None;
     }
 
-    /// Each effect's bytes with its database.
-    pub fn iter(&self) -> impl Iterator<Item = (DbIndex, &[u8])> {
-        let starts = std::iter::once(0).chain(self.ends.iter().map(|(end, _)| *end));
-        starts.zip(&self.ends).map(|(start, (end, db))| (*db, &self.bytes[start..*end]))
+    /// Passes each effect's database and bytes to `each`. [`Effects::clear`] must follow.
+    fn consume(&mut self, mut each: impl FnMut(DbIndex, &[u8])) {
+        let mut ends = self.ends.iter();
+        let mut start = 0;
+        self.bytes.consume(|mut chunk| {
+            while !chunk.is_empty()
+                && let Some(&(end, db)) = ends.next()
+            {
+                let (effect, rest) = chunk.split_at(end - start);
+                each(db, effect);
+                chunk = rest;
+                start = end;
+            }
+        });
     }
 }
 
@@ -369,14 +386,14 @@ impl ReplicationLog {
 
     /// Appends bytes from the primary, after which database `selected` is current. The caller holds
     /// the locks of any shards they changed. Ignored unless the log mirrors a primary. `effects` only
-    /// describes the bytes.
-    pub fn append_raw(&self, bytes: &[u8], selected: DbIndex, effects: &Effects) {
+    /// describes the bytes. The caller clears both afterwards.
+    pub fn append_raw(&self, bytes: &mut RecordBytes, selected: DbIndex, effects: &Effects) {
         let mut window = lock(&self.window);
         if window.follows {
             let start = window.end;
-            window.write(bytes);
+            bytes.consume(|chunk| window.write(chunk));
             window.note(effects, start);
-            if !effects.changes_data && !bytes.starts_with(SELECT) {
+            if !effects.changes_data && !bytes.last.starts_with(SELECT) {
                 window.idle += bytes.len() as u64;
             }
             window.selected = Some(selected);
@@ -453,15 +470,17 @@ impl ReplicationLog {
     }
 
     /// Appends one record: all of `effects`, wrapped as a transaction when there are several. The
-    /// caller holds the locks of the shards it changed. Returns the offset after it.
-    pub fn append(&self, effects: &Effects) -> u64 {
+    /// caller holds the locks of the shards it changed, and clears `effects` afterwards. Returns the
+    /// offset after the record.
+    pub fn append(&self, effects: &mut Effects) -> u64 {
         let mut window = lock(&self.window);
         if window.follows {
             return window.end;
         }
         let wrap = effects.len() > 1 && effects.done;
         let start = window.end;
-        for (at, (db, bytes)) in effects.iter().enumerate() {
+        let mut needs_multi = wrap;
+        effects.consume(|db, bytes| {
             if window.selected != Some(db) {
                 let mut text = Vec::with_capacity(32);
                 let mut number = [0; I64_TEXT_MAX];
@@ -471,11 +490,11 @@ impl ReplicationLog {
                 window.write(&text);
                 window.selected = Some(db);
             }
-            if wrap && at == 0 {
+            if std::mem::take(&mut needs_multi) {
                 window.write(b"*1\r\n$5\r\nMULTI\r\n");
             }
             window.write(bytes);
-        }
+        });
         if wrap {
             window.write(b"*1\r\n$4\r\nEXEC\r\n");
         }
@@ -607,7 +626,7 @@ impl Window {
     fn write_control(&mut self, args: &[&[u8]]) {
         let mut effects = Effects::default();
         effects.add(0, args.iter());
-        self.write(&effects.bytes);
+        self.write(&effects.bytes.last);
         self.idle += effects.bytes.len() as u64;
         self.trim();
     }
@@ -680,7 +699,30 @@ mod tests {
 
         let mut effects = build(["a", "x", "bb", "xxx", "cccc", "xx"]);
         effects.put_expirations_first(2);
-        assert!(effects.iter().eq(build(["a", "x", "xxx", "xx", "bb", "cccc"]).iter()));
+        let expected = build(["a", "x", "xxx", "xx", "bb", "cccc"]);
+        assert_eq!((effects.ends, effects.bytes.last), (expected.ends, expected.bytes.last));
+    }
+
+    #[test]
+    fn a_record_in_chunks_is_logged_like_one_in_a_single_buffer() {
+        let [chunked, single] = [true, false].map(|is_chunked| {
+            let log = ReplicationLog::new(usize::MAX);
+            let mut effects = Effects::default();
+            for n in 0..100 {
+                if is_chunked {
+                    effects.begin_command();
+                }
+                let first = effects.len();
+                effects.push(n % 3, ["SET", "k", &"v".repeat(usize::from(n) * 300)].iter());
+                effects.push_expired(&log, n % 3, b"k");
+                effects.put_expirations_first(first);
+            }
+
+            assert_eq!(effects.bytes.last_offset() > 0, is_chunked);
+            log.append(&mut effects);
+            read_all(&log)
+        });
+        assert!(chunked == single);
     }
 
     #[test]
@@ -689,9 +731,9 @@ mod tests {
         log.follow();
         log.append_for_replicas(b"ignored: not from the primary", false);
         log.append_for_replicas(b"12", true);
-        log.append_raw(b"ab", 0, &Effects::default());
+        log.append_raw(&mut b"ab"[..].into(), 0, &Effects::default());
         log.append_for_replicas(b"34", true);
-        log.append_raw(b"cd", 0, &Effects { mark: Some(7), ..Effects::default() });
+        log.append_raw(&mut b"cd"[..].into(), 0, &Effects { mark: Some(7), ..Effects::default() });
         log.append_for_replicas(b"56", true);
         assert_eq!(read_all(&log), "12ab34cd56");
         for (offset, wanted) in [(0, "abcd"), (2, "abcd"), (4, "cd"), (8, ""), (10, "")] {
@@ -706,7 +748,7 @@ mod tests {
             }
         }
         for _ in 0..3 {
-            log.append_raw(&vec![0; LIMIT_MIN], 0, &Effects::default());
+            log.append_raw(&mut [0; LIMIT_MIN][..].into(), 0, &Effects::default());
         }
         assert!(lock(&log.window).replica_only.is_empty());
     }
@@ -723,11 +765,11 @@ mod tests {
         log.turn_on();
         let mut effects = Effects::default();
         effects.push(0, ["DEL", "a"].iter());
-        log.append(&effects);
+        log.append(&mut effects);
         effects.clear();
         effects.push(0, ["INCR", "b"].iter());
         effects.push(3, ["INCR", "c"].iter());
-        let end = log.append(&effects);
+        let end = log.append(&mut effects);
         let text = read_all(&log);
         assert_eq!(end, text.len() as u64);
         assert_eq!(
@@ -743,22 +785,22 @@ mod tests {
         log.turn_on();
         let mut effects = Effects::default();
         effects.push(2, ["DEL", "a"].iter());
-        let before = log.append(&effects);
+        let before = log.append(&mut effects);
         assert_eq!(log.follow(), before);
         assert!(!log.is_on() && log.is_kept());
         log.turn_on();
         assert!(!log.is_on(), "it follows");
         log.restart_at(1000, Some(3));
-        assert_eq!(log.append(&effects), 1000);
+        assert_eq!(log.append(&mut effects), 1000);
         assert_eq!(log.append_control(&[b"PING"]), 1000);
         assert_eq!(log.begin_reader(), (1000, 3));
-        log.append_raw(b"*1\r\n$4\r\nPING\r\n", 5, &Effects::default());
+        log.append_raw(&mut b"*1\r\n$4\r\nPING\r\n"[..].into(), 5, &Effects::default());
         assert_eq!(log.begin_reader(), (1014, 5));
         assert_eq!(log.lead(), 1014);
-        log.append_raw(b"late", 5, &Effects::default());
+        log.append_raw(&mut b"late"[..].into(), 5, &Effects::default());
         effects.clear();
         effects.push(5, ["DEL", "b"].iter());
-        log.append(&effects);
+        log.append(&mut effects);
         assert!(read_all(&log).starts_with("*1\r\n$4\r\nPING\r\n*2\r\n$6\r\nSELECT"));
     }
 
@@ -770,7 +812,7 @@ mod tests {
         let mut effects = Effects::default();
         effects.push(0, [&b"SET"[..], b"k", &value].iter());
         for _ in 0..500 {
-            log.append(&effects);
+            log.append(&mut effects);
         }
         assert!(log.end() - log.start() <= 2 * CHUNK as u64);
         assert_eq!(log.read(0, 10, &mut Vec::new()), Err(ReadError::Lost));
@@ -796,7 +838,7 @@ mod tests {
         let mut effects = Effects::default();
         effects.push(0, [&b"SET"[..], b"k", &value].iter());
         for _ in 0..500 {
-            log.append(&effects);
+            log.append(&mut effects);
         }
         assert_eq!(log.start(), 0);
         log.pin(1, log.end());

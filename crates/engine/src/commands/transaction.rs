@@ -281,6 +281,7 @@ fn run_all(
     let mut shortage = Shortage::None;
     for command in commands {
         let before = cx.out.end();
+        cx.worker.work.effects.begin_command();
         match shortage {
             Shortage::None => {
                 token::forget_denial();

@@ -97,7 +97,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
             let mut effects = Effects::default();
             effects.push(0, ["FLUSHALL"].iter());
             effects.push(0, ["FUNCTION", "FLUSH"].iter());
-            engine.log.append(&effects);
+            engine.log.append(&mut effects);
         }
         engine.primary_link.forget_data();
         engine.primary_link.end_divergence();

@@ -87,11 +87,11 @@ fn commit_with_pushes(
 #[inline]
 pub(crate) fn log(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
     if !work.raw.is_empty() {
-        engine.log.append_raw(&work.raw, db, &work.effects);
+        engine.log.append_raw(&mut work.raw, db, &work.effects);
         work.effects.clear();
-        ochre_keyspace::log::recycle(&mut work.raw);
+        work.raw.clear();
     } else if !work.effects.is_empty() {
-        work.logged_to = engine.log.append(&work.effects);
+        work.logged_to = engine.log.append(&mut work.effects);
         work.logged_bytes = work.effects.bytes();
         work.effects.clear();
     }

@@ -121,7 +121,8 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
         const MAY_WRITE: Flags = Flags::WRITE.union(Flags::RUNS_SCRIPT);
         cx.worker.work.effects.changes_data |=
             row.is_none_or(|row| row.spec.flags.intersects(MAY_WRITE));
-        cx.worker.work.raw.extend_from_slice(raw);
+        cx.worker.work.raw.begin_command();
+        cx.worker.work.raw.last.extend_from_slice(raw);
     }
 }
 
@@ -131,7 +132,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
 pub(crate) fn put_back(cx: &mut Context<'_>, length: usize) {
     let work = &mut cx.worker.work;
     if cx.session.is_waiting() {
-        work.raw.truncate(work.raw.len() - length);
+        work.raw.last.truncate(work.raw.last.len() - length);
     } else {
         work.discard();
         cx.session.close_after_reply = true;

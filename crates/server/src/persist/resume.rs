@@ -35,9 +35,9 @@ pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> 
         ));
     } else if engine.log.is_on() {
         match expired.deletions(&engine.log) {
-            Some(deletions) => {
+            Some(mut deletions) => {
                 restart::note_expiry(engine, &deletions);
-                engine.log.append(&deletions);
+                engine.log.append(&mut deletions);
             }
             // The deletions do not fit the backlog. The gap forces a full synchronization.
             None => history::skip(engine, 1),

@@ -134,7 +134,7 @@ fn a_large_script_reaches_the_aof_and_a_replica() {
         assert_eq!(client.cmd(&["EVAL", SCRIPT, "0", letter]), Value::Integer(1));
         assert_eq!(client.integer("WAIT 1 0"), 1);
     }
-    assert_peak_below(&server, 200 * MB);
+    assert_peak_below(&server, LIMIT);
     server.kill();
 
     for server in [replica, folder.run_behind(LIMITED, &Program::Ochre, OPTIONS)] {

@@ -229,7 +229,7 @@ pub(super) fn obey(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Han
         handle.replicated(Replicated::TakeOver { offset: cx.engine.log.end() });
     }
     if cx.held.is_none() {
-        cx.engine.log.append_for_replicas(&cx.worker.work.raw, true);
+        cx.engine.log.append_for_replicas(&cx.worker.work.raw.last, true);
         cx.worker.work.raw.clear();
     }
     Ok(())

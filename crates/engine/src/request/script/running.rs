@@ -476,6 +476,7 @@ impl Running {
         }
 
         token::forget_denial();
+        self.worker.work.effects.begin_command();
         let result = match row.run {
             Run::Data => self.run_data(row, args, protocol, out),
             Run::Server => self.run_session(row, args, protocol, out),
