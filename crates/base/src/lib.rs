@@ -19,4 +19,5 @@ pub mod slot;
 pub mod slot_set;
 pub mod tls;
 pub mod token;
+pub mod trace;
 pub mod word_lock;

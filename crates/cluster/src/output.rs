@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use crate::LinkId;
 use crate::view::View;
@@ -118,6 +119,8 @@ pub enum Output {
         /// The host name to resolve.
         host: String,
     },
+    /// Pass an event to the simulator. Occurs only in a simulation.
+    Trace(Trace),
     /// Write a line to the log.
     Log {
         /// Severity of the log line.

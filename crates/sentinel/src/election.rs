@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::trace::Trace;
 use ochre_resp::parse::Value;
 
 use crate::link::Purpose;
@@ -95,6 +96,7 @@ pub(crate) fn vote(
         primary.leader_epoch = epoch;
         core.persist();
         core.event(Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"), None);
+        core.trace(|| Trace::Voted { candidate: candidate.to_owned(), epoch });
         // Give the chosen candidate time to run the failover.
         if candidate != core.globals.myid {
             primary.failover.started_at = Some(core.now + core.desync());

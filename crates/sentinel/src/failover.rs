@@ -11,6 +11,7 @@
 //! adopts that configuration, even during its own failover.
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use crate::addr::Addr;
 use crate::election::{self, Hurry};
@@ -165,6 +166,7 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
         return;
     }
     warn(core, primary, "+elected-leader");
+    core.trace(|| Trace::SentinelElected { epoch: primary.failover.epoch });
     announce(core, primary);
 }
 
@@ -185,6 +187,7 @@ fn select(core: &mut Core, primary: &mut Primary) {
     warn_of_replica(core, primary, "+selected-slave", &key);
     if let Some(replica) = primary.replicas.get_mut(&key) {
         replica.promoted = true;
+        core.trace(|| Trace::ReplicaSelected { host: replica.node.addr.ip.clone() });
     }
     primary.failover.promoted = Some(key.clone());
     notice_of_replica(core, primary, "+failover-state-send-slaveof-noone", &key);
@@ -345,6 +348,7 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
     };
     if sent {
         notice_of_replica(core, primary, "+failover-state-wait-promotion", &key);
+        core.trace(|| Trace::PromotionSent);
         primary.failover.has_paused = primary.failover.cause == Cause::Coordinated;
         enter_step(core, primary, Step::WaitPromotion);
     } else if core.now - primary.failover.step_at > primary.options.failover_timeout {

@@ -2,6 +2,7 @@
 //! clock.
 
 use ochre_base::clock::{Millis, Now};
+use ochre_base::trace::Trace;
 
 use crate::link::LinkId;
 use crate::machine::Core;
@@ -18,6 +19,7 @@ pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
         if by_date < 0 || by_date > trigger || by_clock > trigger {
             core.tilt_since = Some(core.now);
             core.event(Level::Warning, "+tilt", "#tilt mode entered".to_owned(), None);
+            core.trace(|| Trace::Tilt);
         }
     }
     if core.tilt_since.is_some_and(|since| core.now - since >= core.timing.tilt_period) {
@@ -57,13 +59,24 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
         }
     }
     for (down, who) in changes {
-        let text = match who {
-            Instance::Primary => core.describe_primary(primary),
-            Instance::Replica(key) => core.describe_replica(primary, &key),
-            Instance::Sentinel(run_id) => core.describe_peer(primary, &run_id),
+        let (text, node) = match &who {
+            Instance::Primary => (core.describe_primary(primary), &primary.node),
+            Instance::Replica(key) => {
+                (core.describe_replica(primary, key), &primary.replicas[key].node)
+            }
+            Instance::Sentinel(id) => {
+                (core.describe_peer(primary, id), &primary.sentinels[id].node)
+            }
         };
         let name = if down { "+sdown" } else { "-sdown" };
         core.event(Level::Warning, name, text, script.as_ref());
+
+        let is_primary = matches!(who, Instance::Primary);
+        if down {
+            core.trace(|| Trace::SubjectivelyDown { host: node.addr.ip.clone(), is_primary });
+        } else if is_primary {
+            core.trace(|| Trace::PrimaryUp);
+        }
     }
     check_objectively(core, primary, script.as_ref());
 }

@@ -10,6 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::trace::Trace;
+
 use crate::addr::Addr;
 use crate::link::LinkId;
 use crate::machine::Core;
@@ -230,4 +232,5 @@ pub(crate) fn announce_switch(core: &mut Core, primary: &Primary, to: &Addr) {
         text,
         primary.options.notification_script.as_ref(),
     );
+    core.trace(|| Trace::PrimarySwitched);
 }

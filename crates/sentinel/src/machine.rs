@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use ochre_base::clock::{Millis, Now};
 use ochre_base::rng::Rng;
+use ochre_base::trace::{self, Trace};
 use ochre_resp::parse::Value;
 
 use crate::addr::{Addr, Host};
@@ -121,6 +122,13 @@ impl Core {
             self.scripts.schedule(vec![path.clone(), name.to_owned(), text.clone()]);
         }
         self.out.push(Output::Event { level, name: name.to_owned(), text });
+    }
+
+    /// Queues an event for the simulator, in order with the other outputs.
+    pub(crate) fn trace(&mut self, event: impl FnOnce() -> Trace) {
+        if trace::is_on() {
+            self.out.push(Output::Trace(event()));
+        }
     }
 
     pub(crate) fn persist(&mut self) {

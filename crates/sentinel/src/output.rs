@@ -1,5 +1,7 @@
 //! The state machine's outputs, which must be executed in order.
 
+use ochre_base::trace::Trace;
+
 use crate::link::LinkId;
 
 /// The severity of an event.
@@ -49,6 +51,8 @@ pub enum Output {
         /// The event's message.
         text: String,
     },
+    /// Pass an event to the simulator. Occurs only in a simulation.
+    Trace(Trace),
     /// Write and fsync the configuration before executing any later output.
     Persist,
     /// Start a script, without waiting for it.

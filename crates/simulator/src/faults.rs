@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use ochre_base::trace::Trace;
 use ochre_disk::testing::{Image, Operation};
 use ochre_os::process::{SIGKILL, SIGTERM};
 use ochre_os::thread;
 
 use crate::dice::Dice;
-use crate::history::{Block, Cause, Role, Trouble};
+use crate::history::{Block, Cause, Filter, Role, Trouble, is};
 use crate::plan::Persistence;
 use crate::run::{Run, join, spawn};
 use crate::world::{NodeId, host};
@@ -22,15 +23,14 @@ const LOOK: Duration = millis(25);
 const GRACE: Duration = seconds(30);
 /// Maximum number of faults in one run.
 const FAULTS_MAX: usize = 30;
-/// A sentinel and a cluster node log these texts when they act on a won election, and a
+/// A sentinel and a cluster node emit these events when they act on a won election, and a
 /// group's primary at each of its steps.
-const WINS: [&str; 5] = [
-    "leads term",
-    "copies newer data",
-    "is in the roster",
-    "+failover-state-wait-promotion",
-    "after successful failover",
-];
+const WINS: Filter = is!(Trace::Leading { .. }
+    | Trace::CatchingUp
+    | Trace::SlotsLeaving
+    | Trace::SlotsTaken { .. }
+    | Trace::PromotionSent
+    | Trace::ReplicaElected { .. });
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -186,7 +186,7 @@ fn strike_winner(run: &'static Run, end: Duration, dice: &mut Dice) {
         let since = world.now();
         let node = world.await_line(end - since);
         let life = world.life(node);
-        if !WINS.iter().any(|text| world.history().lives[life].logs(text, since..end)) {
+        if !world.history().lives[life].emits(WINS, since..end) {
             continue;
         }
         // A group has many such steps, and the later ones matter as much.

@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_base::trace::Trace;
 use ochre_os::simulation::Exit;
 use ochre_replication::group::Slots;
 
 use crate::journals::{EntryId, JOURNALS, Journals};
-use crate::world::NodeId;
+use crate::world::{NodeId, node_at};
 
 /// The index of a process in [`History::lives`].
 pub(crate) type LifeId = usize;
@@ -44,6 +45,24 @@ pub(crate) struct Line {
     pub(crate) text: String,
 }
 
+/// A typed event of a process.
+#[derive(Debug)]
+pub(crate) struct Event {
+    pub(crate) time: Duration,
+    pub(crate) trace: Trace,
+}
+
+/// Selects events.
+pub(crate) type Filter = fn(&Trace) -> bool;
+
+/// The [`Filter`] for the events that match a pattern.
+macro_rules! is {
+    ($pattern:pat) => {
+        |trace| matches!(trace, $pattern)
+    };
+}
+pub(crate) use is;
+
 /// One process of a node.
 #[derive(Debug)]
 pub(crate) struct Life {
@@ -54,7 +73,9 @@ pub(crate) struct Life {
     pub(crate) lost_power: bool,
     /// The data files were removed or replaced before the next process began.
     pub(crate) lost_files: bool,
+    /// The log, for the report. The checks read `events`.
     pub(crate) log: Vec<Line>,
+    pub(crate) events: Vec<Event>,
     /// The server's observed states since the end of its startup.
     pub(crate) states: Vec<State>,
 }
@@ -64,19 +85,29 @@ impl Life {
         self.states[..self.states.partition_point(|state| state.time <= time)].last()
     }
 
-    /// The lines that contain `text`.
-    pub(crate) fn lines<'a>(&'a self, text: &'a str) -> impl DoubleEndedIterator<Item = &'a Line> {
-        self.log.iter().filter(move |line| line.text.contains(text))
+    pub(crate) fn events(&self, filter: Filter) -> impl DoubleEndedIterator<Item = &Event> {
+        self.events.iter().filter(move |event| filter(&event.trace))
     }
 
-    pub(crate) fn logs(&self, text: &str, span: Range<Duration>) -> bool {
-        self.lines(text).any(|line| span.start <= line.time && line.time <= span.end)
+    /// Whether such an event lies within `span`, including its end.
+    pub(crate) fn emits(&self, filter: Filter, span: Range<Duration>) -> bool {
+        self.events(filter).any(|event| span.start <= event.time && event.time <= span.end)
+    }
+
+    /// The ID of a sentinel or a cluster node.
+    pub(crate) fn id(&self) -> Option<&str> {
+        self.events.iter().find_map(|event| match &event.trace {
+            Trace::Identified { id } => Some(id.as_str()),
+            _ => None,
+        })
     }
 
     /// The node that this replica has last tried to replicate, as of `time`.
     pub(crate) fn primary_at(&self, time: Duration) -> Option<NodeId> {
-        let line = self.lines("Connecting to MASTER").rfind(|line| line.time <= time)?;
-        crate::world::node_at(line.text.rsplit(' ').next()?)
+        self.events.iter().rev().find_map(|event| match &event.trace {
+            Trace::ConnectingToPrimary { host } if event.time <= time => node_at(host),
+            _ => None,
+        })
     }
 }
 

@@ -99,7 +99,8 @@ pub struct Report {
 impl Report {
     pub(crate) fn new(world: &World, plan: &Plan, verdict: &Verdict, detail: Detail) -> Self {
         let history = &*world.history();
-        let is_logged = |text| history.lives.iter().any(|life| life.lines(text).next().is_some());
+        let lines = || history.lives.iter().flat_map(|life| &life.log);
+        let is_logged = |text: &str| lines().any(|line| line.text.contains(text));
         let paths = RARE_PATHS.iter().filter(|(_, text)| is_logged(text));
         let paths = paths.map(|(name, _)| name).chain(&verdict.reached);
         let losses = verdict.losses.iter().map(|row| format!("an allowed loss: {row}"));
@@ -204,8 +205,8 @@ fn shorten_ids(history: &History, text: &str) -> String {
     const ID_LENGTH: usize = 40;
     let mut nodes = BTreeMap::new();
     for life in &history.lives {
-        for line in life.lines(", I'm ").chain(life.lines("Sentinel ID is")) {
-            nodes.insert(&line.text[line.text.len() - ID_LENGTH..], format!("<{}>", life.node));
+        if let Some(id) = life.id() {
+            nodes.insert(id, format!("<{}>", life.node));
         }
     }
     let mut shortened = String::new();

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use ochre_base::trace::{self, Trace};
 use ochre_disk::testing::{Image, Operation, TestDisk};
 use ochre_engine::engine::Engine;
 use ochre_keyspace::db::{Key, Text};
@@ -20,7 +21,9 @@ use ochre_os::simulation::{Exit, ProcessId, Settings, Simulation, uncharged};
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 use ochre_os::thread;
 
-use crate::history::{Cause, History, Life, LifeId, Line, NEVER, Role, State, Trouble, Violation};
+use crate::history::{
+    Cause, Event, History, Life, LifeId, Line, NEVER, Role, State, Trouble, Violation,
+};
 use crate::journals::{self, EMPTY, JOURNALS};
 
 /// The port of every server and sentinel.
@@ -106,6 +109,7 @@ impl World {
             Some(life) => world.take_line(life, text),
             None => eprint!("{text}"),
         });
+        trace::subscribe(|process, trace| world.take_event(process - 1, trace));
         world
     }
 
@@ -150,6 +154,7 @@ impl World {
             lost_power: false,
             lost_files: false,
             log: Vec::new(),
+            events: Vec::new(),
             states: Vec::new(),
         });
         let disk = node.disk.clone();
@@ -300,18 +305,27 @@ impl World {
         self.nodes.lock()[node].disk = TestDisk::new(image);
     }
 
+    /// Records an event, and the state of all nodes that its check needs.
+    fn take_event(&self, life: LifeId, trace: Trace) {
+        let node = self.history().lives[life].node;
+        match trace {
+            Trace::Ready => self.nodes.lock()[node].is_ready = true,
+            Trace::SentinelElected { .. }
+            | Trace::PrimarySwitched
+            | Trace::ReplicaElected { .. } => self.record_configurations(),
+            Trace::SlotsTaken { .. } | Trace::SlotsGiven { .. } => self.record_slots(),
+            _ => {}
+        }
+
+        self.history().lives[life].events.push(Event { time: self.now(), trace });
+    }
+
     fn take_line(&self, life: LifeId, line: &str) {
         // Six words give the process, the date and the level.
         let prefix = if line.starts_with("panicked") { 0 } else { 6 };
         let text = line.trim_end().splitn(prefix + 1, ' ').last().unwrap_or_default().to_owned();
-        if crate::checks::DECISIONS.iter().any(|words| text.contains(words)) {
-            self.record_configurations();
-        }
-        if crate::checks::MOVE_STEPS.iter().any(|words| text.contains(words)) {
-            self.record_slots();
-        }
+
         let node = self.history().lives[life].node;
-        self.nodes.lock()[node].is_ready |= text.starts_with("Ready to accept");
         self.history().lives[life].log.push(Line { time: self.now(), text });
         self.observe(node);
         self.logged.notify_all();

@@ -1,6 +1,7 @@
 //! Ownership of slots: claims in headers and UPDATE messages, and whether the cluster can serve.
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use super::{Key, Machine, Node, WARM_UP};
 use crate::id::NodeId;
@@ -305,6 +306,7 @@ impl Machine {
             let was_in_majority = self.minority_at.is_none_or(|at| self.now - at > REJOIN_MIN);
             if self.is_ok || (was_in_majority && self.now - self.started_at >= WARM_UP) {
                 self.log(Level::Notice, "I am part of a minority partition.".into());
+                self.trace(|_| Trace::InMinority);
             }
             // A node that has just started waits for `WARM_UP` instead. If it meets no other node
             // in that time it has to wait afterwards, too: a successor may have been elected.

@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use super::{Key, Machine, Unsaved, WARM_UP};
 use crate::LinkId;
@@ -277,6 +278,7 @@ impl Machine {
         self.log(Level::Notice, "Failover election won: I'm the new master.".into());
         let text = format!("configEpoch set to {epoch} after successful failover");
         self.log(Level::Notice, text);
+        self.trace(|_| Trace::ReplicaElected { epoch });
         let facts = &mut self.nodes[self.me].facts;
         facts.config_epoch = facts.config_epoch.max(epoch);
         self.take_over();
@@ -361,6 +363,10 @@ impl Machine {
             self.current_epoch
         );
         self.log(Level::Notice, text);
+        self.trace(|this| Trace::Voted {
+            candidate: header.sender.to_string(),
+            epoch: this.current_epoch,
+        });
         self.send_on(link, Body::AuthAck, 0);
     }
 

@@ -5,6 +5,7 @@
 //! can confirm the failure and start an election without waiting for the next heartbeats.
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
 use crate::mutation::Mutation;
@@ -62,6 +63,7 @@ impl Machine {
         }
         let text = format!("Marking node {} as failing (quorum reached).", self.nodes[key].shown());
         self.log(Level::Notice, text);
+        self.trace(|this| Trace::FailureQuorum { host: this.nodes[key].facts.ip.clone() });
         self.fail(key);
         let id = self.nodes[key].facts.id;
         self.send_to_all(Body::Fail(id), 0);
@@ -89,6 +91,7 @@ impl Machine {
         let node = &mut self.nodes[key];
         node.facts.health = Health::Failed;
         node.failed_at = Some(now);
+        self.trace(|this| Trace::MarkedFailed { host: this.nodes[key].facts.ip.clone() });
         self.changed();
         self.plan_if_outranked(key);
     }

@@ -11,6 +11,7 @@
 //! After `cluster-manual-failover-timeout`, the old primary resumes writes.
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
 use crate::mutation::Mutation;
@@ -119,6 +120,7 @@ impl Machine {
             manual.can_start = true;
             let text = "All master replication stream processed, manual failover can start.";
             self.log(Level::Notice, text.into());
+            self.trace(|_| Trace::FailoverTargetCaughtUp);
             self.run_election();
         }
     }

@@ -1,6 +1,7 @@
 //! Replica migration: a primary without a working replica gets one from a primary that has the most.
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
 use crate::mutation::Mutation;
@@ -62,6 +63,7 @@ impl Machine {
         if keys.into_iter().find(is_candidate) == Some(self.me) {
             let text = format!("Migrating to orphaned primary {}", self.nodes[orphan].shown());
             self.log(Level::Notice, text);
+            self.trace(|_| Trace::ReplicaMigrates);
             self.follow_deliberately(orphan);
         }
     }

@@ -44,6 +44,7 @@ use std::sync::Arc;
 
 use ochre_base::clock::{Millis, Now};
 use ochre_base::rng::Rng;
+use ochre_base::trace::{self, Trace};
 
 use crate::LinkId;
 use crate::config::Config;
@@ -313,6 +314,13 @@ impl Machine {
 
     fn log(&mut self, level: Level, text: String) {
         self.out.push(Output::Log { level, text });
+    }
+
+    /// Queues an event for the simulator, in order with the other outputs.
+    fn trace(&mut self, event: impl FnOnce(&Self) -> Trace) {
+        if trace::is_on() {
+            self.out.push(Output::Trace(event(self)));
+        }
     }
 
     /// Marks a change that must be saved but may be announced first.

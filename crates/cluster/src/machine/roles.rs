@@ -1,5 +1,7 @@
 //! Roles: which nodes are primaries, and which primary each replica follows, as the nodes' own headers say.
 
+use ochre_base::trace::Trace;
+
 use super::{Key, Machine};
 use crate::mutation::Mutation;
 use crate::output::{Level, ShardChange};
@@ -167,6 +169,7 @@ impl Machine {
         self.make_replica(self.me, Some(primary));
         let text = format!("I am a replica of node {} now", self.nodes[primary].shown());
         self.log(Level::Notice, text);
+        self.trace(|_| Trace::PrimaryAssigned);
         if shard != self.my().facts.shard {
             self.shard_change = ShardChange::Forced;
             self.close_all_slots();

@@ -142,7 +142,7 @@ impl Net {
             Output::PauseWrites { .. } => self.queue.push_back(Event::Paused(at)),
             Output::Log { text, .. } => host.log.push(text),
             Output::Resolve { host } => self.queue.push_back(Event::Asked(at, host)),
-            Output::Publish(_) | Output::DropAll | Output::ResumeWrites => {}
+            Output::Trace(_) | Output::Publish(_) | Output::DropAll | Output::ResumeWrites => {}
         }
     }
 

@@ -9,6 +9,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::trace::{self, Trace};
 use ochre_keyspace::log::Effects;
 use ochre_observe::events::{Kind, Who};
 use ochre_observe::phrase;
@@ -95,6 +96,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
              replica takes over, at most for {} seconds. 'CONFIG SET restart-protection no' ends that.",
             YIELD_MS / 1000
         ));
+        trace::emit(|| Trace::PrimaryYields);
     } else if let Point::Logged(offset) = replica.current.end {
         start.cleared_offset = start.cleared_offset.max(offset);
         drop(descent);
@@ -108,6 +110,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
                 "A replica has writes that this primary has restarted without. No failover follows, \
                  because it would lose the writes since the start, and those weigh more.",
             );
+            trace::emit(|| Trace::PrimaryStays);
         }
     }
     if is_ahead { Relation::Ahead } else { relation }

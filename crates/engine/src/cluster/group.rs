@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::trace::{self, Trace};
 use ochre_cluster::{NodeId, Order, SlotSet, View};
 use ochre_command::ReplyError;
 use ochre_os::simulation::is_planted;
@@ -70,6 +71,13 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     let Some(stamp) = roster::change_slots(engine, parties.own, open) else { return false };
     let step = if is_leaving { "leaving" } else { "taken" };
     engine.host.log(&format!("Slot migration {} is in the roster: the slots are {step}", job.name));
+    trace::emit(|| {
+        if is_leaving {
+            Trace::SlotsLeaving
+        } else {
+            Trace::SlotsTaken { migration: job.name.to_string() }
+        }
+    });
     if is_leaving && is_planted("GrantEarly") {
         return true;
     }
@@ -188,6 +196,7 @@ impl SlotKeeper {
                  its min-sync-replicas off and on.",
                 partner.group
             ));
+            trace::emit(|| Trace::MigrationStalled { group: partner.group.to_string() });
         }
     }
 
@@ -223,5 +232,8 @@ fn settle(engine: &Engine, own: Party, open: &OpenMove, partner_has_it: bool) {
         let outcome =
             if partner_has_it { "the target has the slots" } else { "the slots stay here" };
         engine.host.log(&format!("Slot migration {} is settled: {outcome}", open.name));
+        if partner_has_it {
+            trace::emit(|| Trace::SlotsGiven { migration: open.name.clone() });
+        }
     }
 }

@@ -12,6 +12,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::trace::{self, Trace};
 use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::PropagationError;
@@ -90,6 +91,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     {
         // Alerts look for this mark of Redis and Valkey.
         engine.host.log(&format!("== CRITICAL == {line}"));
+        trace::emit(|| Trace::StreamError { error: line.clone() });
     }
     // A writable replica's own clients may have caused a command to fail.
     let is_lost = row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS))
@@ -101,6 +103,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
             "This replica lacks a write of its primary. Until its next full synchronization, WAIT \
              does not count it, and it ranks last in a failover.",
         );
+        trace::emit(|| Trace::Diverged);
     }
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::{self, Trace};
 
 use super::message::PROMISERS_MAX;
 use super::peers::{Peer, SILENT_MS};
@@ -67,8 +68,10 @@ impl Machine {
             self.log.push(format!("This primary claims term {term}."));
         }
         if claim.source != source {
-            let describe = |source| format!("This primary copies newer data from {source}.");
-            self.log.extend(source.as_ref().map(describe));
+            if let Some(source) = &source {
+                self.log.push(format!("This primary copies newer data from {source}."));
+                trace::emit(|| Trace::CatchingUp);
+            }
             claim.source = source;
         }
     }

@@ -4,6 +4,7 @@
 //! treats the node as a newcomer.
 
 use ochre_base::rng::Rng;
+use ochre_base::trace::{self, Trace};
 
 use super::{Identity, Machine, Mutation, NodeId, Position, Role, Roster, Status};
 
@@ -36,6 +37,10 @@ impl Machine {
             let id = self.me.id;
             let age = if stored.is_some() { "its old" } else { "the new" };
             self.log.push(format!("This node starts at position {position}, with {age} ID {id}."));
+            trace::emit(|| Trace::GroupNodeStarted {
+                has_position: position.is_known(),
+                keeps_id: stored.is_some(),
+            });
         }
     }
 
@@ -137,6 +142,7 @@ impl Machine {
         }
         if self.is_active() {
             self.log.push(format!("This node takes the new ID {}.", self.me.id));
+            trace::emit(|| Trace::IdRenewed);
         }
     }
 }

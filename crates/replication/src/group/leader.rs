@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
+use ochre_base::trace::{self, Trace};
 
 use super::{
     Address, Answer, LEASE_MS, LONG_AGO, Machine, Member, Mutation, NodeId, Role, Roster, Status,
@@ -106,12 +107,14 @@ impl Machine {
         }
         if self.roster.is_none() {
             self.log.push(format!("This primary founds a group named {}.", roster.group));
+            trace::emit(|| Trace::GroupCreated);
         }
         if self.roster.as_ref().is_none_or(|old| old.term != term || old.members != roster.members)
         {
             let members = roster.members.iter().map(|it| format!("{} at {}", it.id, it.address));
             let members = Vec::from_iter(members).join(", ");
             self.log.push(format!("This primary leads term {term}. The members are {members}."));
+            trace::emit(|| Trace::Leading { term });
         }
         self.roster = Some(roster);
         self.version += 1;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use ochre_base::trace::{self, Trace};
 use ochre_cluster::handle::{Answerer, Request};
 use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Mutation, Output, Server, View};
 use ochre_config::Settings;
@@ -103,6 +104,7 @@ impl Driver {
             Some(_) => format!("Node configuration loaded, I'm {id}"),
             None => format!("No cluster configuration found, I'm {id}"),
         });
+        trace::emit(|| Trace::Identified { id: id.to_string() });
         let failed = |error: io::Error| anyhow!("The cluster bus cannot start: {}", reason(&error));
         let poll = Poll::new().map_err(failed)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(failed)?);
@@ -402,6 +404,7 @@ impl Driver {
                 }
             }
             Output::Resolve { host } => self.names.look_up(host),
+            Output::Trace(event) => trace::emit(|| event),
             Output::Log { level, text } => match level {
                 Level::Debug => log::debug(&text),
                 Level::Verbose => log::verbose(&text),

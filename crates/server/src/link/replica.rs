@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ochre_base::trace::{self, Trace};
 use ochre_config::Settings;
 use ochre_engine::actions::{failover, group, history, replication, restart};
 use ochre_engine::engine::Engine;
@@ -210,11 +211,14 @@ impl LinkThread {
             Broken::Obsolete => {}
             // The warning below is logged only for the first of these attempts.
             _ if holds_out && engine.primary_link.view().holds_out => {}
-            _ if holds_out => log::warning(&format!(
-                "The primary has restarted without data that this replica has. Keeping the data for up to \
+            _ if holds_out => {
+                log::warning(&format!(
+                    "The primary has restarted without data that this replica has. Keeping the data for up to \
                  {} seconds, so that a failover can save it.",
-                restart::YIELD_MS / 1000
-            )),
+                    restart::YIELD_MS / 1000
+                ));
+                trace::emit(|| Trace::ReplicaKeepsData);
+            }
             Broken::NoSnapshot(_) | Broken::Unreadable(_) => {
                 log::warning(&format!(
                     "MASTER sync: {broken}. Trying again in {} s.",
@@ -285,6 +289,7 @@ impl LinkThread {
         let host = &primary.host;
         let port = primary.port;
         log::notice(&format!("Connecting to MASTER {host}:{port}"));
+        trace::emit(|| Trace::ConnectingToPrimary { host: host.clone() });
         wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connecting;
             view.down_since_ms = self.down_since_ms;
@@ -570,6 +575,7 @@ impl Conversation<'_> {
                     }
                     failover::complete(engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
+                    trace::emit(|| Trace::FullSyncStarted);
                     // Of a primary that has not compared the data, only the place is known.
                     let theirs = Lineage::at(id.clone(), Point::Logged(offset));
                     let relation = relation.unwrap_or_else(|| lineage.compare(&theirs));

@@ -14,6 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ochre_base::trace::{self, Trace};
 use ochre_config::Settings;
 use ochre_disk as disk;
 use ochre_engine::actions::restart;
@@ -110,6 +111,7 @@ fn copy(engine: &'static Engine) -> io::Result<()> {
     let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000)?;
     file.commit(&path)?;
     log::warning(&format!("The old data is in {}.", settings.shown(&path)));
+    trace::emit(|| Trace::SafetyCopySaved);
     restart::note_copy(engine, settings.shown(&path).to_string(), now.unix_ms / 1000);
     Ok(())
 }

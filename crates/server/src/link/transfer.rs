@@ -26,6 +26,7 @@
 
 use std::io::{self, Read, Write};
 
+use ochre_base::trace::{self, Trace};
 use ochre_cluster::Replicated;
 use ochre_cluster::setslot::OPEN_SLOTS_FIELD;
 use ochre_config::snapshot::DisklessLoad;
@@ -309,6 +310,7 @@ fn swap(
         engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0))
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
+    trace::emit(|| Trace::FullSyncLoading);
     let aside = Aside::new(engine.shards.count());
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
     let mut source = Source { talk, from, failure: None };
@@ -369,6 +371,7 @@ fn show_counts(engine: &Engine, counts: Counts) {
         state.expired_keys = counts.expired;
     });
     log::notice("MASTER <-> REPLICA sync: Finished with success");
+    trace::emit(|| Trace::FullSyncFinished);
 }
 
 /// Flushes the keyspace and loads an RDB in place.
@@ -396,6 +399,7 @@ fn replace(
         loading
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
+    trace::emit(|| Trace::FullSyncLoading);
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
     let mut source = Source { talk, from, failure: None };
     let result = match load::load_from(engine, &mut source, &options) {

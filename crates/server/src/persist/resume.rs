@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::verify::Verdict;
+use ochre_base::trace::{self, Trace};
 use ochre_disk::{self as disk, File};
 use ochre_engine::actions::history::{self, Position};
 use ochre_engine::actions::restart;
@@ -102,6 +103,7 @@ pub(super) fn after_aof(
     let current = &position.lineage.current;
     if unsealed > 0 {
         log::notice("The AOF has no replication position after its last checksum");
+        trace::emit(|| Trace::AofTailUnchecked);
     } else if let Point::Logged(offset) = current.end {
         log::notice(&format!("The AOF ends at replication ID {}, offset {offset}", current.id));
     }

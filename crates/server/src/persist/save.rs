@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ochre_base::clock::Now;
 use ochre_base::memory::Uncounted;
+use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
 use ochre_disk::{File, Replacement, Temporary};
@@ -64,6 +65,7 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
             log::notice("DB saved on disk");
             if background {
                 log::notice("Background saving terminated with success");
+                trace::emit(|| Trace::SaveFinished);
             }
             claim.end_save(ended_s, Some(dirty));
             Ok(())
@@ -76,6 +78,7 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
                 log::warning(&format!("Error saving DB on disk: {reason}"));
                 if background {
                     log::warning("Background saving error");
+                    trace::emit(|| Trace::SaveFailed);
                 }
             }
             claim.end_save(ended_s, None);
@@ -636,5 +639,6 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
     let point = points.iter().find(|point| dirty >= point.changes && age_s > point.seconds)?;
     let claim = saves.try_claim(Work::BackgroundSave, now_s)?;
     log::notice(&format!("{} changes in {} seconds. Saving...", point.changes, point.seconds));
+    trace::emit(|| Trace::SavePointReached);
     Some(claim)
 }

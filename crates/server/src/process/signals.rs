@@ -10,6 +10,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ochre_base::trace::{self, Trace};
 use ochre_config::snapshot::ShutdownFlags;
 use ochre_engine::actions::shutdown;
 use ochre_engine::engine::Engine;
@@ -76,8 +77,10 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
     };
     if engine.loading.is_on() {
         log::warning("Received shutdown signal during loading, exiting now.");
+        trace::emit(|| Trace::ShutdownDuringLoad);
     } else {
         log::warning(&format!("Received {name} scheduling shutdown..."));
+        trace::emit(|| Trace::ShutdownRequested);
     }
     let order = Order {
         save: last_save(flags),

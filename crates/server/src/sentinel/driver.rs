@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_base::trace::{self, Trace};
 use ochre_command::args::is;
 use ochre_config::snapshot::LogLevel;
 use ochre_engine::actions::pubsub;
@@ -91,6 +92,7 @@ impl Watcher {
         driver.save();
         anyhow::ensure!(!driver.unsaved, "The configuration file cannot be written. Exiting...");
         log::notice(&format!("Sentinel ID is {}", driver.machine.globals().myid));
+        trace::emit(|| Trace::Identified { id: driver.machine.globals().myid.clone() });
         driver.machine.announce_start();
         driver.perform();
         let watcher: &'static Self = Box::leak(Box::new(Self(Mutex::new(driver))));
@@ -297,6 +299,7 @@ impl Driver {
                         saved &= !self.unsaved;
                     }
                     Output::Event { level, name, text } => self.tell(level, &name, &text),
+                    Output::Trace(event) => trace::emit(|| event),
                     Output::Run { job, argv } => match self.scripts.start(job, &argv) {
                         Ok(pid) => self.machine.script_started(job, pid),
                         Err(ending) => self.machine.script_ended(self.now(), job, ending),

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use ochre_acl::User;
 use ochre_base::clock::Now;
+use ochre_base::trace::{self, Trace};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
@@ -508,6 +509,7 @@ impl Host for Process {
         if self.aof.writes_first(engine) {
             // Acknowledged writes are not on disk until the initial AOF exists.
             log::warning("Writing initial AOF, can't exit.");
+            trace::emit(|| Trace::ShutdownAwaitsAof);
             return false;
         }
         let is_logged = how == LastSave::Never || self.complete_aof(engine);

@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ochre_base::trace::{self, Trace};
 use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
 use ochre_disk as disk;
@@ -359,6 +360,7 @@ impl Running {
             }
             self.backups = Some(Backups::start(engine, &shared.clock)?);
             for kind in shared.listening.kinds() {
+                trace::emit(|| Trace::Ready);
                 log::notice(&format!("Ready to accept connections {kind}"));
             }
             self.manager.ready();

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use ochre_base::trace::Trace;
 use ochre_os::simulation::Exit;
 
 use super::Verdict;
-use crate::history::{Cause, History, Life, Role, before};
+use crate::history::{Cause, Filter, History, Life, Role, before, is};
 use crate::journals::{EntryId, Outcome};
 use crate::plan::{Persistence, Plan};
 use crate::seconds;
@@ -24,7 +25,7 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for life in &history.lives {
         let Some(loaded) = life.states.first() else { continue };
         let Some(earlier) = history.life_before(life).filter(|it| !it.lost_files) else { continue };
-        if life.logs("Full resync", life.span.start..loaded.time) {
+        if life.emits(is!(Trace::FullSyncStarted), life.span.start..loaded.time) {
             continue;
         }
         let journals = &history.journals;
@@ -47,7 +48,7 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
 fn promises(plan: &Plan, history: &History, life: &Life) -> Vec<Promise> {
     let persistence = plan.servers[life.node].persistence;
     let end = life.span.end;
-    let last_time = |text| life.lines(text).next_back().map(|line| line.time);
+    let last_time = |filter: Filter| life.events(filter).next_back().map(|event| event.time);
     let mut promises = Vec::new();
     let mut promise_all = |since, reason| {
         let entries = life.state_at(since).into_iter().flat_map(|state| state.last);
@@ -64,19 +65,21 @@ fn promises(plan: &Plan, history: &History, life: &Life) -> Vec<Promise> {
         Persistence::Always => !is_switched,
     };
     // A load may finish between the signal and the exit. No client has seen that data.
-    let was_loading = last_time("shutdown signal during loading").is_some();
+    let was_loading = last_time(is!(Trace::ShutdownDuringLoad)).is_some();
     if life.exit == Some(Exit::Code(0)) && keeps_files && !was_loading {
         // A replica may apply more during its last save.
         let is_primary = life.states.last().is_some_and(|state| state.role == Role::Primary);
-        let since = if is_primary { end } else { last_time("Received SIGTERM").unwrap_or(end) };
+        let since =
+            if is_primary { end } else { last_time(is!(Trace::ShutdownRequested)).unwrap_or(end) };
         promise_all(since, "it had at its shutdown");
     }
     // After a full synchronization, an AOF protects nothing until it has been rewritten.
-    let is_complete =
-        !is_switched && last_time("Loading DB in memory") <= last_time("rewrite finished");
-    if let Some(saved) = last_time("Background saving terminated with success")
-        && let Some(began) = life.lines("Saving...").rfind(|line| line.time < saved)
-        && !life.logs("Background saving error", began.time..saved)
+    let is_complete = !is_switched
+        && last_time(is!(Trace::FullSyncLoading)) <= last_time(is!(Trace::AofRewritten));
+    if let Some(saved) = last_time(is!(Trace::SaveFinished))
+        && let Some(began) =
+            life.events(is!(Trace::SavePointReached)).rfind(|event| event.time < saved)
+        && !life.emits(is!(Trace::SaveFailed), began.time..saved)
     {
         promise_all(began.time, "it had saved");
     }

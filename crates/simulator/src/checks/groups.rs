@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use ochre_base::trace::Trace;
 use ochre_os::simulation::Exit;
 use ochre_replication::group::Slots;
 
-use super::{MOVE_STEPS, Verdict};
-use crate::history::{Cause, History, LifeId, NEVER};
+use super::Verdict;
+use crate::history::{Cause, History, LifeId, NEVER, is};
 use crate::journals::{EMPTY, EntryId, JOURNALS, Outcome};
 use crate::operator::Order;
 use crate::plan::{Persistence, Plan};
@@ -55,9 +56,14 @@ fn total_loss(plan: &Plan, history: &History) -> Duration {
     let mut emptied = vec![BTreeSet::new(); plan.shards];
     for life in history.lives.iter().filter(|life| history.life_before(life).is_some()) {
         let nodes = &mut emptied[life.node % plan.shards];
-        nodes.extend(life.lines("starts at position 0:0").map(|_| life.node));
-        let founds =
-            history.lives.iter().any(|it| it.logs("founds a group", life.span.start..NEVER));
+        nodes.extend(
+            life.events(is!(Trace::GroupNodeStarted { has_position: false, .. }))
+                .map(|_| life.node),
+        );
+        let founds = history
+            .lives
+            .iter()
+            .any(|it| it.emits(is!(Trace::GroupCreated), life.span.start..NEVER));
         if nodes.len() > 2 * plan.sync_replicas && founds {
             return life.span.start;
         }
@@ -108,13 +114,18 @@ fn check_order(history: &History, mut calls: Vec<Call>, verdict: &mut Verdict) {
 /// Checks that a group takes slots, or gives them up, only if a majority of another group has the move.
 fn check_moves(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdict) {
     for life in &history.lives {
-        for line in MOVE_STEPS.iter().flat_map(|text| life.lines(text)).filter(|it| it.time < end) {
-            let Some(all) = history.slots.get(&line.time) else { continue };
+        for event in life.events.iter().filter(|it| it.time < end) {
+            let (migration, is_given) = match &event.trace {
+                Trace::SlotsTaken { migration } => (migration, false),
+                Trace::SlotsGiven { migration } => (migration, true),
+                _ => continue,
+            };
+            let Some(all) = history.slots.get(&event.time) else { continue };
             let Some(own) = &all[life.node] else { continue };
             // The target may forget the move as soon as the source has given the slots up.
             let has_move = |slots: &Slots| {
-                slots.moves.iter().any(|open| line.text.contains(&open.name))
-                    || (line.text.contains(MOVE_STEPS[1]) && slots.owned.intersects(&own.given))
+                slots.moves.iter().any(|open| open.name == *migration)
+                    || (is_given && slots.owned.intersects(&own.given))
             };
             let may_have_majority = |shard: usize| {
                 let nodes = all.iter().skip(shard).step_by(plan.shards);
@@ -124,7 +135,7 @@ fn check_moves(plan: &Plan, history: &History, end: Duration, verdict: &mut Verd
             let mut others = (0..plan.shards).filter(|shard| *shard != life.node % plan.shards);
             if !others.any(may_have_majority) {
                 let text = format!("node {} relies on an entry that no majority has", life.node);
-                verdict.broken("move", line.time, text);
+                verdict.broken("move", event.time, text);
             }
         }
     }
@@ -134,11 +145,11 @@ fn check_moves(plan: &Plan, history: &History, end: Duration, verdict: &mut Verd
 fn check_terms(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdict) {
     let mut leaders = BTreeMap::new();
     for (id, life) in history.lives.iter().enumerate() {
-        for line in life.lines("This primary leads term").filter(|line| line.time < end) {
-            let term = line.text.split('.').next();
+        for event in life.events.iter().filter(|event| event.time < end) {
+            let Trace::Leading { term } = event.trace else { continue };
             if *leaders.entry((life.node % plan.shards, term)).or_insert(id) != id {
                 let text = format!("node {} leads a term that has had a leader", life.node);
-                verdict.broken("term", line.time, text);
+                verdict.broken("term", event.time, text);
             }
         }
     }
@@ -149,16 +160,24 @@ fn check_terms(plan: &Plan, history: &History, end: Duration, verdict: &mut Verd
 fn check_ids(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdict) {
     for life in history.lives.iter().filter(|life| life.node < plan.servers.len()) {
         let node = life.node;
-        let Some(line) = life.lines("the new ID").rfind(|line| line.time < end) else { continue };
-        if history.suffers(node, &[Cause::FailingDisk], Duration::ZERO..line.time) {
+        let Some(event) = life
+            .events(is!(Trace::IdRenewed | Trace::GroupNodeStarted { keeps_id: false, .. }))
+            .rfind(|event| event.time < end)
+        else {
+            continue;
+        };
+        if history.suffers(node, &[Cause::FailingDisk], Duration::ZERO..event.time) {
             continue;
         }
         let is_needless = match history.life_before(life) {
-            _ if line.text.contains("takes") => true,
+            _ if event.trace == Trace::IdRenewed => true,
             Some(earlier) if !earlier.lost_files && !plan.orders.contains(&Order::SwitchAof) => {
-                let has_id = earlier.lines("its old ID").next().is_some()
+                let has_id = earlier
+                    .events(is!(Trace::GroupNodeStarted { keeps_id: true, .. }))
+                    .next()
+                    .is_some()
                     || history.life_before(earlier).is_none();
-                let has_loaded = earlier.lines("during loading").next().is_none();
+                let has_loaded = earlier.events(is!(Trace::ShutdownDuringLoad)).next().is_none();
                 let keeps_it = match plan.servers[node].persistence {
                     Persistence::Nothing => false,
                     Persistence::Always => true,
@@ -171,7 +190,7 @@ fn check_ids(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdic
         if is_needless {
             verdict.broken(
                 "identity",
-                line.time,
+                event.time,
                 format!("node {node} gives up its ID without need"),
             );
         }

@@ -7,8 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ochre_base::trace::Trace;
+
 use super::Verdict;
-use crate::history::{Cause, History, Life, LifeId, Role, State, before};
+use crate::history::{Cause, History, Life, LifeId, Role, State, before, is};
 use crate::journals::{EMPTY, EntryId, JOURNALS};
 use crate::seconds;
 
@@ -89,8 +91,8 @@ fn collect_excuses(history: &History, id: LifeId, excuses: &mut Vec<Excuse>) {
 /// The row of `docs/loss.md` that allows a promotion to lose writes, if any does.
 fn row_of_promotion(history: &History, life: &Life, time: Duration) -> Option<&'static str> {
     let around = |length| time.saturating_sub(length)..time + seconds(1);
-    let is_planned = life.logs("manual failover can start", before(time, seconds(1)))
-        || life.logs("(failover request)", around(seconds(1)));
+    let is_planned = life.emits(is!(Trace::FailoverTargetCaughtUp), before(time, seconds(1)))
+        || life.emits(is!(Trace::PromotedByFailover), around(seconds(1)));
     // A planned failover can go wrong only by a fault at that time.
     let span = around(if is_planned { seconds(10) } else { AFTERMATH });
     history.troubles_in(span).find_map(|trouble| match trouble.cause {

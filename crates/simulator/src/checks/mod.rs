@@ -17,13 +17,6 @@ use std::time::Duration;
 use crate::history::{History, Violation};
 use crate::plan::Plan;
 
-/// Log texts at which the simulator records what all nodes have stored, for the checks.
-pub(crate) const DECISIONS: [&str; 3] =
-    ["+elected-leader", "+switch-master", "after successful failover"];
-
-/// Log texts at which one end of a move relies on the roster of the other end.
-pub(crate) const MOVE_STEPS: [&str; 2] = ["the slots are taken", "the target has the slots"];
-
 /// The result of all checks.
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {

@@ -1,10 +1,11 @@
 //! A process ends only for a reason, and SIGTERM ends it in time.
 
+use ochre_base::trace::Trace;
 use ochre_os::process::SIGABRT;
 use ochre_os::simulation::Exit;
 
 use super::Verdict;
-use crate::history::{Cause, History, Life, Role, Trouble, before};
+use crate::history::{Cause, History, Life, Role, Trouble, before, is};
 use crate::plan::{Plan, Topology};
 use crate::seconds;
 
@@ -14,7 +15,7 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
         let has_bad_disk = history.suffers(node, &[Cause::FailingDisk], life.span.clone());
         // A server that was promoted without a database refuses its AOF until that is rewritten.
         let refuses_aof = plan.servers.get(node).is_some_and(|server| server.is_misconfigured)
-            && life.lines("Set 'databases' to at least").next().is_some();
+            && life.events(is!(Trace::AofNeedsDatabase)).next().is_some();
         let is_unexpected = match life.exit {
             Some(Exit::Signal(signal)) => signal == SIGABRT,
             Some(Exit::Code(code)) => code != 0 && !has_bad_disk && !refuses_aof,
@@ -26,10 +27,11 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
             verdict.broken("exit", life.span.end, format!("node {node} has ended: {last}"));
         }
         let is_misconfigured = plan.servers.iter().any(|server| server.is_misconfigured);
-        if let Some(line) = life.lines("== CRITICAL ==").next()
+        if let Some(event) = life.events(is!(Trace::StreamError { .. })).next()
+            && let Trace::StreamError { error } = &event.trace
             && !is_misconfigured
         {
-            verdict.broken("stream", line.time, format!("node {node}: {}", line.text));
+            verdict.broken("stream", event.time, format!("node {node}: {error}"));
         }
         check_shutdown(plan, history, life, verdict);
     }
@@ -38,7 +40,10 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
 /// Checks that a shutdown is quick and that a planned hand-over takes place, unless other faults
 /// interfere.
 fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Verdict) {
-    let Some(asked) = life.lines("Received SIGTERM").next().map(|line| line.time) else { return };
+    let Some(asked) = life.events(is!(Trace::ShutdownRequested)).next().map(|event| event.time)
+    else {
+        return;
+    };
     let node = life.node;
     let bound = asked + seconds(6);
     let mut troubles = history.troubles_in(before(bound, seconds(30)));
@@ -48,7 +53,7 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
         return;
     }
     // Like Redis, a server refuses to end before its first AOF is complete.
-    if life.span.end > bound && !life.logs("Writing initial AOF, can't exit", asked..bound) {
+    if life.span.end > bound && !life.emits(is!(Trace::ShutdownAwaitsAof), asked..bound) {
         verdict.broken("shutdown", bound, format!("node {node} still runs 6 s after SIGTERM"));
     }
     let role = |life: &Life, time| life.state_at(time).map(|state| state.role);

@@ -2,27 +2,26 @@
 
 use std::time::Duration;
 
+use ochre_base::trace::Trace;
+
 use super::Verdict;
-use crate::history::{Cause, History, Life, Role, State, before};
+use crate::history::{Cause, History, Life, Role, State, before, is};
 use crate::journals::Outcome;
 use crate::plan::{Plan, Topology};
 use crate::seconds;
 
-/// A replica logs this when it waits for a failover.
-const HOLDS_OUT: &str = "Keeping the data for";
-
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for life in history.lives.iter().filter(|life| !life.states.is_empty()) {
-        for line in life.lines(HOLDS_OUT) {
-            check_hold(history, life, line.time, verdict);
+        for event in life.events(is!(Trace::ReplicaKeepsData)) {
+            check_hold(history, life, event.time, verdict);
         }
-        if let Some(line) = life.lines("It refuses writes until").next() {
-            check_progress(plan, history, life, line.time, verdict);
-            check_successor(history, life, line.time, verdict);
+        if let Some(event) = life.events(is!(Trace::PrimaryYields)).next() {
+            check_progress(plan, history, life, event.time, verdict);
+            check_successor(history, life, event.time, verdict);
         }
         if plan.servers[life.node].is_protected && !plan.servers[life.node].is_misconfigured {
-            for line in life.lines("Finished with success") {
-                check_replacement(plan, history, life, line.time, verdict);
+            for event in life.events(is!(Trace::FullSyncFinished)) {
+                check_replacement(plan, history, life, event.time, verdict);
             }
         }
     }
@@ -30,7 +29,10 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
 
 /// The process that a replica tries to replicate.
 fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Option<&'a Life> {
-    let asked = replica.lines("Connecting to MASTER").rfind(|line| line.time <= time)?.time;
+    let asked = replica
+        .events(is!(Trace::ConnectingToPrimary { .. }))
+        .rfind(|event| event.time <= time)?
+        .time;
     let primary = history.life_at(replica.primary_at(time)?, time)?;
     // Otherwise either of two processes may have answered.
     (primary.span.start < asked).then_some(primary)
@@ -42,7 +44,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
     let Some(primary) = primary_of(history, replica, time) else { return };
     let Some((own, theirs)) = replica.state_at(time).zip(primary.states.first()) else { return };
     // The commands after the last checksum count as writes since the start.
-    if primary.lines("after its last checksum").next().is_some() {
+    if primary.events(is!(Trace::AofTailUnchecked)).next().is_some() {
         return;
     }
     let journals = &history.journals;
@@ -62,7 +64,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
             && time < entry.sent
             && confirmed < time + seconds(1)
             // It may have stepped down and been promoted again.
-            && !primary.logs("Connecting to MASTER", time..confirmed)
+            && !primary.emits(is!(Trace::ConnectingToPrimary { .. }), time..confirmed)
         {
             let entry = journals.describe(id);
             let text =
@@ -86,9 +88,9 @@ fn check_progress(
     };
     let Some(due) = due else { return };
     let is_waiting = |life: &Life| {
-        life.logs(HOLDS_OUT, time..time + seconds(1))
+        life.emits(is!(Trace::ReplicaKeepsData), time..time + seconds(1))
             && life.primary_at(due) == Some(primary.node)
-            && life.logs("Connecting to MASTER", before(due, seconds(2)))
+            && life.emits(is!(Trace::ConnectingToPrimary { .. }), before(due, seconds(2)))
     };
     if history.lives.iter().any(is_waiting) {
         verdict.broken(
@@ -119,7 +121,10 @@ fn due_with_sentinels(history: &History, time: Duration) -> Option<Duration> {
     let due = time + seconds(28);
     let is_calm = history.troubles_in(calm..due).next().is_none()
         && history.troubles_in(time..due).all(|it| it.span.start < time)
-        && !history.lives.iter().any(|life| life.logs("+tilt", before(calm, seconds(32))));
+        && !history
+            .lives
+            .iter()
+            .any(|life| life.emits(is!(Trace::Tilt), before(calm, seconds(32))));
     is_calm.then_some(due)
 }
 
@@ -168,13 +173,17 @@ fn check_replacement(
     time: Duration,
     verdict: &mut Verdict,
 ) {
-    let Some(began) = life.lines("Full resync").rfind(|line| line.time <= time) else { return };
+    let Some(began) = life.events(is!(Trace::FullSyncStarted)).rfind(|event| event.time <= time)
+    else {
+        return;
+    };
     let Some((old, new)) = life.state_at(began.time).zip(life.state_at(time)) else { return };
     let Some(primary) = primary_of(history, life, time) else { return };
     // In a cluster, a replica that leaves its shard leaves its journals there.
-    let synced = life.lines("Finished with success").rfind(|line| line.time < began.time);
-    let since = synced.map_or(life.span.start, |line| line.time);
-    let moves = life.lines("I am a replica of node").filter(|it| (since..time).contains(&it.time));
+    let synced = life.events(is!(Trace::FullSyncFinished)).rfind(|event| event.time < began.time);
+    let since = synced.map_or(life.span.start, |event| event.time);
+    let moves =
+        life.events(is!(Trace::PrimaryAssigned)).filter(|it| (since..time).contains(&it.time));
     if moves.count() > 1 {
         // It may have left the shard and come back.
         return;
@@ -192,7 +201,8 @@ fn check_replacement(
     let Some(entry) = history.missing(new, &old) else { return };
     let lost = history.journals.describe(entry);
     let node = life.node;
-    let has_copy = life.logs("The old data is in", old.time.saturating_sub(seconds(60))..time)
+    let has_copy = life
+        .emits(is!(Trace::SafetyCopySaved), old.time.saturating_sub(seconds(60))..time)
         || history.suffers(node, &[Cause::FailingDisk], old.time..time);
     if !has_copy {
         verdict.broken("copy", time, format!("node {node} drops {lost} without a copy"));
@@ -220,14 +230,15 @@ fn could_fail_over(
         history.lives.iter().filter(|it| it.node == node && it.span.end <= time).count() <= 1
     };
     // A sentinel whose clock has stepped holds no election for 30 s.
-    let has_tilted = history.lives.iter().any(|life| life.logs("+tilt", before(time, seconds(62))));
+    let has_tilted =
+        history.lives.iter().any(|life| life.emits(is!(Trace::Tilt), before(time, seconds(62))));
     // Large values can outweigh a few entries, but not many.
     let entries = |state: &State| -> usize {
         state.last.iter().map(|last| history.journals.entries[*last].position).sum()
     };
     let most_entries = replica.states.iter().filter(|it| it.time <= time).map(entries).max();
     let loaded_entries = primary.states.first().map_or(0, entries);
-    let is_outweighed = primary.logs("those weigh more", Duration::ZERO..time)
+    let is_outweighed = primary.emits(is!(Trace::PrimaryStays), Duration::ZERO..time)
         && most_entries < Some(loaded_entries + 60);
     has_electors
         && !has_tilted

@@ -1,6 +1,7 @@
 //! The operator's work on synchronous groups. The nodes of a shard never change.
 
 use anyhow::{Context, Result, ensure};
+use ochre_base::trace::Trace;
 use ochre_os::thread;
 
 use super::tell;
@@ -50,15 +51,15 @@ fn has_lost_majority(reports: &[String]) -> Result<bool> {
     Ok(is_split || Some(2 * alive as u64) <= number(newest, "sync_members"))
 }
 
-/// Whether a log has just said that a move waits for a group which no node has any more.
+/// Whether a node has just reported that a move waits for a group which no node has any more.
 fn has_lost_partner(run: &Run) -> Result<bool> {
     let span = before(run.world.now(), seconds(30));
     let mut awaited = Vec::new();
-    for line in run.world.history().lives.iter().flat_map(|life| &life.log) {
-        if let Some((_, rest)) = line.text.split_once("still waits for the group ")
-            && span.contains(&line.time)
+    for event in run.world.history().lives.iter().flat_map(|life| &life.events) {
+        if let Trace::MigrationStalled { group } = &event.trace
+            && span.contains(&event.time)
         {
-            awaited.extend(rest.split(' ').next().map(|name| format!("sync_group:{name}")));
+            awaited.push(format!("sync_group:{group}"));
         }
     }
     if awaited.is_empty() {

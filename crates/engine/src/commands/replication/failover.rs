@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_base::num::parse_i64;
+use ochre_base::trace::{self, Trace};
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::{ReplyError, Result};
@@ -64,6 +65,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         }
     }
     engine.host.log("FAILOVER requested");
+    trace::emit(|| Trace::FailoverRequested);
     if !failover::begin(engine, &role, request) {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::num::{parse_i64, parse_u64};
+use ochre_base::trace::{self, Trace};
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
@@ -142,6 +143,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     cx.worker.take_role(engine);
     engine.send_to_all(|| Message::Wake);
     engine.host.log("MASTER MODE enabled (failover request)");
+    trace::emit(|| Trace::PromotedByFailover);
     Ok(())
 }
 

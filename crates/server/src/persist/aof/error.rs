@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use ochre_aof::manifest::{Invalid, ShortBase};
+use ochre_base::trace::{self, Trace};
 use ochre_engine::request::replay::Refusal;
 
 use crate::persist::load::{Interrupted, RdbError};
@@ -102,6 +103,7 @@ fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
         None => reply.clone(),
     };
     let hint = if refusal.lacks_database() {
+        trace::emit(|| Trace::AofNeedsDatabase);
         ". Set 'databases' to at least what it was when the file was written"
     } else {
         ""

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Now;
+use ochre_base::trace::{self, Trace};
 use ochre_config::Settings;
 use ochre_disk::{self as disk, Replacement};
 use ochre_engine::actions::history;
@@ -82,7 +83,10 @@ impl Aof {
         replication::serve_waiting(engine);
         let failures = engine.saves.state().failed_rewrites;
         match &result {
-            Ok(()) => log::notice("Background AOF rewrite finished successfully"),
+            Ok(()) => {
+                log::notice("Background AOF rewrite finished successfully");
+                trace::emit(|| Trace::AofRewritten);
+            }
             Err(_) if engine.saves.is_cancelled() => {
                 log::notice("Background AOF rewrite was cancelled");
             }
