@@ -255,7 +255,7 @@ pub(crate) fn soak() -> Result<()> {
     report.stage("miri", |tally| miri(SAFE_PARTS, tally));
     report.stage("random tests", |tally| {
         let mut tests = cargo::command("test --workspace --lib --quiet");
-        tests.args(["--test", "cluster", "--test", "corpus", "--test", "sentinel"]);
+        tests.args(["--test", "corpus", "--test", "scale"]);
         let seed = std::time::UNIX_EPOCH.elapsed()?.as_secs().to_string();
         println!("PROPTEST_RNG_SEED={seed}");
         tests.env("PROPTEST_RNG_SEED", seed).env("PROPTEST_CASES", "20000");
@@ -374,8 +374,7 @@ fn crates(_: &mut Tally) -> Result<()> {
     cargo::run("clippy -p ochre-server -p ochre-cli --no-default-features --quiet -- -D warnings")?;
     cargo::forget_packaged_crates()?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
-    let private =
-        "bench conformance features fuzz kit-integrations sim simulator testkit".split(' ');
+    let private = "bench conformance features fuzz kit-integrations simulator testkit".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
     succeed(package.arg("--exclude=xtask"))
 }

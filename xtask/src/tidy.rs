@@ -35,7 +35,6 @@ const EDGES: &[(&str, &[&str])] = &[
     ("replication", &["base", "resp"]),
     ("sentinel", &["base", "resp"]),
     ("cluster", &["os", "base", "resp"]),
-    ("sim", &["base", "cluster", "resp", "sentinel"]),
     (
         "simulator",
         &["base", "disk", "engine", "keyspace", "net", "os", "replication", "resp", "server"],

@@ -16,7 +16,7 @@
 //! - [`config`]: lines of the configuration; [`rewrite`] puts them into a file's text;
 //! - [`commands`]: the SENTINEL command and similar; [`scripts`]: the script queue.
 //!
-//! Invariants, checked by the simulator (`crates/sim`): a sentinel votes once in an epoch, also
+//! Invariants, checked by the simulator: a sentinel votes once in an epoch, also
 //! across a crash, since [`Output::Persist`] precedes the reply that announces the vote; at most
 //! one sentinel leads a failover of a primary in an epoch, as long as the majority is counted over
 //! all sentinels; the configuration with the greatest epoch wins everywhere.

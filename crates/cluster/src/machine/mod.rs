@@ -10,7 +10,7 @@
 //! - `setslot`, `acquire`: slots that move;
 //! - `commands`: CLUSTER subcommands that modify state; `publish`: the view and the file.
 //!
-//! Invariants, checked by the simulator in `crates/sim`:
+//! Invariants, checked by the simulator:
 //! - a new epoch and a vote are on disk before a message announces them: `Machine::send` puts the
 //!   `Persist` first;
 //! - a slot has one owner at most, and only a primary owns slots;
