@@ -13,6 +13,7 @@ pub mod lzf;
 pub mod memory;
 pub mod module_settings;
 pub mod num;
+pub mod plant;
 pub mod pool;
 pub mod rng;
 pub mod slot;

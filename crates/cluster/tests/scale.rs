@@ -11,7 +11,7 @@ use ochre_base::clock::{Millis, Now};
 use ochre_base::rng::Rng;
 use ochre_cluster::file::{Entry, Saved};
 use ochre_cluster::view::Node;
-use ochre_cluster::{Config, Facts, Input, LinkId, Machine, Mutation, NodeId, Output};
+use ochre_cluster::{Config, Facts, Input, LinkId, Machine, NodeId, Output};
 
 /// The address of node 0, as a number.
 const FIRST_IP: u32 = Ipv4Addr::new(10, 0, 0, 1).to_bits();
@@ -108,14 +108,13 @@ impl Cluster {
 }
 
 /// Runs a cluster at rest for a node time-out, then crashes a primary. The error names a violation.
-fn run(nodes: usize, config: &Config, mutation: Option<Mutation>) -> Result<Figures, String> {
+fn run(nodes: usize, config: &Config) -> Result<Figures, String> {
     let primaries = nodes / 2;
     let timeout = config.node_timeout;
     let mut cluster = Cluster { links: vec![BTreeMap::new(); nodes], ..Cluster::default() };
     for (node, file) in first_files(primaries, nodes).into_iter().enumerate() {
         let machine = Machine::new(config.clone(), Some(&file), node as u64, now_of(0));
-        let mut machine = machine.map_err(|error| error.to_string())?;
-        machine.plant(mutation);
+        let machine = machine.map_err(|error| error.to_string())?;
         cluster.machines.push(Some(machine));
         cluster.input(
             node,
@@ -205,7 +204,7 @@ fn first_files(primaries: usize, count: usize) -> Vec<String> {
 #[test]
 fn a_large_cluster_stays_up_and_fails_over() {
     let nodes = std::env::var("OCHRE_SIM_NODES").map_or(100, |text| text.parse().unwrap());
-    let figures = run(nodes, &Config::default(), None).unwrap();
+    let figures = run(nodes, &Config::default()).unwrap();
     println!("{nodes} nodes: {figures:?}");
     assert!(figures.agreement_ms <= 16_000);
 }
@@ -215,8 +214,8 @@ fn a_large_cluster_stays_up_and_fails_over() {
 fn gossip_alone_does_not_renew_a_lease() {
     // This much gossip saves as large a share of the PINGs as the default does in a larger cluster.
     let config = Config { gossip_percent: 100, ..Config::default() };
-    run(80, &config, None).unwrap();
+    run(80, &config).unwrap();
 
-    let violation = run(80, &config, Some(Mutation::SkipLeasePings)).unwrap_err();
+    let violation = ochre_base::plant::with("SkipLeasePings", || run(80, &config)).unwrap_err();
     assert!(violation.contains("a healthy cluster is down"), "{violation}");
 }

@@ -5,10 +5,10 @@
 //! sentinels.
 
 use ochre_base::num::{parse_i64, parse_u64};
+use ochre_base::plant;
 
 use crate::addr::Addr;
 use crate::machine::{Core, Sentinel};
-use crate::mutation::Mutation;
 use crate::primary::{Options, Primary};
 use crate::{EPOCH_MAX, PRIMARIES_MAX, TEXT_MAX};
 
@@ -299,9 +299,9 @@ impl Sentinel {
             out.put(&["rename-command", name, old, new]);
         }
         out.put(&["config-epoch", name, &primary.config_epoch.to_string()]);
-        if !self.core.has(Mutation::ForgetVotes) {
-            out.put(&["leader-epoch", name, &primary.leader_epoch.to_string()]);
-        }
+        let mut leader_epoch = primary.leader_epoch;
+        plant!(ForgetVotes, leader_epoch = 0);
+        out.put(&["leader-epoch", name, &leader_epoch.to_string()]);
         for replica in primary.replicas.values() {
             // After a promotion the file names the new primary, and the old one among its replicas.
             let known = if replica.node.addr.is_same(addr) {

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 use ochre_resp::parse::Value;
 
 use crate::link::Purpose;
 use crate::machine::Core;
-use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::primary::Primary;
 
@@ -86,11 +86,11 @@ pub(crate) fn vote(
     epoch: u64,
     candidate: &str,
 ) -> (String, u64) {
-    let before = core.out.len();
     if epoch > core.current_epoch {
         core.raise_epoch(epoch);
     }
-    let fresh = primary.leader_epoch < epoch || core.has(Mutation::VoteTwice);
+    let mut fresh = primary.leader_epoch < epoch;
+    plant!(VoteTwice, fresh = true);
     if fresh && core.current_epoch <= epoch {
         candidate.clone_into(&mut primary.leader);
         primary.leader_epoch = epoch;
@@ -102,10 +102,7 @@ pub(crate) fn vote(
             primary.failover.started_at = Some(core.now + core.desync());
         }
     }
-    if core.has(Mutation::UnsyncedVote) {
-        let mut at = 0..;
-        core.out.retain(|output| at.next() < Some(before) || *output != Output::Persist);
-    }
+    plant!(UnsyncedVote, core.out.retain(|output| *output != Output::Persist));
     (primary.leader.clone(), primary.leader_epoch)
 }
 
@@ -128,6 +125,6 @@ pub(crate) fn leader(core: &mut Core, primary: &mut Primary, epoch: u64) -> Opti
     }
     let (winner, count) = votes.into_iter().max_by_key(|(_, count)| *count)?;
     let needed = (voters / 2 + 1).max(primary.options.quorum as usize);
-    let needed = if core.has(Mutation::LeadByPlurality) { 1 } else { needed };
+    plant!(LeadByPlurality, return Some(winner));
     (count >= needed).then_some(winner)
 }

@@ -11,6 +11,7 @@
 //! adopts that configuration, even during its own failover.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use crate::addr::Addr;
@@ -18,7 +19,6 @@ use crate::election::{self, Hurry};
 use crate::hello::announce_switch;
 use crate::link::{LinkId, Purpose};
 use crate::machine::Core;
-use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::primary::{Cause, Options, Primary, Reconf, Replica, Role, Step};
 use crate::schedule::{self, server_command};
@@ -156,8 +156,9 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
         return announce(core, primary);
     }
     let leader = election::leader(core, primary, primary.failover.epoch);
-    let is_mine = leader.as_deref() == Some(core.globals.myid.as_str());
-    if !is_mine && !core.has(Mutation::SkipElection) {
+    let mut is_mine = leader.as_deref() == Some(core.globals.myid.as_str());
+    plant!(SkipElection, is_mine = true);
+    if !is_mine {
         let patience = core.timing.election_timeout.min(primary.options.failover_timeout);
         let started = primary.failover.started_at.unwrap_or(core.now);
         if core.now - started > patience {
@@ -197,9 +198,7 @@ fn select(core: &mut Core, primary: &mut Primary) {
 /// Refreshes all replicas' offsets. Those from before the primary failed may be seconds old and
 /// rank the replicas wrongly.
 fn ask_replicas(core: &mut Core, primary: &mut Primary) {
-    if core.has(Mutation::StaleOffsets) {
-        return;
-    }
+    plant!(StaleOffsets, return);
     let command = server_command(&primary.options, "info");
     for replica in primary.replicas.values_mut() {
         if core.send(replica.node.link, Purpose::Info, &[&*command]) {
@@ -211,10 +210,10 @@ fn ask_replicas(core: &mut Core, primary: &mut Primary) {
 /// Whether a responsive replica has yet to report its offset since the primary failed. Waits at
 /// most one ping period.
 fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
+    plant!(StaleOffsets, return false);
     let Some(since) = primary.node.sdown_since else { return false };
     primary.failover.cause == Cause::Down
         && core.now - primary.failover.step_at < core.timing.ping_period
-        && !core.has(Mutation::StaleOffsets)
         && primary.replicas.values().any(|replica| {
             let is_old = replica.node.info_at.is_none_or(|at| at < since);
             is_healthy(core, replica) && (is_old || may_have_restarted(core, replica))
@@ -256,10 +255,8 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     };
     let most = all().map(|replica| replica.offset).max().unwrap_or(0);
     let is_promoted = |replica: &Replica| {
-        replica.node.role == Role::Primary
-            && replica.offset >= most
-            && primary.node.is_down()
-            && !core.has(Mutation::IgnorePromoted)
+        plant!(IgnorePromoted, return false);
+        replica.node.role == Role::Primary && replica.offset >= most && primary.node.is_down()
     };
     let order = |replica: &&Replica| {
         let run_id = &replica.node.run_id;
@@ -267,12 +264,8 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         let rank = (replica.priority, offset, run_id.is_empty(), run_id.to_ascii_lowercase());
         (!is_promoted(replica), rank)
     };
-    let candidates = all();
-    let best = if core.has(Mutation::WrongReplica) {
-        candidates.max_by_key(order)
-    } else {
-        candidates.min_by_key(order)
-    };
+    let mut best = all().min_by_key(order);
+    plant!(WrongReplica, best = all().max_by_key(order));
     best.map(|best| best.node.addr.key())
 }
 

@@ -2,11 +2,11 @@
 //! clock.
 
 use ochre_base::clock::{Millis, Now};
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use crate::link::LinkId;
 use crate::machine::Core;
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::{Node, Primary, Role};
 
@@ -83,9 +83,7 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
 
 /// Whether the primary has just restarted without data that a replica keeps for a failover.
 fn has_lost_data(core: &mut Core, primary: &Primary) -> bool {
-    if core.has(Mutation::TrustEmptyStart) {
-        return false;
-    }
+    plant!(TrustEmptyStart, return false);
     primary.replicas.values().any(|replica| {
         replica.holds_out
             && replica.priority != 0
@@ -108,8 +106,8 @@ pub(crate) fn is_silent(core: &Core, id: LinkId, down_after: Millis) -> bool {
         None if !link.is_open() => core.now - link.avail_at,
         None => 0,
     };
-    let after = if core.has(Mutation::HastyDown) { 60 } else { down_after };
-    elapsed > after
+    plant!(HastyDown, return elapsed > 60);
+    elapsed > down_after
 }
 
 /// Updates a node's SDOWN state. Returns true if it changed.

@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use crate::addr::Addr;
 use crate::link::LinkId;
 use crate::machine::Core;
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::Primary;
 use crate::{EPOCH_MAX, scripts};
@@ -93,10 +93,9 @@ pub(crate) fn receive(core: &mut Core, primaries: &mut BTreeMap<String, Primary>
     if message.current_epoch > core.current_epoch {
         core.learn_epoch(message.current_epoch);
     }
-    let newer = message.config_epoch > primary.config_epoch;
-    let planted =
-        core.has(Mutation::FollowOldConfig) && message.config_epoch != primary.config_epoch;
-    if newer || planted {
+    let mut newer = message.config_epoch > primary.config_epoch;
+    plant!(FollowOldConfig, newer = message.config_epoch != primary.config_epoch);
+    if newer {
         follow(core, primary, &message);
     } else if message.config_epoch == primary.config_epoch {
         settle(core, primary, &message);

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 
 use crate::addr::Addr;
 use crate::failover::{self, point_at};
 use crate::link::Target;
 use crate::machine::Core;
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::{Node, Primary, Reconf, Role, Step};
 
@@ -189,10 +189,8 @@ fn apply_replica_info(
     replica.holds_out = facts.holds_out;
     replica.priority = facts.priority.unwrap_or(replica.priority);
     // A promoted replica no longer reports a replica offset, and its previous one is stale.
-    let offset = match facts.role {
-        Some(Role::Primary) if !core.has(Mutation::IgnorePromoted) => facts.end,
-        _ => facts.offset,
-    };
+    let mut offset = if facts.role == Some(Role::Primary) { facts.end } else { facts.offset };
+    plant!(IgnorePromoted, offset = facts.offset);
     replica.offset = offset.unwrap_or(replica.offset);
     replica.announced = facts.announced.unwrap_or(replica.announced);
     let role = replica.node.role;
@@ -225,7 +223,8 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
         failover::promoted(core, primary, key);
         return;
     }
-    if is_promoted || core.has(Mutation::NeverDemote) {
+    plant!(NeverDemote, return);
+    if is_promoted {
         return;
     }
     // Another sentinel may have promoted it. Its hello messages get time to arrive.

@@ -36,7 +36,6 @@ mod hello;
 mod info;
 pub mod link;
 pub mod machine;
-pub mod mutation;
 pub mod output;
 pub mod primary;
 pub mod rewrite;
@@ -46,7 +45,6 @@ pub mod scripts;
 pub use addr::{Addr, Host};
 pub use link::LinkId;
 pub use machine::Sentinel;
-pub use mutation::Mutation;
 pub use output::{Level, Output};
 
 /// The Pub/Sub channel through which sentinels discover each other.

@@ -13,7 +13,6 @@ use ochre_resp::parse::Value;
 use crate::addr::{Addr, Host};
 use crate::config::Globals;
 use crate::link::{Kind, Link, LinkId, Purpose, State, Target, encode};
-use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::primary::{Failover, Node, Options, Peer, Primary, Replica, Role, Step};
 use crate::scripts::{self, Ending, Scripts};
@@ -98,16 +97,11 @@ pub(crate) struct Core {
     pub(crate) out: Vec<Output>,
     /// The state must be persisted at the next tick.
     has_news: bool,
-    pub(crate) mutation: Option<Mutation>,
     /// The last attempt to store the state has failed.
     pub(crate) is_unsaved: bool,
 }
 
 impl Core {
-    pub(crate) fn has(&self, mutation: Mutation) -> bool {
-        cfg!(debug_assertions) && self.mutation == Some(mutation)
-    }
-
     /// Emits an event. Warnings also run the notification script, if any.
     pub(crate) fn event(
         &mut self,
@@ -449,15 +443,9 @@ impl Sentinel {
             last_tick: None,
             out: Vec::new(),
             has_news: false,
-            mutation: None,
             is_unsaved: false,
         };
         Self { core, primaries: BTreeMap::new() }
-    }
-
-    /// Injects a bug, to test the simulator.
-    pub fn plant(&mut self, mutation: Option<Mutation>) {
-        self.core.mutation = mutation;
     }
 
     /// Reports whether the state was persisted. This sentinel's own votes count only after a

@@ -51,7 +51,7 @@ pub fn is_synchronous(seed: u64) -> bool {
 
 /// Whether a seed has a server that cannot apply some writes of its primary.
 pub fn may_diverge(seed: u64) -> bool {
-    let plan = Plan::new(seed, None, &mut Dice::new(seed));
+    let plan = Plan::new(seed, &mut Dice::new(seed));
     plan.servers.iter().any(|server| server.is_misconfigured)
 }
 
@@ -133,7 +133,7 @@ const CHOICES: &[(&str, &[&str])] = &[
 ];
 
 impl Plan {
-    pub(crate) fn new(seed: u64, planted: Option<&'static str>, dice: &mut Dice) -> Self {
+    pub(crate) fn new(seed: u64, dice: &mut Dice) -> Self {
         let topology = Topology::of(seed);
         let shards = if topology == Topology::Cluster { dice.pick(&[1, 2, 3, 3, 3, 3]) } else { 1 };
         let sync_replicas = match shards {
@@ -162,7 +162,6 @@ impl Plan {
                 timer_slack: millis(dice.pick(&[8, 100, 100, 100])),
                 latency: Duration::from_micros(dice.pick(&[100, 500, 4000])),
                 socket_buffer: dice.pick(&[4 << 10, 256 << 10]),
-                planted,
                 is_traced: false,
             },
             servers: choose_servers(servers, dice),

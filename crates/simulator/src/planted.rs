@@ -1,4 +1,4 @@
-//! The faults that `--plant` can put back. The server's sources have each name at its fault.
+//! The faults that `--plant` can put back. Each is a `plant!` in the server's sources.
 
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 
@@ -11,8 +11,7 @@ pub const PLANTED: &[Planted] = &[
     ("KeepFirstShard", Cluster, &["recovery"], 6),
     ("IgnoreFailedSelect", Replicas, &["journal"], 272),
     ("WriteWhileYielding", Sentinel, &["hold"], 4),
-    ("OnlyLastId", Sentinel, &["hold", "protection"], 65),
-    ("HoldOutOnGuess", Sentinel, &["hold", "recovery"], 424),
+    ("AlwaysAhead", Sentinel, &["hold", "protection"], 65),
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
     ("HandOverAsClient", Cluster, &["hand-over"], 947),
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
@@ -46,7 +45,7 @@ pub const PLANTED: &[Planted] = &[
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
-/// the model's other mistakes.
+/// further ones.
 pub const PLANTED_IN_GROUPS: &[Planted] = &[
     ("NoCopy", Sentinel, &["linearizable"], 23),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 119),

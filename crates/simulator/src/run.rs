@@ -41,8 +41,12 @@ pub(crate) struct Run {
 
 /// Runs a seed, with a planted fault if one is named. A process can do that only once.
 pub fn run(seed: u64, planted: Option<&'static str>, detail: Detail) -> Report {
+    if let Some(bug) = planted {
+        ochre_base::plant::enable(bug);
+    }
+
     let mut dice = Dice::new(seed);
-    let mut plan = Plan::new(seed, planted, &mut dice);
+    let mut plan = Plan::new(seed, &mut dice);
     plan.system.is_traced = detail == Detail::Trace;
     let world = World::begin(plan.system.clone());
     let restarts = Mutex::new(vec![Restart::default(); plan.nodes().len()]);

@@ -12,12 +12,12 @@
 //! time runs only after rejoining, and it survives a restart: nodes.conf lists it as importing.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 
 use super::{Key, Machine, Unsaved};
 use crate::SlotSet;
 use crate::error::CommandError;
 use crate::id::NodeId;
-use crate::mutation::Mutation;
 use crate::output::Level;
 
 /// An imported slot that its source may still claim.
@@ -99,12 +99,12 @@ impl Machine {
 
     /// Whether this node keeps a slot although `sender` claims it with a higher epoch.
     pub(super) fn defends(&self, slot: u16, sender: Key) -> bool {
+        plant!(YieldImportedSlots, return false);
+        plant!(KeepEpoch, return false);
         let is_from_sender =
             |acquired: &Acquired| acquired.source_shard == self.nodes[sender].facts.shard;
         self.acquired.get(&slot).is_some_and(is_from_sender)
             && self.nodes.owner(slot) == Some(self.me)
-            && !self.has(Mutation::YieldImportedSlots)
-            && !self.has(Mutation::KeepEpoch)
     }
 
     /// Claims imported slots again, with a higher epoch than their source.

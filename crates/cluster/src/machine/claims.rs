@@ -1,11 +1,11 @@
 //! Ownership of slots: claims in headers and UPDATE messages, and whether the cluster can serve.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use super::{Key, Machine, Node, WARM_UP};
 use crate::id::NodeId;
-use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::setslot::Action;
 use crate::wire::{Body, Header, flags};
@@ -188,10 +188,9 @@ impl Machine {
 
     /// Whether a claim with this epoch wins a slot.
     fn outbids(&self, slot: u16, epoch: u64) -> bool {
+        plant!(TrustOldClaims, return true);
         let Some(owner) = self.nodes.owner(slot) else { return true };
-        self.nodes.unclaimed.contains(slot)
-            || self.nodes[owner].facts.config_epoch < epoch
-            || self.has(Mutation::TrustOldClaims)
+        self.nodes.unclaimed.contains(slot) || self.nodes[owner].facts.config_epoch < epoch
     }
 
     fn hand_over(&mut self, slot: u16, to: Key) {
@@ -336,9 +335,10 @@ impl Machine {
     /// start do not count. A server that was stopped (SIGSTOP) finds its lease expired before it
     /// reads any new message.
     pub fn lease(&self) -> Millis {
+        plant!(ServeInMinority, return Millis::MAX);
         let patience = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {
-            _ if key == self.me || self.has(Mutation::ServeInMinority) => Millis::MAX,
+            _ if key == self.me => Millis::MAX,
             // A replica accepts no writes, so a PONG that gossip reports is sufficient.
             Some(at) if node.is_up() && self.my().facts.is_replica => {
                 at.max(node.pong_at.unwrap_or(at)) + patience

@@ -1,9 +1,9 @@
 //! Periodic tasks: connections, PINGs, timeouts. The driver calls this ten times a second.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 
 use super::{Key, Machine};
-use crate::mutation::Mutation;
 use crate::wire::{Heartbeat, flags};
 
 /// Interval between PINGs to randomly sampled nodes, in milliseconds.
@@ -108,10 +108,8 @@ impl Machine {
         let node = &self.nodes[key];
         let is_due = node.pong_at.is_none_or(|at| now - at > interval);
         // Gossip refreshes `pong_at`, but a primary's lease needs direct messages from voters.
-        let renews_lease = node.votes()
-            && !self.my().facts.is_replica
-            && silence > interval
-            && !self.has(Mutation::SkipLeasePings);
+        let mut renews_lease = node.votes() && !self.my().facts.is_replica && silence > interval;
+        plant!(SkipLeasePings, renews_lease = false);
         if node.ping_sent.is_none() && (is_due || renews_lease) {
             self.ping(key);
         }

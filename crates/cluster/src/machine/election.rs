@@ -13,11 +13,11 @@
 use std::collections::BTreeSet;
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use super::{Key, Machine, Unsaved, WARM_UP};
 use crate::LinkId;
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::wire::{Body, Header, flags, message_flags};
 
@@ -95,7 +95,8 @@ impl Machine {
         }
         let timeout = (2 * self.config.node_timeout).max(2000);
         // A primary that waits for its successor does so for a bounded time, and refuses writes.
-        let is_urgent = self.facts.awaits_failover && !self.has(Mutation::WaitOutLostElection);
+        let mut is_urgent = self.facts.awaits_failover;
+        plant!(WaitOutLostElection, is_urgent = false);
         let retry_after = if is_urgent { URGENT_RETRY } else { 2 * timeout };
         if self.election.at.is_none_or(|at| self.now - at > retry_after) {
             self.plan_election(primary, is_manual);
@@ -268,7 +269,8 @@ impl Machine {
 
     /// Takes over if a majority has voted for this node.
     fn count(&mut self) {
-        let needed = if self.has(Mutation::WinByPlurality) { 1 } else { self.majority() };
+        let mut needed = self.majority();
+        plant!(WinByPlurality, needed = 1);
         let Some(epoch) = self.election.epoch else { return };
         // A full synchronization may have dropped the data since the election began.
         let is_manual = self.manual.as_ref().is_some_and(|manual| manual.can_start);
@@ -317,9 +319,9 @@ impl Machine {
         }
         let is_forced = header.message_flags & message_flags::FORCE_ACK != 0;
         let primary = self.primary_of(sender).filter(|_| self.nodes[sender].facts.is_replica);
-        let is_taken = self.last_vote_epoch >= self.current_epoch
-            && self.voted_for != Some(header.sender)
-            && !self.has(Mutation::VoteTwice);
+        let mut is_taken =
+            self.last_vote_epoch >= self.current_epoch && self.voted_for != Some(header.sender);
+        plant!(VoteTwice, is_taken = false);
         let refusal = if header.current_epoch < self.current_epoch {
             Some(format!("reqEpoch ({}) < curEpoch({})", header.current_epoch, self.current_epoch))
         } else if is_taken {

@@ -1,7 +1,8 @@
 //! Epochs: versions of the claims to slots. A claim with a higher epoch wins.
 
+use ochre_base::plant;
+
 use super::{Key, Machine};
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::wire::Header;
 
@@ -50,8 +51,9 @@ impl Machine {
     /// Takes a new epoch without a vote, unless this node's epoch is the highest already. Returns
     /// the new one.
     pub(super) fn bump_epoch(&mut self) -> Option<u64> {
+        plant!(KeepEpoch, return None);
         let mine = self.my().facts.config_epoch;
-        if (mine != 0 && mine == self.highest_epoch()) || self.has(Mutation::KeepEpoch) {
+        if mine != 0 && mine == self.highest_epoch() {
             return None;
         }
         self.take_new_epoch();

@@ -5,10 +5,10 @@
 //! can confirm the failure and start an election without waiting for the next heartbeats.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::view::Health;
 use crate::wire::Body;
@@ -41,9 +41,7 @@ impl Machine {
 
     /// Drops failure reports that were not repeated for twice the node timeout.
     pub(super) fn drop_old_reports(&mut self, key: Key) {
-        if self.has(Mutation::ReportsNeverAge) {
-            return;
-        }
+        plant!(ReportsNeverAge, return);
         let oldest = self.now - 2 * self.config.node_timeout;
         self.nodes[key].reports.retain(|_, at| *at >= oldest);
     }
@@ -58,7 +56,9 @@ impl Machine {
         // A reporter may have lost its slots since.
         let voters = self.nodes[key].reports.keys().filter(|key| self.nodes[**key].votes()).count();
         let mine = usize::from(self.my().votes());
-        if voters + mine < self.majority() && !self.has(Mutation::CountReplicas) {
+        let mut has_quorum = voters + mine >= self.majority();
+        plant!(CountReplicas, has_quorum = true);
+        if !has_quorum {
             return;
         }
         let text = format!("Marking node {} as failing (quorum reached).", self.nodes[key].shown());

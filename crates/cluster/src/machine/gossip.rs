@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use ochre_base::plant;
+
 use super::{Key, Machine, Node};
 use crate::output::Level;
 use crate::view::{self, Health};
@@ -92,8 +94,8 @@ impl Machine {
 
     /// Records a failure report from a voting primary.
     fn report(&mut self, sender: Key, key: Key) {
-        let counts =
-            self.nodes[sender].votes() || self.has(crate::mutation::Mutation::CountReplicas);
+        let mut counts = self.nodes[sender].votes();
+        plant!(CountReplicas, counts = true);
         if !counts || self.nodes[key].is_failed() {
             return;
         }

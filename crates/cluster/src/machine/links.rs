@@ -12,9 +12,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 
 use super::{Key, Machine, Unsaved};
-use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::view::MESSAGE_TYPES;
 use crate::wire::{self, Body, Message};
@@ -240,7 +240,9 @@ impl Machine {
         if !self.links.get(&id).is_some_and(|link| link.is_open) {
             return;
         }
-        if self.unsaved == Unsaved::Promise && !self.has(Mutation::UnsyncedVote) {
+        let mut must_persist = self.unsaved == Unsaved::Promise;
+        plant!(UnsyncedVote, must_persist = false);
+        if must_persist {
             self.persist();
         }
         if let Some(count) = self.stats.sent.get_mut(usize::from(number)) {
@@ -248,7 +250,6 @@ impl Machine {
             self.stats.bytes_sent[usize::from(number)] += bytes.len() as u64;
         }
         debug_assert!(usize::from(number) < MESSAGE_TYPES.len());
-        debug_assert!(self.unsaved != Unsaved::Promise || self.has(Mutation::UnsyncedVote));
         self.out.push(Output::Send { link: id, bytes: Arc::clone(bytes) });
     }
 

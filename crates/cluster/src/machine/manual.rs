@@ -11,10 +11,10 @@
 //! After `cluster-manual-failover-timeout`, the old primary resumes writes.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
-use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::wire::{Body, Header, message_flags};
 
@@ -129,9 +129,8 @@ impl Machine {
     pub(super) fn tick_manual(&mut self) {
         if self.manual.as_ref().is_some_and(|manual| manual.until < self.now) {
             self.log(Level::Warning, "Manual failover timed out.".into());
-            if !self.has(Mutation::WaitOutLostElection) {
-                self.election.give_up();
-            }
+            plant!(WaitOutLostElection, return self.end_manual_failover());
+            self.election.give_up();
             self.end_manual_failover();
         }
         self.tell_offset();

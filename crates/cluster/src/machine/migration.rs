@@ -1,10 +1,10 @@
 //! Replica migration: a primary without a working replica gets one from a primary that has the most.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
-use crate::mutation::Mutation;
 use crate::output::Level;
 
 /// Delay before a replica migrates to an orphaned primary, in milliseconds. The primary's own
@@ -45,7 +45,8 @@ impl Machine {
         let has_data = |key: Key| {
             let offset =
                 if key == self.me { self.facts.offset } else { self.nodes[key].facts.offset };
-            self.nodes[key].is_up() && (offset > 0 || self.has(Mutation::LeaveDivergedBehind))
+            plant!(LeaveDivergedBehind, return self.nodes[key].is_up());
+            self.nodes[key].is_up() && offset > 0
         };
         let can_be_spared = |key: Key, primary: Key| {
             let siblings = self.nodes.replicas(&self.nodes[primary].facts.id);

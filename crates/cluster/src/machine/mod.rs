@@ -51,7 +51,6 @@ use crate::config::Config;
 use crate::file::{FileError, Saved};
 use crate::id::NodeId;
 use crate::input::{Facts, Input};
-use crate::mutation::Mutation;
 use crate::output::{Level, Output, ShardChange};
 use crate::setslot::Action;
 use crate::view::{self, Stats, View};
@@ -136,7 +135,6 @@ pub struct Machine {
     shard_change: ShardChange,
     stats: Stats,
     out: Vec<Output>,
-    mutation: Option<Mutation>,
 }
 
 impl std::fmt::Debug for Machine {
@@ -213,7 +211,6 @@ impl Machine {
             shard_change: ShardChange::None,
             stats: Stats::default(),
             out: Vec::new(),
-            mutation: None,
         };
         if let Some(saved) = saved {
             machine.restore(saved);
@@ -224,11 +221,6 @@ impl Machine {
         machine.out.clear();
         machine.is_view_stale = true;
         Ok(machine)
-    }
-
-    /// Injects a bug, to test the simulator.
-    pub fn plant(&mut self, mutation: Option<Mutation>) {
-        self.mutation = mutation;
     }
 
     /// The latest view.
@@ -282,10 +274,6 @@ impl Machine {
             self.out.push(Output::ResumeWrites);
         }
         std::mem::take(&mut self.out)
-    }
-
-    fn has(&self, mutation: Mutation) -> bool {
-        cfg!(debug_assertions) && self.mutation == Some(mutation)
     }
 
     fn my(&self) -> &Node {

@@ -12,9 +12,9 @@
 //! yields then.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 
 use super::{Key, Machine, WARM_UP};
-use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::wire::Body;
 
@@ -33,7 +33,8 @@ pub(super) enum Recovery {
 impl Machine {
     /// Advances the recovery. Called at each tick.
     pub(super) fn tick_recovery(&mut self) {
-        if !self.my().votes() || self.has(Mutation::TrustEmptyStart) {
+        plant!(TrustEmptyStart, return self.end_recovery());
+        if !self.my().votes() {
             return self.end_recovery();
         }
         if self.facts.awaits_failover {

@@ -1,9 +1,9 @@
 //! Roles: which nodes are primaries, and which primary each replica follows, as the nodes' own headers say.
 
+use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use super::{Key, Machine};
-use crate::mutation::Mutation;
 use crate::output::{Level, ShardChange};
 use crate::view::Health;
 use crate::wire::Header;
@@ -134,12 +134,10 @@ impl Machine {
     /// Copies the primary's shard ID to this replica. Gossip carries no shard ID, so a replica may
     /// join before it knows the right one.
     pub(super) fn adopt_shard(&mut self) {
+        plant!(KeepFirstShard, return);
         let Some(primary) = self.my_primary() else { return };
         let theirs = &self.nodes[primary].facts;
-        if theirs.is_replica
-            || theirs.shard == self.my().facts.shard
-            || self.has(Mutation::KeepFirstShard)
-        {
+        if theirs.is_replica || theirs.shard == self.my().facts.shard {
             return;
         }
         self.nodes[self.me].facts.shard = theirs.shard;

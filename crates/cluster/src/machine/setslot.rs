@@ -4,10 +4,11 @@
 //! SETSLOT before its primary runs it. It opens and closes slots at once, but learns of new owners
 //! from the bus. It applies a `NODE` step only if it takes over before that news arrives.
 
+use ochre_base::plant;
+
 use super::commands::Outcome;
 use super::{Key, Machine};
 use crate::input::Replicated;
-use crate::mutation::Mutation;
 use crate::output::{Answer, Level};
 use crate::setslot::{Action, SetSlot};
 use crate::wire::flags;
@@ -43,9 +44,12 @@ impl Machine {
                     self.my_primary().is_some_and(|it| self.nodes[it].facts.offset <= offset);
                 self.start_manual_failover(is_current);
             }
-            _ if self.has(Mutation::ForgetOpenSlots) => {}
-            Replicated::Step(step) => self.mark(step),
+            Replicated::Step(step) => {
+                plant!(ForgetOpenSlots, return);
+                self.mark(step);
+            }
             Replicated::Snapshot(open) => {
+                plant!(ForgetOpenSlots, return);
                 self.close_all_slots();
                 for step in open {
                     self.mark(step);

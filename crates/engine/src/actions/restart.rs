@@ -9,11 +9,11 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 use ochre_keyspace::log::Effects;
 use ochre_observe::events::{Kind, Who};
 use ochre_observe::phrase;
-use ochre_os::simulation::is_planted;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::history;
@@ -81,10 +81,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     if is_lacking {
         start.found_lacking_ms = Some(now_ms);
     }
-    if is_planted("OnlyLastId") {
-        let known = [Some(&lineage.current), lineage.ancestors.first()];
-        is_ahead |= known.into_iter().flatten().all(|it| it.id != replica.current.id);
-    }
+    plant!(AlwaysAhead, is_ahead = true);
     if is_ahead && holds_out && until_ms.load(Ordering::Acquire) == 0 {
         until_ms.store(now_ms + YIELD_MS, Ordering::Release);
         start.yielded_volume = Some(own_volume);

@@ -18,9 +18,9 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::plant;
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
-use ochre_os::simulation::is_planted;
 use ochre_resp::push_command;
 
 use crate::actions::replication;
@@ -134,8 +134,10 @@ fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
         return is_late;
     }
     let end = engine.log.end();
-    let is_hopeless =
-        |it: &Replica| it.has_diverged.load(Ordering::Relaxed) && !is_planted("AwaitDiverged");
+    let is_hopeless = |it: &Replica| {
+        plant!(AwaitDiverged, return false);
+        it.has_diverged.load(Ordering::Relaxed)
+    };
     is_late || engine.replicas.all().iter().all(|it| has_caught_up(it, end) || is_hopeless(it))
 }
 
@@ -239,7 +241,9 @@ fn promote_replica(engine: &'static Engine, end: u64) {
 /// does. A separate connection needs a user who may run CLUSTER FAILOVER.
 fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), AskError> {
     let command = ["CLUSTER", "FAILOVER", "FORCE", "REPLICAID", node.as_str()];
-    if engine.replicas.all().iter().all(|it| it.obeys_failover) && !is_planted("HandOverAsClient") {
+    let mut uses_stream = engine.replicas.all().iter().all(|it| it.obeys_failover);
+    plant!(HandOverAsClient, uses_stream = false);
+    if uses_stream {
         let mut bytes = Vec::new();
         push_command(&mut bytes, &command);
         engine.log.append_for_replicas(&bytes, false);
@@ -255,7 +259,8 @@ fn await_successor(engine: &Engine) {
     const STEP_S: f64 = 0.01;
     let timeout_ms = engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
     let deadline_ms = engine.host.now().steady_ms.saturating_add(timeout_ms);
-    while engine.cluster.owns_slots() && !is_planted("ExitBeforeElection") {
+    while engine.cluster.owns_slots() {
+        plant!(ExitBeforeElection, return);
         if engine.host.now().steady_ms > deadline_ms {
             return engine
                 .host

@@ -9,10 +9,10 @@
 
 use std::sync::Arc;
 
+use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::{NodeId, Order, SlotSet, View};
 use ochre_command::ReplyError;
-use ochre_os::simulation::is_planted;
 use ochre_replication::group::{Machine, OpenMove, Party, Slots};
 
 use super::data::foreign_slots;
@@ -78,9 +78,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
             Trace::SlotsTaken { migration: job.name.to_string() }
         }
     });
-    if is_leaving && is_planted("GrantEarly") {
-        return true;
-    }
+    plant!(GrantEarly, return true);
     let deadline_ms = engine.host.boot_ms() + engine.runtime().0.settings.sync_timeout_ms;
     while stamp.outcome() == Outcome::Waiting && engine.host.boot_ms() < deadline_ms {
         engine.host.sleep(POLL_S);
@@ -92,13 +90,14 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
 /// `false` it never will, because that ends the import.
 pub(crate) fn has_move(engine: &Engine, party: Party, name: &str) -> Option<bool> {
     for import in engine.cluster.running(Side::Import) {
-        if import.name.as_str() == name && !is_planted("ForgetRefusal") {
+        if import.name.as_str() == name {
+            plant!(ForgetRefusal, continue);
             give_up_import(engine, &import, "The source has stopped waiting for this import");
         }
     }
     group::with(engine, |machine| {
-        let roster =
-            if is_planted("AnswerEarly") { machine.roster() } else { machine.safe_roster() };
+        let mut roster = machine.safe_roster();
+        plant!(AnswerEarly, roster = machine.roster());
         let roster = roster.filter(|it| it.group == party.group && it.term >= party.term)?;
         Some(roster.slots.moves.iter().any(|it| it.name == name))
     })
@@ -169,8 +168,9 @@ impl SlotKeeper {
         for open in roster.slots.moves.iter().filter(is_over) {
             let question = format!("{} {}", open.partner, open.name);
             let partners = view.nodes.iter().filter(|it| it.shard.as_str() == open.shard);
-            let answer = partners.filter(|it| !it.is_replica).find_map(|it| ask(&it.id, &question));
-            let answer = answer.or(is_planted("GiveUp").then_some(false));
+            let mut answer =
+                partners.filter(|it| !it.is_replica).find_map(|it| ask(&it.id, &question));
+            plant!(GiveUp, answer = answer.or(Some(false)));
             if let Some(has_it) = answer.filter(|has_it| open.is_leaving || !has_it) {
                 settle(engine, own, open, has_it);
             } else if answer.is_none() {

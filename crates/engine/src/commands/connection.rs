@@ -1,12 +1,12 @@
 //! PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET.
 
+use ochre_base::plant;
 use ochre_command::args::is;
 use ochre_command::facts::{Follows, REDACTED, redact_options};
 use ochre_command::outcome::{DB_OUT_OF_RANGE, SYNTAX};
 use ochre_command::spec::{Databases, Flags, Group};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
-use ochre_os::simulation::is_planted;
 use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
@@ -217,7 +217,8 @@ pub(crate) fn valid_name(name: &[u8]) -> Result<String> {
 fn select(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let index = ochre_command::args::int(args[1])?;
     if !(0..i64::from(cx.runtime().databases)).contains(&index) {
-        if cx.worker.must_obey() && !is_planted("IgnoreFailedSelect") {
+        plant!(IgnoreFailedSelect, return Err(DB_OUT_OF_RANGE));
+        if cx.worker.must_obey() {
             // The next commands are not meant for the old database. The gate skips them.
             cx.session.select(u16::try_from(index).unwrap_or(u16::MAX));
         }

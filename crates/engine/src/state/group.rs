@@ -14,7 +14,7 @@ use ochre_cluster::SlotSet;
 use ochre_cluster::output::PubSub;
 use ochre_config::Settings;
 use ochre_os::sync::{Condvar, Mutex};
-use ochre_replication::group::{Config, Machine, Mutation, Roster};
+use ochre_replication::group::{Config, Machine, Roster};
 
 use super::tenure::{Stamp, Tenure};
 
@@ -53,10 +53,9 @@ impl Group {
     /// `run_id` is the random ID of this process.
     pub(crate) fn new(settings: &Settings, loops: usize, run_id: &str) -> Self {
         let seed = ochre_base::hash::key_of(run_id.as_bytes());
-        let mutation = ochre_os::simulation::planted().and_then(Mutation::named);
         Self {
             on: (settings.sync_replicas > 0).into(),
-            machine: Mutex::new(Machine::new(config_of(settings), seed, mutation)),
+            machine: Mutex::new(Machine::new(config_of(settings), seed)),
             changed: Condvar::default(),
             tenure: Mutex::default(),
             waiting_loops: (0..loops).map(|_| false.into()).collect(),

@@ -53,13 +53,11 @@ pub struct Settings {
     pub latency: Duration,
     /// The bytes that a connection holds in each direction.
     pub socket_buffer: usize,
-    /// The fault that [`is_planted`] switches on.
-    pub planted: Option<&'static str>,
     /// Whether everything hashed into the run's fingerprint is also written to standard error.
     pub is_traced: bool,
 }
 
-/// Short delays, rare preemption and no planted fault.
+/// Short delays and rare preemption.
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -69,7 +67,6 @@ impl Default for Settings {
             timer_slack: Duration::from_millis(1),
             latency: Duration::from_micros(50),
             socket_buffer: 256 << 10,
-            planted: None,
             is_traced: false,
         }
     }
@@ -193,18 +190,6 @@ impl Simulation {
 #[inline]
 pub fn is_on() -> bool {
     Simulation::current().is_some()
-}
-
-/// Whether the named fault is deliberately injected, to test that the simulation's checks find it.
-#[inline]
-pub fn is_planted(fault: &str) -> bool {
-    planted() == Some(fault)
-}
-
-/// The fault that the simulation deliberately injects, if any.
-#[inline]
-pub fn planted() -> Option<&'static str> {
-    Simulation::current()?.kernel().settings.planted
 }
 
 /// The simulated process whose memory the calling thread allocates. An allocator may call this.

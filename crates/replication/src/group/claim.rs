@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 
 use super::message::PROMISERS_MAX;
 use super::peers::{Peer, SILENT_MS};
-use super::{
-    Address, Answer, Candidate, Kind, Machine, Member, Mutation, NodeId, Position, Role, Roster,
-};
+use super::{Address, Answer, Candidate, Kind, Machine, Member, NodeId, Position, Role, Roster};
 
 /// The shortest pause after another node has outbid a claim.
 const PAUSE_MS: Millis = 50;
@@ -27,8 +26,6 @@ pub(super) struct Claim {
     pub(super) promises: BTreeMap<NodeId, Position>,
     /// The node that the claimant copies from.
     source: Option<Address>,
-    /// The roster at the beginning of the claim. Only [`Mutation::OldRoster`] keeps it.
-    old_roster: Option<Roster>,
 }
 
 impl Claim {
@@ -59,11 +56,9 @@ impl Machine {
         // A server that was started on a backup has the roster too, and must leave the group alone.
         let may_claim =
             self.roster.as_ref().is_some_and(|it| it.has(self.me.id) || self.is_followed);
-        let old_roster = self.roster.as_ref().filter(|_| self.has(Mutation::OldRoster)).cloned();
         let Role::Claimant(claim) = &mut self.role else { return };
         if claim.term == 0 && self.facts.now_ms >= claim.begins_ms && may_claim {
             claim.term = term;
-            claim.old_roster = old_roster;
             self.version += 1;
             self.log.push(format!("This primary claims term {term}."));
         }
@@ -132,11 +127,9 @@ impl Machine {
     }
 
     fn has_reached(&self, position: Position) -> bool {
-        match self.mutation {
-            Some(Mutation::ByOffset) => self.position().offset >= position.offset,
-            Some(Mutation::NoCopy) => self.position().is_known() || !position.is_known(),
-            _ => self.position() >= position,
-        }
+        plant!(ByOffset, return self.position().offset >= position.offset);
+        plant!(NoCopy, return self.position().is_known() || !position.is_known());
+        self.position() >= position
     }
 
     /// Whether a majority has promised the claim, and this node has their data.
@@ -145,7 +138,7 @@ impl Machine {
             member.id == self.me.id
                 || claim.promises.get(&member.id).is_some_and(|it| self.has_reached(*it))
         };
-        self.position().is_known() && claim.old_roster.as_ref().unwrap_or(roster).majority(counts)
+        self.position().is_known() && roster.majority(counts)
     }
 
     /// The first roster of the claimed term, if the claim is won.

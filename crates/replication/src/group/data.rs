@@ -3,10 +3,11 @@
 //! Under one ID the position never goes down. So whatever may lose data ends the ID, and the group
 //! treats the node as a newcomer.
 
+use ochre_base::plant;
 use ochre_base::rng::Rng;
 use ochre_base::trace::{self, Trace};
 
-use super::{Identity, Machine, Mutation, NodeId, Position, Role, Roster, Status};
+use super::{Identity, Machine, NodeId, Position, Role, Roster, Status};
 
 pub(super) fn new_identity(rng: &mut Rng) -> Identity {
     Identity { id: NodeId(rng.next_u64()), promised: 0, acknowledged: Position::default() }
@@ -15,8 +16,9 @@ pub(super) fn new_identity(rng: &mut Rng) -> Identity {
 impl Machine {
     /// Whether the loaded data has all that the previous process has acknowledged.
     pub fn may_keep(&self, stored: &Identity) -> bool {
+        plant!(KeepId, return true);
         let is_sound = self.position().is_known() || self.roster.is_none();
-        (is_sound && self.position() >= stored.acknowledged) || self.has(Mutation::KeepId)
+        is_sound && self.position() >= stored.acknowledged
     }
 
     /// Begins to take part, after the files are loaded. `stored` is the identity of the previous
@@ -25,9 +27,7 @@ impl Machine {
         debug_assert!(stored.is_none_or(|stored| self.may_keep(&stored)));
         let position = self.position();
         self.me = stored.unwrap_or(self.me);
-        if self.has(Mutation::ForgetPromise) {
-            self.me.promised = 0;
-        }
+        plant!(ForgetPromise, self.me.promised = 0);
         self.raise_term(position.term);
         self.is_running = true;
         // The previous process may have extended a lease just before it ended.
@@ -101,7 +101,9 @@ impl Machine {
         }
         if let Some(ours) = self.roster.as_ref().filter(|_| self.config.replicas > 0) {
             let Some(theirs) = roster.filter(|it| it.group == ours.group) else { return false };
-            if theirs.position(offset) < self.position() && !self.has(Mutation::OlderSnapshot) {
+            let mut is_older = theirs.position(offset) < self.position();
+            plant!(OlderSnapshot, is_older = false);
+            if is_older {
                 return false;
             }
         }

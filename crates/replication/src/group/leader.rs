@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 
-use super::{
-    Address, Answer, LEASE_MS, LONG_AGO, Machine, Member, Mutation, NodeId, Role, Roster, Status,
-};
+use super::{Address, Answer, LEASE_MS, LONG_AGO, Machine, Member, NodeId, Role, Roster, Status};
 
 /// A replica counts as caught up if it has all that was safe about this long ago.
 const LAG_MS: Millis = 1000;
@@ -94,7 +93,7 @@ impl Machine {
             self.role = Role::Leader(Leader {
                 term,
                 first_offset: offset,
-                roster_offset: if self.has(Mutation::FirstUnsafe) { 0 } else { offset },
+                roster_offset: offset,
                 roster_ms: now_ms,
                 safe_offset: 0,
                 lease_until_ms: LONG_AGO,
@@ -157,12 +156,8 @@ impl Machine {
     }
 
     /// Counts a node's acknowledgement, which has come on a link that was granted for `term`.
-    pub fn count_offset(&mut self, mut id: NodeId, term: u64, offset: u64) {
-        let counts_strangers = self.has(Mutation::CountStrangers);
+    pub fn count_offset(&mut self, id: NodeId, term: u64, offset: u64) {
         let (Role::Leader(leader), Some(roster)) = (&mut self.role, &self.roster) else { return };
-        if counts_strangers && !roster.has(id) {
-            id = roster.members[roster.members.len() - 1].id;
-        }
         if term != leader.term || offset > self.facts.offset || !roster.has(id) {
             return;
         }
@@ -188,7 +183,6 @@ impl Machine {
 
     /// Computes the safe offset and the lease.
     fn count_majority(&mut self) {
-        let needs_no_lease = self.has(Mutation::NoLease);
         let (Role::Leader(leader), Some(roster)) = (&mut self.role, &self.roster) else { return };
         let now_ms = self.facts.now_ms;
         for Member { id, .. } in &roster.members {
@@ -217,7 +211,8 @@ impl Machine {
             Some(sent_ms) => *sent_ms,
             None => LONG_AGO,
         });
-        leader.lease_until_ms = if needs_no_lease { Millis::MAX } else { beat_ms + LEASE_MS };
+        leader.lease_until_ms = beat_ms + LEASE_MS;
+        plant!(NoLease, leader.lease_until_ms = Millis::MAX);
     }
 
     /// Whether a node is the leader, or has said yes to one of its beats within `span_ms`.
@@ -256,7 +251,10 @@ impl Machine {
         roster: &Roster,
         candidates: &[Candidate],
     ) -> Option<Roster> {
-        if leader.safe_offset < leader.roster_offset && !self.has(Mutation::ChangeEarly) {
+        let mut is_pending = leader.safe_offset < leader.roster_offset;
+        plant!(ChangeEarly, is_pending = false);
+        plant!(FirstUnsafe, is_pending &= leader.roster_offset > leader.first_offset);
+        if is_pending {
             return None;
         }
         // An answer to a beat proves that a replica's address works.
@@ -287,9 +285,7 @@ impl Machine {
         }
         let gone = roster.members.iter().position(|member| self.is_gone(leader, member))?;
         next.members.remove(gone);
-        if self.has(Mutation::SwapAtOnce) {
-            next.members.push(newcomer);
-        }
+        plant!(SwapAtOnce, next.members.push(newcomer));
         let answers =
             |it: &Member| self.supports(leader, it.id, LEASE_MS) && !self.is_gone(leader, it);
         next.majority(answers).then_some(next)

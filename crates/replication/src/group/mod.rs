@@ -28,7 +28,6 @@ mod claim;
 mod data;
 mod leader;
 mod message;
-mod mutation;
 mod peers;
 mod report;
 mod roster;
@@ -46,7 +45,6 @@ use self::claim::Claim;
 use self::leader::Leader;
 pub use self::leader::{Candidate, Leadership};
 pub use self::message::{Answer, Grant, Identity, Kind, Request, Status};
-pub use self::mutation::Mutation;
 use self::peers::Peer;
 pub use self::peers::{Handshake, NoLeader};
 pub use self::report::{MemberState, Summary};
@@ -128,12 +126,11 @@ pub struct Machine {
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
     log: Vec<String>,
-    mutation: Option<Mutation>,
 }
 
 impl Machine {
     /// Creates a node without data. `seed` must be random, because the node's IDs come from it.
-    pub fn new(config: Config, seed: u64, mutation: Option<Mutation>) -> Self {
+    pub fn new(config: Config, seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         Self {
             config,
@@ -151,7 +148,6 @@ impl Machine {
             reached_ms: 0,
             version: 0,
             log: Vec::new(),
-            mutation,
         }
     }
 
@@ -239,9 +235,5 @@ impl Machine {
             self.version += 1;
             self.stop_leading("another node knows a higher term");
         }
-    }
-
-    fn has(&self, mutation: Mutation) -> bool {
-        self.mutation == Some(mutation)
     }
 }

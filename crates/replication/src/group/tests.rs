@@ -55,7 +55,6 @@ struct Message {
 struct World {
     rng: Rng,
     config: Config,
-    mutation: Option<Mutation>,
     now_ms: Millis,
     nodes: Vec<Node>,
     messages: Vec<Message>,
@@ -90,13 +89,13 @@ fn roster_of(log: &[Entry]) -> Option<Roster> {
 }
 
 impl World {
-    fn new(seed: u64, mutation: Option<Mutation>) -> Self {
+    fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let config =
             Config { replicas: if seed.is_multiple_of(8) { 2 } else { 1 }, timeout_ms: 900 };
         let mut nodes = Vec::new();
         for index in 0..config.members() + rng.below(3) as usize {
-            let mut machine = Machine::new(config, rng.next_u64(), mutation);
+            let mut machine = Machine::new(config, rng.next_u64());
             machine.start(None);
             nodes.push(Node {
                 machine,
@@ -112,7 +111,6 @@ impl World {
         Self {
             rng,
             config,
-            mutation,
             now_ms: 0,
             nodes,
             messages: Vec::new(),
@@ -293,7 +291,7 @@ impl World {
         node.link = None;
         node.snapshot = None;
         node.epoch += 1;
-        node.machine = Machine::new(self.config, self.rng.next_u64(), self.mutation);
+        node.machine = Machine::new(self.config, self.rng.next_u64());
         node.machine.adopt(roster_of(&node.log));
         let machine = self.machine(at);
         machine.start(stored.filter(|it| machine.may_keep(it)));
@@ -405,39 +403,52 @@ impl World {
 }
 
 /// The first seed whose history breaks a rule, and that rule.
-fn search(
-    mut seeds: std::ops::Range<u64>,
-    mutation: Option<Mutation>,
-) -> Option<(u64, &'static str)> {
-    seeds.find_map(|seed| Some((seed, World::new(seed, mutation).run().err()?)))
+fn search(mut seeds: std::ops::Range<u64>) -> Option<(u64, &'static str)> {
+    seeds.find_map(|seed| Some((seed, World::new(seed).run().err()?)))
 }
 
 #[test]
 fn no_history_loses_a_write_and_a_majority_always_recovers() {
     let seed = std::env::var("OCHRE_SEED").ok().and_then(|text| text.parse::<u32>().ok());
     let first = u64::from(seed.unwrap_or(0));
-    assert_eq!(search(first..first + if seed.is_some() { 20_000 } else { 300 }, None), None);
+    assert_eq!(search(first..first + if seed.is_some() { 20_000 } else { 300 }), None);
 }
 
 #[test]
-fn random_histories_find_each_mistake_of_the_model() {
-    for mutation in Mutation::ALL {
-        let found = search(0..3000, Some(mutation));
-        println!("{mutation:?}: {found:?}");
-        let (seed, _) = found.unwrap_or_else(|| panic!("{mutation:?} was not found"));
-        assert_eq!(search(seed..seed + 1, None), None);
+#[cfg(debug_assertions)]
+fn random_histories_find_each_planted_bug() {
+    const PLANTED: &[&str] = &[
+        "ByOffset",
+        "AckAfterPromise",
+        "PromiseTwice",
+        "NoCopy",
+        "OlderSnapshot",
+        "PromiseEmpty",
+        "KeepId",
+        "ForgetPromise",
+        "SwapAtOnce",
+        "ChangeEarly",
+        "FirstUnsafe",
+        "NoLease",
+        "PromiseInLease",
+    ];
+    for bug in PLANTED {
+        let found = ochre_base::plant::with(bug, || search(0..3000));
+        println!("{bug}: {found:?}");
+        let (seed, _) = found.unwrap_or_else(|| panic!("{bug} was not found"));
+        assert_eq!(search(seed..seed + 1), None);
     }
 }
 
 #[test]
 fn a_founder_takes_no_id_that_has_ended_since_its_handshake() {
-    let mut world = World::new(1, None);
+    let mut world = World::new(1);
     world.nodes.truncate(3);
     world.lead(0).unwrap();
     world.follow(1).unwrap();
     world.follow(2).unwrap();
     let old_link = world.nodes[2].link;
-    world.nodes[2].machine = Machine::new(world.config, 7, None);
+    world.nodes[2].machine = Machine::new(world.config, 7);
     world.machine(2).start(None);
     for (link, is_founded) in [(old_link, false), (world.connect(2, 0), true)] {
         world.nodes[2].link = link;

@@ -6,10 +6,9 @@
 //! acknowledged.
 
 use ochre_base::clock::Millis;
+use ochre_base::plant;
 
-use super::{
-    Address, Answer, BOUND_MS, Grant, Kind, Machine, Mutation, NodeId, Position, Request, Role,
-};
+use super::{Address, Answer, BOUND_MS, Grant, Kind, Machine, NodeId, Position, Request, Role};
 
 /// The state behind a node's answers, apart from its promised term.
 #[derive(Debug, Default)]
@@ -72,10 +71,13 @@ impl Machine {
     }
 
     fn promise(&mut self, to: NodeId, term: u64, is_copying: bool, promisers: &[NodeId]) -> bool {
-        if self.is_loading && !self.has(Mutation::PromiseEmpty) {
+        let mut lacks_data = self.is_loading;
+        plant!(PromiseEmpty, lacks_data = false);
+        if lacks_data {
             return false;
         }
-        let is_repeated = self.voter.promised_to == Some(to) || self.has(Mutation::PromiseTwice);
+        let mut is_repeated = self.voter.promised_to == Some(to);
+        plant!(PromiseTwice, is_repeated = true);
         if term == self.me.promised && is_repeated {
             if is_copying && self.voter.bound_to == Some(to) {
                 self.voter.bind(Some(to), self.facts.now_ms);
@@ -100,9 +102,9 @@ impl Machine {
     /// Whether a lease may still rest on this node. `has_yielded` tells the nodes that have given
     /// up their leases for the term in question.
     pub(super) fn is_bound(&self, has_yielded: impl Fn(NodeId) -> bool) -> bool {
+        plant!(PromiseInLease, return false);
         self.facts.now_ms < self.voter.bound_until_ms
             && !self.voter.bound_to.is_some_and(has_yielded)
-            && !self.has(Mutation::PromiseInLease)
     }
 
     fn hear_beat(&mut self, leader: NodeId, term: u64, is_whole: bool, address: &Address) -> bool {
@@ -143,24 +145,21 @@ impl Machine {
         self.voter.supported = Some(grant.id);
         self.voter.link_term = grant.term;
         self.voter.new_leader = None;
-        if self.has(Mutation::TermOnConnect)
-            && let Some(roster) = self.roster.as_mut().filter(|roster| roster.term > 0)
-        {
-            roster.term = roster.term.max(grant.term);
-        }
         true
     }
 
     /// Whether a link that was granted for `term` may go on. A claimant's copy has no term.
     pub fn may_follow(&self, term: u64) -> bool {
+        plant!(AckAfterPromise, return true);
         let is_free = self.config.replicas == 0 || self.roster.is_none() || self.facts.is_primary;
-        is_free || term >= self.me.promised || self.has(Mutation::AckAfterPromise)
+        is_free || term >= self.me.promised
     }
 
     /// Decides whether the node may acknowledge `offset`, on a link that it has opened as `id` in
     /// `term`. If so, the node must keep that offset for as long as it keeps the ID.
     pub fn acknowledge(&mut self, id: NodeId, term: u64, offset: u64) -> bool {
-        let is_current = term >= self.me.promised || self.has(Mutation::AckAfterPromise);
+        let mut is_current = term >= self.me.promised;
+        plant!(AckAfterPromise, is_current = true);
         let has_term = term > 0 && self.position().term == term;
         if !self.is_active() || id != self.me.id || !is_current || !has_term {
             return false;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::handle::{Answerer, Request};
-use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Mutation, Output, Server, View};
+use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Output, Server, View};
 use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
@@ -94,11 +94,10 @@ impl Driver {
         )?;
         let (file, text) = NodesFile::open(&settings.cluster.config_file)?;
         let config = settings::config(&settings, bus_port);
-        let mut machine = Machine::new(config, text.as_deref(), parts.seed, parts.clock.now())
+        let machine = Machine::new(config, text.as_deref(), parts.seed, parts.clock.now())
             .map_err(|error| {
                 anyhow!("Unrecoverable error: corrupted cluster config file: {error}")
             })?;
-        machine.plant(ochre_os::simulation::planted().and_then(Mutation::named));
         let id = machine.view().me().id;
         log::notice(&match text {
             Some(_) => format!("Node configuration loaded, I'm {id}"),

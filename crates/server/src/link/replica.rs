@@ -42,7 +42,6 @@ use ochre_engine::state::primary_link::{Freshness, Incoming, LinkState, Primary}
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::{Stream, is_silence};
 use ochre_os::net::{Socket, resolve};
-use ochre_os::simulation::is_planted;
 use ochre_os::thread;
 use ochre_rdb::LoadError;
 use ochre_replication::follower::{Ending, Follower, RETRY};
@@ -567,12 +566,6 @@ impl Conversation<'_> {
                 Event::FullSync { id, offset, relation } => {
                     self.accept_primary()?;
                     let engine = self.wire.engine;
-                    if is_planted("HoldOutOnGuess")
-                        && relation.is_none()
-                        && offset < engine.log.end()
-                    {
-                        return Err(Failure::NoHistory.into());
-                    }
                     failover::complete(engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
                     trace::emit(|| Trace::FullSyncStarted);

@@ -14,6 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 use ochre_config::Settings;
 use ochre_disk as disk;
@@ -22,7 +23,6 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::Freshness;
 use ochre_engine::state::snapshots::Work;
 use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
-use ochre_os::simulation::is_planted;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::transfer::is_empty;
@@ -48,18 +48,13 @@ impl SetAside {
     pub(super) fn begin(&mut self, engine: &'static Engine, lineage: &Lineage, relation: Relation) {
         let settings = &engine.runtime().0.settings;
         let view = engine.primary_link.view();
-        if is_planted("NoCopyAfterRestart")
-            && settings.append_only
-            && view.freshness == Freshness::Unknown
-        {
-            return;
-        }
         // Keys in a data set that has had no write, as after DEBUG POPULATE, are in no history.
         let is_proved = relation == Relation::Behind && lineage.last_write != Point::EMPTY;
         // A replica that leaves its shard leaves the data with that shard.
         let is_left = view.freshness == Freshness::Unrelated && view.has_left_data;
         let has_data = !is_empty(engine) || !engine.scripts.sources().is_empty();
-        let is_needed = settings.restart_protection && has_data && !is_proved && !is_left;
+        let mut is_needed = settings.restart_protection && has_data && !is_proved && !is_left;
+        plant!(NoCopyAfterRestart, is_needed &= view.freshness != Freshness::Unknown);
         // This forgets a copy that has failed.
         self.await_end(Duration::ZERO);
         if !is_needed || self.copied.as_ref() == Some(lineage) {

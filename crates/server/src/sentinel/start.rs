@@ -9,9 +9,9 @@ use ochre_base::clock::Now;
 use ochre_config::parse::{self, Loaded};
 use ochre_config::{Config, Settings, Surroundings, Value, table};
 use ochre_engine::commands;
+use ochre_sentinel::Sentinel;
 use ochre_sentinel::addr::Host;
 use ochre_sentinel::config::{Globals, myid_of};
-use ochre_sentinel::{Mutation, Sentinel};
 
 use crate::process::configuration::{Disk, REPORTED_AS, check_users, fatal, prepare};
 use crate::process::reason;
@@ -131,7 +131,6 @@ pub(crate) fn machine(
     globals.password = String::from_utf8_lossy(&settings.requirepass).into_owned();
     globals.log_level = settings.log_level as usize;
     let mut machine = Sentinel::new(globals, Box::new(Machine), seed, now);
-    machine.plant(ochre_os::simulation::planted().and_then(Mutation::named));
     machine.load(&lines).map_err(|(at, wrong)| {
         let (number, words) = loaded.sentinel.get(at).cloned().unwrap_or_default();
         let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();

@@ -3,11 +3,11 @@
 //!
 //! Source: the error texts of Redis 7.0 and Valkey 9.1.
 
+use ochre_base::plant;
 use ochre_command::ReplyError;
 use ochre_command::outcome::{unknown_subcommand, wrong_arity};
 use ochre_command::spec::{Flags, Group};
 use ochre_config::{Compat, Settings};
-use ochre_os::simulation::is_planted;
 use ochre_script::wording;
 
 use super::{Request, Stop, Verdict, holds};
@@ -263,9 +263,10 @@ pub(super) fn subscribed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict 
 }
 
 pub(super) fn yielding(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    plant!(WriteWhileYielding, return Ok(()));
     // On READONLY, clients ask their sentinels for the primary again.
     refuse_if(
-        starts_writing(cx, request) && !is_planted("WriteWhileYielding"),
+        starts_writing(cx, request),
         "READONLY This primary has restarted with less data than a replica, and waits for a failover.",
     )
 }
