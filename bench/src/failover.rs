@@ -159,7 +159,7 @@ pub(crate) fn start_servers(program: &Program, sync_replicas: usize) -> Result<V
             client.info("replication", "master_link_status") == "up"
         })?;
     }
-    let is_member = |it: &Server| it.client().info("replication", "sync_state") == "member";
+    let is_member = |it: &Server| it.client().info("replication", "sync_state") == "follower";
     eventually("the group is whole", || sync_replicas == 0 || servers[1..].iter().all(is_member))?;
     Ok(servers)
 }

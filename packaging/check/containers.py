@@ -176,7 +176,7 @@ def check_deployment(mode, sync, parts):
     first, last = servers[0], servers[-1]
     # The key b is in the first third of the slots.
     eventually("it takes writes", lambda: first.cli("set b kept") == "OK")
-    assert ("sync_state:leading" in first.cli("info replication")) == bool(sync)
+    assert ("sync_state:leader" in first.cli("info replication")) == bool(sync)
     is_linked = lambda it: "master_link_status:up" in it.cli("info replication")
     replicas = {"single": 0, "sentinel": 2, "cluster": len(servers) - 3}[mode]
     is_whole = lambda: sum(map(is_linked, servers)) == replicas

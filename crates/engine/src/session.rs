@@ -20,12 +20,12 @@ use ochre_resp::Protocol;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::clients::ClientInfo;
+use crate::state::leader_term::HeldOutput;
 use crate::state::mailbox::Push;
 use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
 use crate::state::slot_stats::OpenCall;
-use crate::state::tenure::HeldOutput;
 use crate::state::transfer::{SnapshotFile, SnapshotKind, StreamReader};
 
 /// Commands queued since MULTI.
@@ -151,8 +151,8 @@ pub struct ReplicaSays {
     pub relation: Option<Relation>,
     /// The replica's status, if it takes part in synchronous replication.
     pub group_status: Option<Box<Status>>,
-    /// The replica is a primary that copies newer data before it leads its group.
-    pub copies: bool,
+    /// The replica is a candidate that catches up before it leads its group.
+    pub is_catching_up: bool,
     /// The group's consent to the link, for the reply to PSYNC.
     pub grant: Option<Grant>,
     /// The replica wants only the snapshot.

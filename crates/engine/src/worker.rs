@@ -21,10 +21,10 @@ use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
 use crate::state::config::RuntimeConfig;
+use crate::state::leader_term::LeaderTerm;
 use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
-use crate::state::tenure::Tenure;
 
 /// The private state of one thread that runs commands.
 #[derive(Debug)]
@@ -72,9 +72,9 @@ pub struct Worker {
     pub role_version: u64,
     /// The rules of synchronous replication apply to this worker's clients.
     pub(crate) is_in_group: bool,
-    /// The tenure in which this server leads its group, if it does.
-    pub(crate) tenure: Option<Arc<Tenure>>,
-    /// The lease of `tenure` has held since the current batch arrived.
+    /// The leader term in which this server leads its group, if it does.
+    pub(crate) leader_term: Option<Arc<LeaderTerm>>,
+    /// The lease of `leader_term` has held since the current batch arrived.
     pub(crate) has_lease: bool,
     /// The current client has output that waits for a majority.
     pub(crate) is_output_held: bool,
@@ -205,7 +205,7 @@ impl Worker {
             follows: false,
             role_version: 0,
             is_in_group: false,
-            tenure: None,
+            leader_term: None,
             has_lease: false,
             is_output_held: false,
             own_keys: OwnKeys::default(),
@@ -400,14 +400,15 @@ impl Worker {
         }
         self.is_in_group = engine.group.is_on() && !self.must_obey();
         if self.is_in_group {
-            self.take_tenure(engine);
+            self.take_leader_term(engine);
         }
     }
 
     #[inline(never)]
-    fn take_tenure(&mut self, engine: &Engine) {
-        if self.tenure.as_ref().is_none_or(|tenure| tenure.is_over()) {
-            self.tenure = engine.group.tenure().filter(|tenure| !tenure.is_over());
+    fn take_leader_term(&mut self, engine: &Engine) {
+        if self.leader_term.as_ref().is_none_or(|leader_term| leader_term.is_over()) {
+            self.leader_term =
+                engine.group.leader_term().filter(|leader_term| !leader_term.is_over());
             self.has_lease = false;
         }
     }
@@ -415,20 +416,21 @@ impl Worker {
     /// Tests the lease by a fresh reading of the clock.
     pub(crate) fn test_lease(&mut self, engine: &Engine) {
         let now_ms = engine.host.boot_ms();
-        let until_ms = self.tenure.as_ref().map(|it| it.lease_until_ms.load(Ordering::SeqCst));
+        let until_ms = self.leader_term.as_ref().map(|it| it.lease_until_ms.load(Ordering::SeqCst));
         self.has_lease = until_ms.is_some_and(|until_ms| now_ms < until_ms);
     }
 
     /// Whether this server is in a group that it does not lead, so that it must not change data.
     #[inline]
     pub(crate) fn lacks_lead(&self) -> bool {
-        self.is_in_group && (self.follows || self.tenure.is_none())
+        self.is_in_group && (self.follows || self.leader_term.is_none())
     }
 
-    /// Whether this server leads a group whose roster does not let it serve a slot.
+    /// Whether this server leads a group whose membership does not let it serve a slot.
     #[inline]
     pub(crate) fn is_barred_from(&self, slot: u16) -> bool {
-        self.is_in_group && self.tenure.as_ref().is_some_and(|tenure| !tenure.serves(slot))
+        self.is_in_group
+            && self.leader_term.as_ref().is_some_and(|leader_term| !leader_term.serves(slot))
     }
 
     /// Whether another server decides about expiry: a primary, or the leader of the group.

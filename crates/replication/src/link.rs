@@ -66,8 +66,8 @@ pub struct Introduction {
     pub resume: Option<(String, u64)>,
     /// The node's status, if it takes part in synchronous replication.
     pub group_status: Option<Status>,
-    /// The node is a primary that copies newer data before it leads its group.
-    pub copies: bool,
+    /// The node is a candidate that catches up before it leads its group.
+    pub is_catching_up: bool,
 }
 
 /// The content of an acknowledgement.
@@ -347,7 +347,7 @@ impl Link {
                 let expected = [&b"-NOAUTH"[..], b"-NOPERM", b"-ERR operation not permitted"];
                 let known = expected.iter().any(|words| line.starts_with(words));
                 // A node that is stale or cannot write can still give a copy.
-                if line.starts_with(b"-") && !known && !self.who.copies {
+                if line.starts_with(b"-") && !known && !self.who.is_catching_up {
                     return Err(refused("PING", line));
                 }
                 self.after_ping(out);
@@ -410,8 +410,8 @@ impl Link {
         if let Some(status) = &group_status {
             capabilities.extend([&b"capa"[..], status.as_bytes()]);
         }
-        if self.who.copies {
-            capabilities.extend([&b"capa"[..], b"copies"]);
+        if self.who.is_catching_up {
+            capabilities.extend([&b"capa"[..], b"catch-up"]);
         }
         let open_slots: Vec<String> =
             self.who.open_slots.iter().map(|slot| format!("open-slot={slot}")).collect();

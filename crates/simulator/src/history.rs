@@ -170,7 +170,7 @@ pub(crate) struct History {
     pub(crate) blocks: Vec<Block>,
     /// The file with the votes of each node, at the time of each decision.
     pub(crate) configurations: BTreeMap<Duration, Vec<String>>,
-    /// The slots in each node's roster, if it is a member, at each step of a move between groups.
+    /// The slots in each node's membership, if it is a member, at each step of a move between groups.
     pub(crate) slots: BTreeMap<Duration, Vec<Option<Arc<Slots>>>>,
     pub(crate) journals: Journals,
     pub(crate) reads: Vec<Read>,

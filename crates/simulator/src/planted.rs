@@ -47,7 +47,7 @@ pub const PLANTED: &[Planted] = &[
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
 /// further ones.
 pub const PLANTED_IN_GROUPS: &[Planted] = &[
-    ("NoCopy", Sentinel, &["linearizable"], 23),
+    ("NoCatchUp", Sentinel, &["linearizable"], 23),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 119),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
     ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 237),

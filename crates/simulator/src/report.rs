@@ -35,7 +35,7 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("an imported slot is defended", "still claims slots that it has migrated"),
     ("keys of a lost slot are deleted", "Deleting keys in dirty slot"),
     ("a group has a second leader", "leads term 2"),
-    ("a claimant copies data", "copies newer data"),
+    ("a candidate catches up", "catches up from"),
     ("a node keeps its ID over a restart", "its old ID"),
     ("a replica turns to its group's leader", "Following it from now on"),
     ("slots move between groups", "the target has the slots"),

@@ -286,7 +286,7 @@ impl World {
         self.history().configurations.insert(self.now(), texts);
     }
 
-    /// Records the slots in the roster of each member of a group.
+    /// Records the slots in the membership of each member of a group.
     fn record_slots(&self) {
         let slots_of = |node: &Node| Some(node.engine?.get()?.group.peek_as_member()?.slots);
         let slots = self.nodes.lock().iter().map(slots_of).collect();

@@ -1,7 +1,7 @@
 //! `--restart-group`: starts a synchronous group again after it has lost its majority for good.
 //!
 //! The survivor with the highest position becomes the primary, and ends the group. The others take its
-//! data. If they are enough, they then found a new group.
+//! data. If they are enough, they then bootstrap a new group.
 //!
 //! Failure: nothing changes before the operator agrees. After an error later on, the message names the
 //! step, and `docs/sync.md` has the remaining ones.
@@ -39,8 +39,8 @@ impl Survivor {
         let state = text("sync_state");
         match state.as_str() {
             "" => bail!("{address} has min-sync-replicas 0."),
-            "leading" => bail!("{address} has a majority. The group needs no restart."),
-            "loading" | "copying" => bail!("{address} is {state} data. Wait for that."),
+            "leader" => bail!("{address} has a majority. The group needs no restart."),
+            "loading" | "catching-up" => bail!("{address} is loading data. Wait for that."),
             _ => ensure!(text("master_sync_in_progress") != "1", "{address} is synchronizing."),
         }
         let [term, offset] = ["sync_term", "sync_offset"].map(|it| text(it).parse().unwrap_or(0));
@@ -171,7 +171,7 @@ fn found_group(best: &mut Survivor, others: &mut [Survivor], replicas: usize) ->
     }
     others.iter_mut().try_for_each(|other| other.set_replicas(replicas))?;
     best.set_replicas(replicas)?;
-    best.await_field("sync_state", Some("leading"))?;
+    best.await_field("sync_state", Some("leader"))?;
     say!("{} leads a new group.", best.address);
     Ok(())
 }

@@ -12,7 +12,7 @@ use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use ochre_keyspace::shard::DbIndex;
 use ochre_os::sync::MutexGuard;
-use ochre_replication::group::{Machine, Roster};
+use ochre_replication::group::{Machine, Membership};
 use ochre_replication::lineage::{Lineage, Point};
 
 use super::group;
@@ -26,8 +26,8 @@ pub struct Position {
     pub lineage: Lineage,
     /// The database that the replication stream has selected at this position.
     pub db: DbIndex,
-    /// The newest roster in the data, if it belongs to a group.
-    pub roster: Option<Roster>,
+    /// The newest membership in the data, if it belongs to a group.
+    pub membership: Option<Membership>,
 }
 
 /// Derives a replication ID from a text. The same text always gives the same ID.
@@ -116,7 +116,7 @@ pub fn forget(engine: &Engine) {
 /// Switches the replication log to recording a primary's stream.
 pub fn follow(engine: &Engine) {
     assert_no_command_runs(engine);
-    group::close_tenure(engine);
+    group::close_leader_term(engine);
     let mut descent = descent(engine);
     descent.start = None;
     engine.history.yields_until_ms.store(0, Ordering::Release);
@@ -146,7 +146,7 @@ pub fn rename(engine: &Engine, id: String) {
 /// Adopts the replication history of data just loaded from a file or from the primary.
 pub fn adopt(engine: &Engine, position: Position) {
     assert_no_command_runs(engine);
-    group::with(engine, |machine| machine.adopt(position.roster));
+    group::with(engine, |machine| machine.adopt(position.membership));
     // In a group, a primary writes nothing before it leads.
     let is_replica = engine.primary_link.is_on() || engine.group.has_group_data();
     change(engine, |lineage| {

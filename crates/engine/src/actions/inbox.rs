@@ -58,8 +58,8 @@ pub fn write(engine: &Engine, session: &mut Session, push: &Push, out: &mut Vec<
             out.extend_from_slice(line);
         }
         Push::Invalidate(names, cause) => tracking::receive(engine, session, names, *cause, out),
-        Push::Held(push, tenure) => {
-            session.held.mark(tenure);
+        Push::Held(push, leader_term) => {
+            session.held.mark(leader_term);
             write(engine, session, push, out);
         }
         Push::Message(_) | Push::Monitor(_) => {}

@@ -20,8 +20,8 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
+use crate::state::leader_term::LeaderTerm;
 use crate::state::mailbox::Push;
-use crate::state::tenure::Tenure;
 
 /// Bit of notify-keyspace-events: publish on `__keyspace@<db>__:<key>`.
 const KEYSPACE: u32 = 1;
@@ -144,17 +144,17 @@ pub fn announce(engine: &Engine, channel: &[u8], payload: &[u8]) {
     post(engine, &engine.channels.publisher(), None, u64::MAX, Kind::Channel, channel, payload);
 }
 
-/// Delivers a command's Pub/Sub messages, keyspace events and MONITOR lines. With a `tenure`, they
+/// Delivers a command's Pub/Sub messages, keyspace events and MONITOR lines. With a `leader_term`, they
 /// wait for a majority of the group.
 pub(crate) fn send(
     engine: &Engine,
     publisher: &Publisher<'_>,
-    tenure: Option<&Arc<Tenure>>,
+    leader_term: Option<&Arc<LeaderTerm>>,
     notices: &[(u64, Notice)],
 ) {
     for (horizon, notice) in notices {
         let publish = |channel: &[u8], payload: &[u8]| {
-            post(engine, publisher, tenure, *horizon, Kind::Channel, channel, payload);
+            post(engine, publisher, leader_term, *horizon, Kind::Channel, channel, payload);
         };
         match notice {
             Notice::Event { event, db, key, subkeys } => {
@@ -170,13 +170,17 @@ pub(crate) fn send(
                 } else {
                     (Kind::Channel, PubSub::Everywhere)
                 };
-                post(engine, publisher, tenure, *horizon, kind, channel, payload);
-                group::publish(engine, tenure, reach, channel, payload);
+                post(engine, publisher, leader_term, *horizon, kind, channel, payload);
+                group::publish(engine, leader_term, reach, channel, payload);
             }
             Notice::Monitor(line) => {
                 publisher.each_match(Kind::Monitor, b"", *horizon, |_, monitors| {
                     let monitors = monitors.map(|monitor| (monitor.event_loop, monitor.client));
-                    inbox::post(engine, monitors, &Push::Monitor(Arc::clone(line)).held_in(tenure));
+                    inbox::post(
+                        engine,
+                        monitors,
+                        &Push::Monitor(Arc::clone(line)).held_in(leader_term),
+                    );
                 });
             }
         }
@@ -196,7 +200,7 @@ fn encode(parts: &[&[u8]]) -> Arc<[u8]> {
 fn post(
     engine: &Engine,
     publisher: &Publisher<'_>,
-    tenure: Option<&Arc<Tenure>>,
+    leader_term: Option<&Arc<LeaderTerm>>,
     horizon: u64,
     kind: Kind,
     channel: &[u8],
@@ -209,7 +213,7 @@ fn post(
             (_, None) => encode(&[b"message", channel, payload]),
         };
         let clients = subscribers.map(|subscriber| (subscriber.event_loop, subscriber.client));
-        inbox::post(engine, clients, &Push::Message(message).held_in(tenure));
+        inbox::post(engine, clients, &Push::Message(message).held_in(leader_term));
     });
 }
 

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use ochre_keyspace::shard::Waiter;
 use ochre_resp::{Protocol, Reply};
 
-use crate::actions::{group, history, roster};
+use crate::actions::{group, history, membership};
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::replicas::{AckWait, Replica, Required};
 
 /// REPLICAOF NO ONE: starts a new replication history that continues the old primary's. The caller
-/// holds no lock. In a group, only the role changes now, and the history waits for the claim.
+/// holds no lock. In a group, only the role changes now, and the history waits for the election.
 pub fn promote(engine: &'static Engine) {
     engine.primary_link.interrupt();
     let _batch = engine.primary_link.applying.lock();
@@ -22,7 +22,7 @@ pub fn promote(engine: &'static Engine) {
             history::lead(engine);
         }
         engine.loading.set_incomplete(false);
-        roster::end_group(engine);
+        membership::end_group(engine);
     }
     let settings = &engine.runtime().0.settings;
     let divergence = engine.primary_link.end_divergence();
@@ -42,7 +42,7 @@ pub fn promote(engine: &'static Engine) {
     engine.saves.aof_gaps.fetch_add(is_behind.into(), Ordering::Relaxed);
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);
-    // This begins the claim at once.
+    // This begins the election at once.
     group::with(engine, |_| ());
     if engine.saves.has_trouble() {
         engine.host.log(

@@ -299,7 +299,7 @@ pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
 
 /// Posts an invalidation to tracking clients, or to the clients that they redirect to.
 fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cause) {
-    let tenure = super::group::tenure_of_commit(engine);
+    let leader_term = super::group::leader_term_of_commit(engine);
     // `inbox::post` needs the clients in ascending order.
     targets.sort_unstable();
     if engine.tracking.has_redirects.load(Ordering::Acquire) {
@@ -312,12 +312,12 @@ fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cau
             if cause.concerns(info.has_flag(FLAG_TRACKING_BCAST))
                 && let Some(names) = readable(engine, &info, names, cause)
             {
-                let push = Push::Invalidate(names, Cause::Redirect).held_in(tenure.as_ref());
+                let push = Push::Invalidate(names, Cause::Redirect).held_in(leader_term.as_ref());
                 inbox::post(engine, [(target.event_loop, target.id)].into_iter(), &push);
             }
             false
         });
     }
-    let push = Push::Invalidate(names.clone(), cause).held_in(tenure.as_ref());
+    let push = Push::Invalidate(names.clone(), cause).held_in(leader_term.as_ref());
     inbox::post(engine, targets.into_iter(), &push);
 }

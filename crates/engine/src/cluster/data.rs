@@ -20,7 +20,7 @@ use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
 use ochre_os::thread;
 use ochre_pubsub::Kind;
 
-use crate::actions::{group, pubsub, replication, restart, roster};
+use crate::actions::{group, membership, pubsub, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::apply;
@@ -105,7 +105,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             }
             Job::DropAll(now) => {
                 apply::empty(engine, &LazyFree::inline(), now, false);
-                roster::leave_group(engine);
+                membership::leave_group(engine);
             }
             Job::Pause(limit) => {
                 let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);

@@ -1,6 +1,6 @@
 //! The slots of a synchronous group ([`ochre_replication::group::Slots`]).
 //!
-//! The roster decides which group has a slot's keys. The bus only routes clients. So a leader serves a
+//! The membership decides which group has a slot's keys. The bus only routes clients. So a leader serves a
 //! slot if both agree, and claims it on the bus again if they do not.
 //!
 //! A move has no time limit once its slots are leaving. Each end asks the other one's leader until it
@@ -16,13 +16,13 @@ use ochre_command::ReplyError;
 use ochre_replication::group::{Machine, OpenMove, Party, Slots};
 
 use super::data::foreign_slots;
-use crate::actions::{group, roster};
+use crate::actions::{group, membership};
 use crate::engine::Engine;
+use crate::state::leader_term::Outcome;
 use crate::state::pause::Pause;
 use crate::state::slot_migration::{Move, Side};
-use crate::state::tenure::Outcome;
 
-/// The time between two looks at whether an entry is safe, in seconds.
+/// The time between two looks at whether an entry is committed, in seconds.
 const POLL_S: f64 = 0.001;
 /// The time between two log lines about a move that stays open.
 const REMINDER_MS: i64 = 30_000;
@@ -32,21 +32,21 @@ pub fn party(engine: &Engine, job: &Move) -> Result<Option<Party>, ReplyError> {
     if !engine.group.is_on() {
         return Ok(None);
     }
-    let roster = group::with(engine, |it| it.roster().filter(|_| it.has_lease()).cloned());
-    let roster =
-        roster.ok_or(ReplyError::fixed("NOSYNCREPLICAS No majority follows this primary."))?;
-    let served = roster.slots.served();
+    let membership = group::with(engine, |it| it.membership().filter(|_| it.has_lease()).cloned());
+    let membership =
+        membership.ok_or(ReplyError::fixed("NOSYNCREPLICAS No majority follows this primary."))?;
+    let served = membership.slots.served();
     let is_free = |slot| match job.side {
         Side::Export => served.contains(slot),
-        Side::Import => !roster.slots.owned.contains(slot),
+        Side::Import => !membership.slots.owned.contains(slot),
     };
     if !job.slots().all(is_free) {
         return Err(ReplyError::fixed("TRYAGAIN An earlier move of these slots is not settled"));
     }
-    Ok(Some(Party { group: roster.group, term: roster.term }))
+    Ok(Some(Party { group: membership.group, term: membership.term }))
 }
 
-/// Writes that the slots of a move are leaving, or taken, and waits until that is safe. Returns false
+/// Writes that the slots of a move are leaving, or taken, and waits until that is committed. Returns false
 /// if it was not written, or if its outcome is unknown. Does nothing for a move without groups.
 pub fn record(engine: &Engine, job: &Move) -> bool {
     let Some(parties) = job.parties.get() else { return !engine.group.is_on() };
@@ -68,9 +68,13 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
             slots.open(entry);
         }
     };
-    let Some(stamp) = roster::change_slots(engine, parties.own, open) else { return false };
+    let Some(commit_point) = membership::change_slots(engine, parties.own, open) else {
+        return false;
+    };
     let step = if is_leaving { "leaving" } else { "taken" };
-    engine.host.log(&format!("Slot migration {} is in the roster: the slots are {step}", job.name));
+    engine
+        .host
+        .log(&format!("Slot migration {} is in the membership: the slots are {step}", job.name));
     trace::emit(|| {
         if is_leaving {
             Trace::SlotsLeaving
@@ -80,13 +84,13 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     });
     plant!(GrantEarly, return true);
     let deadline_ms = engine.host.boot_ms() + engine.runtime().0.settings.sync_timeout_ms;
-    while stamp.outcome() == Outcome::Waiting && engine.host.boot_ms() < deadline_ms {
+    while commit_point.outcome() == Outcome::Waiting && engine.host.boot_ms() < deadline_ms {
         engine.host.sleep(POLL_S);
     }
-    stamp.outcome() == Outcome::Safe
+    commit_point.outcome() == Outcome::Committed
 }
 
-/// Whether this group's safe roster has the move `name`; `None` if this node cannot tell. After a
+/// Whether this group's committed membership has the move `name`; `None` if this node cannot tell. After a
 /// `false` it never will, because that ends the import.
 pub(crate) fn has_move(engine: &Engine, party: Party, name: &str) -> Option<bool> {
     for import in engine.cluster.running(Side::Import) {
@@ -96,31 +100,33 @@ pub(crate) fn has_move(engine: &Engine, party: Party, name: &str) -> Option<bool
         }
     }
     group::with(engine, |machine| {
-        let mut roster = machine.safe_roster();
-        plant!(AnswerEarly, roster = machine.roster());
-        let roster = roster.filter(|it| it.group == party.group && it.term >= party.term)?;
-        Some(roster.slots.moves.iter().any(|it| it.name == name))
+        let mut membership = machine.committed_membership();
+        plant!(AnswerEarly, membership = machine.membership());
+        let membership =
+            membership.filter(|it| it.group == party.group && it.term >= party.term)?;
+        Some(membership.slots.moves.iter().any(|it| it.name == name))
     })
 }
 
-/// Ends an import in any state. Its keys are deleted, unless the roster has its slots.
+/// Ends an import in any state. Its keys are deleted, unless the membership has its slots.
 pub(crate) fn give_up_import(engine: &Engine, import: &Move, why: &str) {
     import.fail(why, engine.host.now().steady_ms / 1000);
     engine.host.log(&format!("Slot migration {} has ended: {why}", import.name));
     engine.cluster.leaving().extend(import.slots());
 }
 
-/// Whether the group's roster forbids deleting the keys of a slot.
+/// Whether the group's membership forbids deleting the keys of a slot.
 pub(super) fn keeps_slot(engine: &Engine, slot: u16) -> bool {
-    let owns =
-        |machine: &mut Machine| machine.roster().is_some_and(|it| it.slots.owned.contains(slot));
+    let owns = |machine: &mut Machine| {
+        machine.membership().is_some_and(|it| it.slots.owned.contains(slot))
+    };
     engine.group.is_on() && group::with(engine, owns)
 }
 
 /// A leader's periodic work on its slots.
 #[derive(Debug, Default)]
 pub struct SlotKeeper {
-    /// The roster's slots and the version of the view at the last comparison that found nothing to do.
+    /// The membership's slots and the version of the view at the last comparison that found nothing to do.
     agreed: Option<(Slots, u64)>,
     /// The term and the slots for which the keys of other slots were last looked for.
     swept: Option<(u64, SlotSet)>,
@@ -131,41 +137,44 @@ pub struct SlotKeeper {
 }
 
 impl SlotKeeper {
-    /// Brings the roster and the bus into agreement. `ask` sends a question to another node, and may
+    /// Brings the membership and the bus into agreement. `ask` sends a question to another node, and may
     /// block. It returns the node's answer to REPLCONF MOVE.
     pub fn step(&mut self, engine: &Engine, ask: impl Fn(&NodeId, &str) -> Option<bool>) {
         let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
         if view.me().is_replica {
             *engine.group.added_slots.lock() = SlotSet::default();
         }
-        let roster = group::with(engine, |it| it.safe_roster().filter(|_| it.has_lease()).cloned());
+        let membership =
+            group::with(engine, |it| it.committed_membership().filter(|_| it.has_lease()).cloned());
         // A failover waits for the log to stand still.
         let may_write = engine.pause(engine.host.now().steady_ms) == Pause::Off;
-        let Some(roster) = roster.filter(|_| may_write && !view.me().is_replica) else { return };
-        let own = Party { group: roster.group, term: roster.term };
+        let Some(membership) = membership.filter(|_| may_write && !view.me().is_replica) else {
+            return;
+        };
+        let own = Party { group: membership.group, term: membership.term };
         let added = std::mem::take(&mut *engine.group.added_slots.lock());
-        if added.intersects(&roster.slots.given) {
-            roster::change_slots(engine, own, |slots| {
+        if added.intersects(&membership.slots.given) {
+            membership::change_slots(engine, own, |slots| {
                 for slot in added.iter() {
                     slots.given.remove(slot);
                 }
             });
         }
-        let swept = Some((roster.term, roster.slots.owned.clone()));
+        let swept = Some((membership.term, membership.slots.owned.clone()));
         if self.swept != swept {
             self.swept = swept;
             let foreign = foreign_slots(engine);
             engine.cluster.leaving().extend(foreign);
         }
-        let agreed = Some(((*roster.slots).clone(), view.version));
-        if self.agreed != agreed && self.compare(engine, own, &roster.slots, &view) {
+        let agreed = Some(((*membership.slots).clone(), view.version));
+        if self.agreed != agreed && self.compare(engine, own, &membership.slots, &view) {
             self.agreed = agreed;
         }
         let running =
             [Side::Export, Side::Import].map(|side| engine.cluster.running(side)).concat();
         let is_over = |open: &&OpenMove| running.iter().all(|job| job.name.as_str() != open.name);
         let mut unanswered = None;
-        for open in roster.slots.moves.iter().filter(is_over) {
+        for open in membership.slots.moves.iter().filter(is_over) {
             let question = format!("{} {}", open.partner, open.name);
             let partners = view.nodes.iter().filter(|it| it.shard.as_str() == open.shard);
             let mut answer =
@@ -200,12 +209,12 @@ impl SlotKeeper {
         }
     }
 
-    /// Adopts slots that only the bus has, and claims those that only the roster has. Returns whether
+    /// Adopts slots that only the bus has, and claims those that only the membership has. Returns whether
     /// there were none.
     fn compare(&mut self, engine: &Engine, own: Party, slots: &Slots, view: &Arc<View>) -> bool {
         let assigned = engine.cluster.own_slots();
         if assigned.iter().any(|slot| !slots.owned.contains(slot) && !slots.given.contains(slot)) {
-            roster::change_slots(engine, own, |slots| slots.adopt(&assigned));
+            membership::change_slots(engine, own, |slots| slots.adopt(&assigned));
             return false;
         }
         let lost: SlotSet = slots.served().iter().filter(|slot| !view.is_mine(*slot)).collect();
@@ -227,8 +236,9 @@ impl SlotKeeper {
 }
 
 fn settle(engine: &Engine, own: Party, open: &OpenMove, partner_has_it: bool) {
-    let stamp = roster::change_slots(engine, own, |slots| slots.settle(&open.name, partner_has_it));
-    if stamp.is_some() && open.is_leaving {
+    let commit_point =
+        membership::change_slots(engine, own, |slots| slots.settle(&open.name, partner_has_it));
+    if commit_point.is_some() && open.is_leaving {
         let outcome =
             if partner_has_it { "the target has the slots" } else { "the slots stay here" };
         engine.host.log(&format!("Slot migration {} is settled: {outcome}", open.name));

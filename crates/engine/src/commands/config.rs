@@ -7,7 +7,7 @@ use ochre_command::{ReplyError, Result};
 use ochre_config::get_set::{SetContext, SetError};
 use ochre_config::{Config, Id, Settings, Value, table};
 
-use crate::actions::roster;
+use crate::actions::membership;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
@@ -101,7 +101,7 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.runtime();
     if cx.runtime().settings.sync_replicas == 0 && cx.engine.group.is_on() && cx.held.is_none() {
         admit::step_aside(cx);
-        roster::await_switch_off(cx.engine);
+        membership::await_switch_off(cx.engine);
     }
     cx.reply().ok();
     Ok(())

@@ -175,8 +175,8 @@ fn sync_group(server: &Observed, out: &mut Report) {
     if let Some(leadership) = summary.leadership {
         let replicas = engine.replicas.all();
         fields!(out,
-            SYNC_SAFE_OFFSET: leadership.safe_offset,
-            SYNC_OPEN_MOVES: engine.group.roster().map_or(0, |roster| roster.slots.moves.len()),
+            SYNC_COMMIT_OFFSET: leadership.commit_offset,
+            SYNC_OPEN_MOVES: engine.group.membership().map_or(0, |membership| membership.slots.moves.len()),
             SYNC_OTHER_REPLICAS: replicas.iter().filter(|it| it.group_link.is_none()).count(),
         );
     }

@@ -188,8 +188,8 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
 /// Whether this server has become a replica, so that the blocked command may no longer write. The
 /// client's event loop is about to unblock it.
 fn is_demoted(engine: &Engine, waiter: &Waiter) -> bool {
-    let is_claimant = engine.group.is_on() && engine.log.follows();
-    waiter.command.needs_primary && (engine.primary_link.is_on() || is_claimant)
+    let is_candidate = engine.group.is_on() && engine.log.follows();
+    waiter.command.needs_primary && (engine.primary_link.is_on() || is_candidate)
 }
 
 /// Whether a key has the right type and enough elements for a blocked command.

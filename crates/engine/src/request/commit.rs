@@ -65,17 +65,17 @@ fn commit_with_pushes(
     debug_assert!(worker.work.effects.is_empty(), "a write is logged before others learn of it");
     // A PUBLISH tells of data only if its client has used some.
     let tells_of_data = || worker.is_output_held || locked.ids().next().is_some();
-    let tenure = group::tenure_of_commit(engine).filter(|_| tells_of_data());
+    let leader_term = group::leader_term_of_commit(engine).filter(|_| tells_of_data());
     if let Some(pushes) = &pushes {
         if let Some(publisher) = &publisher {
-            pubsub::send(engine, publisher, tenure.as_ref(), &pushes.notices);
+            pubsub::send(engine, publisher, leader_term.as_ref(), &pushes.notices);
         }
         tracking::send(engine, locked, pushes, worker.work.writer);
     }
     drop(publisher);
     for (event_loop, message) in served {
-        if let Some((client, tenure)) = message.client().zip(tenure.clone()) {
-            engine.send_to(event_loop, Message::Hold { client, tenure });
+        if let Some((client, leader_term)) = message.client().zip(leader_term.clone()) {
+            engine.send_to(event_loop, Message::Hold { client, leader_term });
         }
         engine.send_to(event_loop, message);
     }

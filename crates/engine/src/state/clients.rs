@@ -204,7 +204,7 @@ pub const FLAG_SLOT_IMPORT: u32 = 1 << 19;
 /// The connection sends the keys of an atomic slot migration.
 pub const FLAG_SLOT_EXPORT: u32 = 1 << 20;
 
-/// The client is a primary that sends claims and beats for synchronous replication.
+/// The client is a primary that sends vote requests and heartbeats for synchronous replication.
 pub const FLAG_GROUP_LINK: u32 = 1 << 21;
 
 /// A client's connection name, library information and user name.

@@ -2,7 +2,7 @@
 //! need of it without its lock. [`crate::actions::group`] is the one way to the machine.
 //!
 //! Locks: the machine's comes after the shards, the AOF and the lineage, and before the log. Nothing
-//! slow happens under it, so beats are answered during a slow command or a slow fsync.
+//! slow happens under it, so heartbeats are answered during a slow command or a slow fsync.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use ochre_cluster::SlotSet;
 use ochre_cluster::output::PubSub;
 use ochre_config::Settings;
 use ochre_os::sync::{Condvar, Mutex};
-use ochre_replication::group::{Config, Machine, Roster};
+use ochre_replication::group::{Config, Machine, Membership};
 
-use super::tenure::{Stamp, Tenure};
+use super::leader_term::{CommitPoint, LeaderTerm};
 
 /// This server's part in synchronous replication.
 #[derive(Debug)]
@@ -25,11 +25,11 @@ pub struct Group {
     pub(crate) machine: Mutex<Machine>,
     /// Notified when the machine's version changes.
     pub(crate) changed: Condvar,
-    /// The tenure that the log belongs to. It is replaced only while no command runs.
-    pub(crate) tenure: Mutex<Option<Arc<Tenure>>>,
-    /// For each event loop, whether it wants a message when the safe offset rises.
+    /// The leader term that the log belongs to. It is replaced only while no command runs.
+    pub(crate) leader_term: Mutex<Option<Arc<LeaderTerm>>>,
+    /// For each event loop, whether it wants a message when the commit offset rises.
     pub(crate) waiting_loops: Vec<AtomicBool>,
-    /// Messages for the cluster bus that wait for their stamps, in order.
+    /// Messages for the cluster bus that wait for their commit points, in order.
     pub(crate) held_messages: Mutex<VecDeque<HeldMessage>>,
     /// The slots of CLUSTER ADDSLOTS that the leader has not looked at yet.
     pub(crate) added_slots: Mutex<SlotSet>,
@@ -38,7 +38,7 @@ pub struct Group {
 /// A published message that other cluster nodes must not see yet.
 #[derive(Debug)]
 pub(crate) struct HeldMessage {
-    pub(crate) stamp: Stamp,
+    pub(crate) commit_point: CommitPoint,
     pub(crate) reach: PubSub,
     pub(crate) channel: Vec<u8>,
     pub(crate) payload: Vec<u8>,
@@ -57,7 +57,7 @@ impl Group {
             on: (settings.sync_replicas > 0).into(),
             machine: Mutex::new(Machine::new(config_of(settings), seed)),
             changed: Condvar::default(),
-            tenure: Mutex::default(),
+            leader_term: Mutex::default(),
             waiting_loops: (0..loops).map(|_| false.into()).collect(),
             held_messages: Mutex::default(),
             added_slots: Mutex::default(),
@@ -70,36 +70,36 @@ impl Group {
         self.on.load(Acquire)
     }
 
-    /// The newest roster in the data. It changes only while no command runs.
-    pub fn roster(&self) -> Option<Roster> {
-        self.machine.lock().roster().cloned()
+    /// The newest membership in the data. It changes only while no command runs.
+    pub fn membership(&self) -> Option<Membership> {
+        self.machine.lock().membership().cloned()
     }
 
-    /// The roster of a node that is one of its members, for the simulation's checks. It is `None` too
+    /// The membership of a node that is one of its members, for the simulation's checks. It is `None` too
     /// if the machine is in use.
-    pub fn peek_as_member(&self) -> Option<Roster> {
+    pub fn peek_as_member(&self) -> Option<Membership> {
         let machine = self.machine.try_lock()?;
         let id = machine.identity()?.id;
-        machine.roster().filter(|roster| roster.has(id)).cloned()
+        machine.membership().filter(|membership| membership.has(id)).cloned()
     }
 
     /// Whether the rules apply, and the data belongs to a group.
     pub fn has_group_data(&self) -> bool {
-        self.is_on() && self.machine.lock().roster().is_some()
+        self.is_on() && self.machine.lock().membership().is_some()
     }
 
     /// Whether this server follows a group without obeying its rules. It must not be promoted.
     pub(crate) fn is_outsider(&self) -> bool {
-        !self.is_on() && self.machine.lock().roster().is_some()
+        !self.is_on() && self.machine.lock().membership().is_some()
     }
 
-    /// The tenure that the log belongs to, if any. It may be over.
-    pub fn tenure(&self) -> Option<Arc<Tenure>> {
-        self.tenure.lock().clone()
+    /// The leader term that the log belongs to, if any. It may be over.
+    pub fn leader_term(&self) -> Option<Arc<LeaderTerm>> {
+        self.leader_term.lock().clone()
     }
 
-    /// Asks for one message to an event loop when the safe offset rises.
-    pub fn wake_when_safe(&self, event_loop: u16) {
+    /// Asks for one message to an event loop when the commit offset rises.
+    pub fn wake_on_commit(&self, event_loop: u16) {
         self.waiting_loops[usize::from(event_loop)].store(true, SeqCst);
     }
 

@@ -17,7 +17,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use ochre_os::channel::Sender;
 
-use crate::state::tenure::Tenure;
+use crate::state::leader_term::LeaderTerm;
 use crate::state::tracking::{Cause, Names};
 use crate::state::transfer::{SnapshotFile, StreamReader};
 
@@ -39,8 +39,8 @@ pub enum Message {
     Hold {
         /// ID of the client.
         client: u64,
-        /// The tenure in which the client was served.
-        tenure: Arc<Tenure>,
+        /// The leader term in which the client was served.
+        leader_term: Arc<LeaderTerm>,
     },
     /// A client that waits in the admission queue may retry its command.
     Resume {
@@ -104,14 +104,14 @@ pub enum Push {
     /// An encoded line for a client in MONITOR mode.
     Monitor(Arc<[u8]>),
     /// A push that must wait until a majority of the group has its cause.
-    Held(Arc<Push>, Arc<Tenure>),
+    Held(Arc<Push>, Arc<LeaderTerm>),
 }
 
 impl Push {
-    /// Makes the push wait for a majority in `tenure`, if one is given.
-    pub(crate) fn held_in(self, tenure: Option<&Arc<Tenure>>) -> Self {
-        match tenure {
-            Some(tenure) => Self::Held(Arc::new(self), Arc::clone(tenure)),
+    /// Makes the push wait for a majority in `leader_term`, if one is given.
+    pub(crate) fn held_in(self, leader_term: Option<&Arc<LeaderTerm>>) -> Self {
+        match leader_term {
+            Some(leader_term) => Self::Held(Arc::new(self), Arc::clone(leader_term)),
             None => self,
         }
     }

@@ -355,7 +355,7 @@ names! {
         SYNC_PARTIAL_ERR = "sync_partial_err",
         SYNC_PARTIAL_OK = "sync_partial_ok",
         SYNC_REFUSAL = "sync_refusal",
-        SYNC_SAFE_OFFSET = "sync_safe_offset",
+        SYNC_COMMIT_OFFSET = "sync_commit_offset",
         SYNC_STATE = "sync_state",
         SYNC_TERM = "sync_term",
         TCP_PORT = "tcp_port",

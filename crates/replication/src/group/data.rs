@@ -7,17 +7,17 @@ use ochre_base::plant;
 use ochre_base::rng::Rng;
 use ochre_base::trace::{self, Trace};
 
-use super::{Identity, Machine, NodeId, Position, Role, Roster, Status};
+use super::{Identity, Machine, Membership, NodeId, Position, Role, Status};
 
 pub(super) fn new_identity(rng: &mut Rng) -> Identity {
-    Identity { id: NodeId(rng.next_u64()), promised: 0, acknowledged: Position::default() }
+    Identity { id: NodeId(rng.next_u64()), current_term: 0, acknowledged: Position::default() }
 }
 
 impl Machine {
     /// Whether the loaded data has all that the previous process has acknowledged.
     pub fn may_keep(&self, stored: &Identity) -> bool {
         plant!(KeepId, return true);
-        let is_sound = self.position().is_known() || self.roster.is_none();
+        let is_sound = self.position().is_known() || self.membership.is_none();
         is_sound && self.position() >= stored.acknowledged
     }
 
@@ -27,11 +27,11 @@ impl Machine {
         debug_assert!(stored.is_none_or(|stored| self.may_keep(&stored)));
         let position = self.position();
         self.me = stored.unwrap_or(self.me);
-        plant!(ForgetPromise, self.me.promised = 0);
+        plant!(ForgetVote, self.me.current_term = 0);
         self.raise_term(position.term);
         self.is_running = true;
         // The previous process may have extended a lease just before it ended.
-        self.voter.bind(None, self.facts.now_ms);
+        self.voter.grant_lease(None, self.facts.now_ms);
         self.take_role();
         if self.is_active() {
             let id = self.me.id;
@@ -44,7 +44,7 @@ impl Machine {
         }
     }
 
-    /// Ends all promises and acknowledgements, because the process ends. Returns the final identity.
+    /// Ends all votes and acknowledgements, because the process ends. Returns the final identity.
     pub fn retire(&mut self) -> Option<Identity> {
         let identity = self.identity();
         self.is_running = false;
@@ -52,7 +52,7 @@ impl Machine {
         identity
     }
 
-    /// The node's ID and what it has promised; `None` if the node takes no part.
+    /// The node's ID and its current term; `None` if the node takes no part.
     pub fn identity(&self) -> Option<Identity> {
         self.is_active().then_some(self.me)
     }
@@ -62,45 +62,45 @@ impl Machine {
         self.is_active().then(|| Status {
             id: self.me.id,
             replicas: self.config.replicas,
-            promised: self.me.promised,
-            group: self.roster.as_ref().map(|roster| roster.group),
+            current_term: self.me.current_term,
+            group: self.membership.as_ref().map(|membership| membership.group),
             position: self.position(),
         })
     }
 
-    /// The newest roster in the data.
-    pub fn roster(&self) -> Option<&Roster> {
-        self.roster.as_ref()
+    /// The newest membership in the data.
+    pub fn membership(&self) -> Option<&Membership> {
+        self.membership.as_ref()
     }
 
     /// The position of the data.
     pub fn position(&self) -> Position {
-        match &self.roster {
-            Some(roster) if !self.is_loading => roster.position(self.facts.offset),
+        match &self.membership {
+            Some(membership) if !self.is_loading => membership.position(self.facts.offset),
             _ => Position::default(),
         }
     }
 
-    /// Adopts the roster that the stream, a snapshot or a file has brought. `None` ends the group.
-    pub fn adopt(&mut self, roster: Option<Roster>) {
-        let had_roster = self.roster.is_some();
-        self.roster = roster;
+    /// Adopts the membership that the stream, a snapshot or a file has brought. `None` ends the group.
+    pub fn adopt(&mut self, membership: Option<Membership>) {
+        let had_membership = self.membership.is_some();
+        self.membership = membership;
         self.version += 1;
-        match &self.roster {
-            Some(roster) => self.raise_term(roster.term),
-            None if had_roster => self.renew_id(),
+        match &self.membership {
+            Some(membership) => self.raise_term(membership.term),
+            None if had_membership => self.renew_id(),
             None => {}
         }
     }
 
-    /// Decides whether a complete snapshot with this roster and offset may replace the data. If so,
-    /// the node promises nothing until [`Machine::end_load`].
-    pub fn begin_load(&mut self, roster: Option<&Roster>, offset: u64) -> bool {
-        if !matches!(self.role, Role::Follower) && self.source().is_none() {
+    /// Decides whether a complete snapshot with this membership and offset may replace the data. If so,
+    /// the node does not vote until [`Machine::end_load`].
+    pub fn begin_load(&mut self, membership: Option<&Membership>, offset: u64) -> bool {
+        if !matches!(self.role, Role::Follower) && self.catch_up_source().is_none() {
             return false;
         }
-        if let Some(ours) = self.roster.as_ref().filter(|_| self.config.replicas > 0) {
-            let Some(theirs) = roster.filter(|it| it.group == ours.group) else { return false };
+        if let Some(ours) = self.membership.as_ref().filter(|_| self.config.replicas > 0) {
+            let Some(theirs) = membership.filter(|it| it.group == ours.group) else { return false };
             let mut is_older = theirs.position(offset) < self.position();
             plant!(OlderSnapshot, is_older = false);
             if is_older {
@@ -111,7 +111,7 @@ impl Machine {
         true
     }
 
-    /// Ends a full synchronization. After a complete one, the caller has adopted its roster.
+    /// Ends a full synchronization. After a complete one, the caller has adopted its membership.
     pub fn end_load(&mut self, is_complete: bool) {
         self.is_loading = false;
         self.version += 1;
@@ -126,21 +126,21 @@ impl Machine {
         if self.is_loading {
             return;
         }
-        if let Some(roster) = &mut self.roster {
-            roster.term = 0;
+        if let Some(membership) = &mut self.membership {
+            membership.term = 0;
         }
         self.renew_id();
     }
 
     /// Ends the node's ID, and with it the node's membership.
     pub fn renew_id(&mut self) {
-        self.stop_leading("it takes a new ID");
+        self.step_down("it takes a new ID");
         self.me = new_identity(&mut self.rng);
-        self.me.promised = self.position().term;
+        self.me.current_term = self.position().term;
         self.voter.forget_terms();
         self.version += 1;
-        if matches!(self.role, Role::Claimant(_)) {
-            self.claim_after(0);
+        if matches!(self.role, Role::Candidate(_)) {
+            self.become_candidate(0);
         }
         if self.is_active() {
             self.log.push(format!("This node takes the new ID {}.", self.me.id));

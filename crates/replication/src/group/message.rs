@@ -1,9 +1,9 @@
 //! The texts that the nodes of a group exchange, and the one that a node stores.
 //!
 //! ```text
-//! -> REPLCONF CLAIM request           +yes status, or +no status
-//! -> REPLCONF BEAT request            +yes status, or +no status
-//! -> REPLCONF capa sync=status        a replica's handshake; a claimant adds `capa copies`
+//! -> REPLCONF VOTE request            +yes status, or +no status
+//! -> REPLCONF HEARTBEAT request       +yes status, or +no status
+//! -> REPLCONF capa sync=status        a replica's handshake; a candidate adds `capa is_catching_up`
 //! -> PSYNC ...                        +CONTINUE or +FULLRESYNC, ending in `sync=grant`; or -NOLEADER
 //! -> REPLCONF ACK n capa holds=m      the offset that counts towards a majority
 //! ```
@@ -12,10 +12,10 @@
 
 use std::fmt;
 
-use super::roster::{Address, NodeId, Position, parse_term};
+use super::membership::{Address, NodeId, Position, parse_term};
 
-/// Maximum number of promises that a claim lists.
-pub(super) const PROMISERS_MAX: usize = 32;
+/// Maximum number of votes that a vote request lists.
+pub(super) const VOTERS_MAX: usize = 32;
 
 /// A node's description of itself, which is part of every message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,22 +24,22 @@ pub struct Status {
     pub id: NodeId,
     /// The node's `min-sync-replicas`.
     pub replicas: usize,
-    /// The highest term that the node has promised, followed or copied.
-    pub promised: u64,
-    /// The group of the node's roster, if it has one.
+    /// The highest term in which the node has voted or taken data.
+    pub current_term: u64,
+    /// The group of the node's membership, if it has one.
     pub group: Option<NodeId>,
     /// The position of the node's data.
     pub position: Position,
 }
 
 impl Status {
-    /// Reads `ID,REPLICAS,PROMISED,GROUP,POSITION`.
+    /// Reads `ID,REPLICAS,TERM,GROUP,POSITION`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(',');
         Some(Self {
             id: NodeId::parse(fields.next()?)?,
             replicas: fields.next()?.parse().ok()?,
-            promised: parse_term(fields.next()?)?,
+            current_term: parse_term(fields.next()?)?,
             group: NodeId::parse(fields.next()?),
             position: Position::parse(fields.next()?)?,
         })
@@ -48,37 +48,37 @@ impl Status {
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, replicas, promised, group, position } = self;
+        let Self { id, replicas, current_term, group, position } = self;
         let group = group.map(|group| group.to_string()).unwrap_or_default();
-        write!(f, "{id},{replicas},{promised},{group},{position}")
+        write!(f, "{id},{replicas},{current_term},{group},{position}")
     }
 }
 
-/// A primary's question to another node.
+/// A primary's request to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     /// The primary that asks.
     pub sender: Status,
-    /// The term that the sender claims or leads. Nobody promises 0, so it only asks for the status.
+    /// The term that the sender stands for or leads. No node votes in term 0, so it only asks for the status.
     pub term: u64,
-    /// The question.
-    pub kind: Kind,
+    /// The kind of the request.
+    pub kind: RequestKind,
 }
 
-/// The two questions of a primary.
+/// The two requests of a primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Kind {
-    /// Asks for a promise.
-    Claim {
-        /// The claimant is copying data, and asks the receiver to stay bound.
-        is_copying: bool,
-        /// The nodes that have promised this term already.
-        promisers: Vec<NodeId>,
+pub enum RequestKind {
+    /// Asks for a vote.
+    Vote {
+        /// The candidate is catching up, and asks the receiver to vote for no other node meanwhile.
+        is_catching_up: bool,
+        /// The nodes that have voted in this term already.
+        voters: Vec<NodeId>,
     },
     /// Asks to extend the lease.
-    Beat {
+    Heartbeat {
         /// The group has all its members, and needs no further node.
-        is_whole: bool,
+        is_complete: bool,
         /// The leader's address.
         address: Address,
     },
@@ -88,23 +88,23 @@ impl Request {
     /// The option of REPLCONF that carries this request.
     pub fn option(&self) -> &'static str {
         match self.kind {
-            Kind::Claim { .. } => "CLAIM",
-            Kind::Beat { .. } => "BEAT",
+            RequestKind::Vote { .. } => "VOTE",
+            RequestKind::Heartbeat { .. } => "HEARTBEAT",
         }
     }
 
-    /// Reads the value of REPLCONF CLAIM, or else of REPLCONF BEAT.
-    pub fn parse(is_claim: bool, text: &str) -> Option<Self> {
+    /// Reads the value of REPLCONF VOTE, or else of REPLCONF HEARTBEAT.
+    pub fn parse(is_vote: bool, text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let sender = Status::parse(words.next()?)?;
         let term = parse_term(words.next()?)?;
         let flag = words.next()?.parse().ok()?;
         let last = words.next()?;
-        let kind = if is_claim {
-            let promisers = last.split_terminator(',').take(PROMISERS_MAX).map(NodeId::parse);
-            Kind::Claim { is_copying: flag, promisers: promisers.collect::<Option<_>>()? }
+        let kind = if is_vote {
+            let voters = last.split_terminator(',').take(VOTERS_MAX).map(NodeId::parse);
+            RequestKind::Vote { is_catching_up: flag, voters: voters.collect::<Option<_>>()? }
         } else {
-            Kind::Beat { is_whole: flag, address: Address::parse(last)? }
+            RequestKind::Heartbeat { is_complete: flag, address: Address::parse(last)? }
         };
         Some(Self { sender, term, kind })
     }
@@ -114,35 +114,35 @@ impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} ", self.sender, self.term)?;
         match &self.kind {
-            Kind::Claim { is_copying, promisers } => {
-                write!(f, "{is_copying} ")?;
-                promisers.iter().try_for_each(|id| write!(f, "{id},"))
+            RequestKind::Vote { is_catching_up, voters } => {
+                write!(f, "{is_catching_up} ")?;
+                voters.iter().try_for_each(|id| write!(f, "{id},"))
             }
-            Kind::Beat { is_whole, address } => write!(f, "{is_whole} {address}"),
+            RequestKind::Heartbeat { is_complete, address } => write!(f, "{is_complete} {address}"),
         }
     }
 }
 
 /// The reply to a [`Request`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer {
-    /// The node has promised the term, or extends the lease.
-    pub is_yes: bool,
+pub struct Response {
+    /// The node grants its vote, or extends the lease.
+    pub is_granted: bool,
     /// The node's status after its decision.
     pub status: Status,
 }
 
-impl Answer {
+impl Response {
     /// Reads `yes STATUS` or `no STATUS`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
-        Some(Self { is_yes: words.next()? == "yes", status: Status::parse(words.next()?)? })
+        Some(Self { is_granted: words.next()? == "yes", status: Status::parse(words.next()?)? })
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", if self.is_yes { "yes" } else { "no" }, self.status)
+        write!(f, "{} {}", if self.is_granted { "yes" } else { "no" }, self.status)
     }
 }
 
@@ -174,19 +174,19 @@ impl fmt::Display for Grant {
 pub struct Identity {
     /// The node's ID.
     pub id: NodeId,
-    /// The highest term that the node has promised, followed or copied.
-    pub promised: u64,
+    /// The highest term in which the node has voted or taken data.
+    pub current_term: u64,
     /// The highest position that the node has acknowledged under this ID.
     pub acknowledged: Position,
 }
 
 impl Identity {
-    /// Reads `ID,PROMISED,POSITION`.
+    /// Reads `ID,TERM,POSITION`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(',');
         Some(Self {
             id: NodeId::parse(fields.next()?)?,
-            promised: parse_term(fields.next()?)?,
+            current_term: parse_term(fields.next()?)?,
             acknowledged: Position::parse(fields.next()?)?,
         })
     }
@@ -194,6 +194,6 @@ impl Identity {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{},{},{}", self.id, self.promised, self.acknowledged)
+        write!(f, "{},{},{}", self.id, self.current_term, self.acknowledged)
     }
 }

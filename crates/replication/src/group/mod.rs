@@ -1,36 +1,36 @@
 //! Synchronous replication: one node's part in a group, as a state machine without I/O.
 //!
 //! Sentinel, the cluster or an operator chooses the primary. That node serves only after a majority
-//! has promised to follow it, and it has copied their data. `docs/internals/sync.md` has the
+//! has voted for follow it, and it has copied their data. `docs/internals/sync.md` has the
 //! numbered rules, and `model/sync.pml` checks their core.
 //!
 //! ```text
-//! replica ── is promoted ──> claimant ── has a majority, and its data ──> leader
+//! replica ── is promoted ──> candidate ── has a majority, and its data ──> leader
 //!                               ^───────────── hears of a higher term ──────┘
 //! ```
 //!
 //! - `data`: the node's ID, and the changes of its data;
-//! - `voter`: its promises, its answers to beats, and its acknowledgements;
+//! - `voter`: its votes, its answers to heartbeats, and its acknowledgements;
 //! - `peers`: the nodes that a primary talks to;
-//! - `claim`: taking over, and founding;
-//! - `leader`: the safe offset, the lease, and changes of the members;
-//! - `slots`: the hash slots in a roster;
+//! - `candidate`: taking over, and bootstrap;
+//! - `leader`: the commit offset, the lease, and changes of the members;
+//! - `slots`: the hash slots in a membership;
 //! - `report`: the state for operators.
 //!
-//! Invariants: a term has one leader. Under one ID, neither the promised term nor the position goes
+//! Invariants: a term has one leader. Under one ID, neither the voted term nor the position goes
 //! down. Time only limits leases and decides when to try again, so no write depends on a clock.
 //!
 //! The caller passes fresh [`Facts`] to [`Machine::observe`] before every other call.
 //!
 //! Source: D. Ongaro, "Consensus: Bridging Theory and Practice", 2014, chapters 3, 4 and 6.4.
 
-mod claim;
+mod candidate;
 mod data;
 mod leader;
+mod membership;
 mod message;
 mod peers;
 mod report;
-mod roster;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -41,19 +41,19 @@ use std::collections::BTreeMap;
 use ochre_base::clock::Millis;
 use ochre_base::rng::Rng;
 
-use self::claim::Claim;
+use self::candidate::Candidate;
 use self::leader::Leader;
-pub use self::leader::{Candidate, Leadership};
-pub use self::message::{Answer, Grant, Identity, Kind, Request, Status};
+pub use self::leader::{ConnectedReplica, Leadership};
+pub use self::membership::{Address, MARK, Member, Membership, NodeId, Position};
+pub use self::message::{Grant, Identity, Request, RequestKind, Response, Status};
 use self::peers::Peer;
 pub use self::peers::{Handshake, NoLeader};
 pub use self::report::{MemberState, Summary};
-pub use self::roster::{Address, MARK, Member, NodeId, Position, Roster};
 pub use self::slots::{OpenMove, Party, Slots};
 use self::voter::Voter;
 
-/// The time after a yes, a promise or its start in which a node promises to nobody else.
-pub const BOUND_MS: Millis = 1000;
+/// The time after a yes, a vote or its start in which a node votes for nobody else.
+pub const WITHHOLD_VOTES_MS: Millis = 1000;
 /// The length of a lease. It ends before the voters' bonds even if the leader's clock is 10 % slow.
 const LEASE_MS: Millis = 900;
 /// A time before all readings of the clock.
@@ -62,7 +62,7 @@ const LONG_AGO: Millis = Millis::MIN / 2;
 /// The directives of synchronous replication.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Config {
-    /// `min-sync-replicas`. With 0, the machine only keeps the newest roster.
+    /// `min-sync-replicas`. With 0, the machine only keeps the newest membership.
     pub replicas: usize,
     /// `sync-timeout`, in milliseconds.
     pub timeout_ms: Millis,
@@ -97,7 +97,7 @@ pub struct Facts {
 enum Role {
     /// A replica, or a server that takes no part.
     Follower,
-    Claimant(Claim),
+    Candidate(Candidate),
     Leader(Leader),
 }
 
@@ -108,8 +108,8 @@ pub struct Machine {
     facts: Facts,
     rng: Rng,
     me: Identity,
-    /// The newest roster in the data.
-    roster: Option<Roster>,
+    /// The newest membership in the data.
+    membership: Option<Membership>,
     /// The process has loaded its files, and is not ending.
     is_running: bool,
     /// A full synchronization has dropped the data, and has not replaced it yet.
@@ -137,7 +137,7 @@ impl Machine {
             facts: Facts::default(),
             me: data::new_identity(&mut rng),
             rng,
-            roster: None,
+            membership: None,
             is_running: false,
             is_loading: false,
             role: Role::Follower,
@@ -156,7 +156,7 @@ impl Machine {
         let before = std::mem::replace(&mut self.facts, facts);
         if facts.role_version != before.role_version {
             self.voter.forget_primary();
-            self.stop_leading("its role has changed");
+            self.step_down("its role has changed");
         }
         self.take_role();
         if self.has_lease() {
@@ -164,14 +164,14 @@ impl Machine {
         }
     }
 
-    /// Makes a new primary a claimant, and any other server a follower.
+    /// Makes a new primary a candidate, and any other server a follower.
     fn take_role(&mut self) {
         let should_lead = self.facts.is_primary && self.is_active();
         let is_follower = matches!(self.role, Role::Follower);
         if should_lead && is_follower {
             self.served_ms = self.facts.now_ms;
             self.reached_ms = self.facts.now_ms;
-            self.claim_after(0);
+            self.become_candidate(0);
         } else if !should_lead && !is_follower {
             self.role = Role::Follower;
             self.peers.clear();
@@ -191,19 +191,23 @@ impl Machine {
     }
 
     /// Does the periodic work. Call it every 100 ms, and whenever [`Machine::version`] changes.
-    /// `candidates` are the connected replicas.
-    pub fn tick(&mut self, candidates: &[Candidate]) {
-        self.tick_peers(candidates);
-        self.tick_claim();
+    /// `replicas` are the connected replicas.
+    pub fn tick(&mut self, replicas: &[ConnectedReplica]) {
+        self.tick_peers(replicas);
+        self.tick_election();
     }
 
-    /// The roster that this node should append to its log now, if any. With a new term it makes the
-    /// node the leader. `candidates` are the connected replicas.
-    pub fn proposal(&self, candidates: &[Candidate]) -> Option<Roster> {
-        match (&self.role, &self.roster) {
-            (Role::Claimant(claim), None) => self.founding_roster(claim, candidates),
-            (Role::Claimant(claim), Some(roster)) => self.winning_roster(claim, roster),
-            (Role::Leader(leader), Some(roster)) => self.next_roster(leader, roster, candidates),
+    /// The membership that this node should append to its log now, if any. With a new term it makes the
+    /// node the leader. `replicas` are the connected replicas.
+    pub fn proposal(&self, replicas: &[ConnectedReplica]) -> Option<Membership> {
+        match (&self.role, &self.membership) {
+            (Role::Candidate(candidate), None) => self.bootstrap_membership(candidate, replicas),
+            (Role::Candidate(candidate), Some(membership)) => {
+                self.winning_membership(candidate, membership)
+            }
+            (Role::Leader(leader), Some(membership)) => {
+                self.next_membership(leader, membership, replicas)
+            }
             _ => None,
         }
     }
@@ -222,18 +226,21 @@ impl Machine {
         self.is_running && self.config.replicas > 0
     }
 
-    /// Whether this node and another one have rosters of different groups.
+    /// Whether this node and another one have memberships of different groups.
     fn is_foreign(&self, status: &Status) -> bool {
-        self.roster.as_ref().zip(status.group).is_some_and(|(ours, theirs)| ours.group != theirs)
+        self.membership
+            .as_ref()
+            .zip(status.group)
+            .is_some_and(|(ours, theirs)| ours.group != theirs)
     }
 
     /// Ends this node's part in all terms below `term`.
     fn raise_term(&mut self, term: u64) {
-        if term > self.me.promised {
-            self.me.promised = term;
-            self.voter.promised_to = None;
+        if term > self.me.current_term {
+            self.me.current_term = term;
+            self.voter.voted_for = None;
             self.version += 1;
-            self.stop_leading("another node knows a higher term");
+            self.step_down("another node knows a higher term");
         }
     }
 }

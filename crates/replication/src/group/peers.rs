@@ -1,10 +1,11 @@
-//! The nodes that a primary sends claims and beats to: the addresses in its roster, and those of the
+//! The nodes that a primary sends vote requests and heartbeats to: the addresses in its membership, and those of the
 //! nodes that want to be its replicas. The latter find a group whose addresses have changed.
 
 use ochre_base::clock::Millis;
 
 use super::{
-    Address, Answer, BOUND_MS, Candidate, Grant, Kind, LONG_AGO, Machine, Request, Role, Status,
+    Address, ConnectedReplica, Grant, LONG_AGO, Machine, Request, RequestKind, Response, Role,
+    Status, WITHHOLD_VOTES_MS,
 };
 
 /// The silence after which a node counts as unreachable.
@@ -19,7 +20,7 @@ const PEERS_MAX: usize = 16;
 pub(super) struct Peer {
     /// The node's newest status; `None` until it has sent one.
     pub(super) status: Option<Status>,
-    /// The time of the last answer to a claim or a beat.
+    /// The time of the last answer to a vote request or a heartbeat.
     pub(super) answered_ms: Millis,
     /// The time at which the node has last shown that it is a replica of this one.
     pub(super) followed_ms: Millis,
@@ -40,8 +41,8 @@ pub struct Handshake {
     pub status: Status,
     /// The node's announced address.
     pub address: Address,
-    /// The node is a claimant that wants a copy.
-    pub copies: bool,
+    /// The node is a candidate that wants to catch up.
+    pub is_catching_up: bool,
     /// The lineages prove that the node has all writes of this server.
     pub has_our_writes: bool,
 }
@@ -62,26 +63,26 @@ impl Machine {
             if self.is_foreign(&handshake.status) {
                 return Err(NoLeader);
             }
-            if handshake.copies {
+            if handshake.is_catching_up {
                 return if self.position().is_known() { grant(0) } else { Err(NoLeader) };
             }
-            self.meet(handshake);
+            self.record_handshake(handshake);
         }
         match &self.role {
             Role::Leader(leader) => grant(leader.term),
             _ if handshake.is_some_and(|it| it.status.group.is_some()) => Err(NoLeader),
-            Role::Claimant(_) if self.knows_group() => Err(NoLeader),
-            Role::Claimant(_) => grant(0),
+            Role::Candidate(_) if self.knows_group() => Err(NoLeader),
+            Role::Candidate(_) => grant(0),
             Role::Follower => Ok(None),
         }
     }
 
-    fn meet(&mut self, handshake: &Handshake) {
+    fn record_handshake(&mut self, handshake: &Handshake) {
         let has_room = self.peers.len() < PEERS_MAX || self.peers.contains_key(&handshake.address);
         if !self.facts.is_primary || !has_room {
             return;
         }
-        let is_member = self.roster.as_ref().is_some_and(|it| it.has(handshake.status.id));
+        let is_member = self.membership.as_ref().is_some_and(|it| it.has(handshake.status.id));
         self.is_followed |= is_member || handshake.status.position > self.position();
         let peer = self.peers.entry(handshake.address.clone()).or_default();
         peer.status = Some(handshake.status);
@@ -89,13 +90,13 @@ impl Machine {
         peer.has_our_writes = handshake.has_our_writes;
         self.version += 1;
         if matches!(self.role, Role::Leader(_)) {
-            self.raise_term(handshake.status.promised);
+            self.raise_term(handshake.status.current_term);
         }
     }
 
-    /// Whether this node has a roster, or has met a node with one.
+    /// Whether this node has a membership, or has met a node with one.
     pub(super) fn knows_group(&self) -> bool {
-        self.roster.is_some() || self.statuses().any(|status| status.group.is_some())
+        self.membership.is_some() || self.statuses().any(|status| status.group.is_some())
     }
 
     /// The newest status of each peer that is in no other group.
@@ -103,29 +104,31 @@ impl Machine {
         self.peers.values().filter_map(|peer| peer.status).filter(|it| !self.is_foreign(it))
     }
 
-    pub(super) fn tick_peers(&mut self, candidates: &[Candidate]) {
+    pub(super) fn tick_peers(&mut self, replicas: &[ConnectedReplica]) {
         if matches!(self.role, Role::Follower) {
             return;
         }
         let now_ms = self.facts.now_ms;
-        let members = self.roster.iter().flat_map(|roster| &roster.members);
+        let members = self.membership.iter().flat_map(|membership| &membership.members);
         let others = members.filter(|member| member.id != self.me.id);
         let mut needed = Vec::from_iter(others.map(|member| member.address.clone()));
-        needed.extend(self.source().cloned());
+        needed.extend(self.catch_up_source().cloned());
         // A connection may outlast a long silence, and then no handshake announces the replica again.
-        needed.extend(candidates.iter().take(PEERS_MAX).map(|it| it.address.clone()));
+        needed.extend(replicas.iter().take(PEERS_MAX).map(|it| it.address.clone()));
         self.peers.retain(|at, peer| needed.contains(at) || now_ms - peer.followed_ms < FORGET_MS);
         for address in needed {
             self.peers.entry(address).or_default();
         }
-        let reached_ms = match &self.roster {
-            _ if self.has_lease() || self.source().is_some() => now_ms,
-            Some(roster) => roster.majority(|member| match self.peers.get(&member.address) {
-                _ if member.id == self.me.id => now_ms,
-                Some(peer) => peer.answered_ms,
-                None => LONG_AGO,
-            }),
-            // Data without a roster may be newer than any group, so no failover should replace it.
+        let reached_ms = match &self.membership {
+            _ if self.has_lease() || self.catch_up_source().is_some() => now_ms,
+            Some(membership) => {
+                membership.quorum_value(|member| match self.peers.get(&member.address) {
+                    _ if member.id == self.me.id => now_ms,
+                    Some(peer) => peer.answered_ms,
+                    None => LONG_AGO,
+                })
+            }
+            // Data without a membership may be newer than any group, so no failover should replace it.
             None => now_ms,
         };
         self.reached_ms = self.reached_ms.max(reached_ms);
@@ -146,7 +149,7 @@ impl Machine {
 
     /// Whether this primary has just been promoted or lost its lease, so that it should ask often.
     pub fn is_eager(&self) -> bool {
-        let is_recent = self.facts.now_ms - self.served_ms < 2 * BOUND_MS;
+        let is_recent = self.facts.now_ms - self.served_ms < 2 * WITHHOLD_VOTES_MS;
         !matches!(self.role, Role::Follower) && !self.has_lease() && is_recent
     }
 
@@ -155,40 +158,40 @@ impl Machine {
     pub fn request(&self, address: Address) -> Option<Request> {
         let (term, kind) = match &self.role {
             Role::Follower => return None,
-            Role::Claimant(claim) => (claim.term, claim.question()),
+            Role::Candidate(candidate) => (candidate.term, candidate.vote_request()),
             Role::Leader(leader) => {
-                (leader.term, Kind::Beat { is_whole: self.is_whole(), address })
+                (leader.term, RequestKind::Heartbeat { is_complete: self.is_complete(), address })
             }
         };
         Some(Request { sender: self.status()?, term, kind })
     }
 
     /// Takes the answer of the node at `address`. `sent_ms` is the time before the request left.
-    pub fn receive(
+    pub fn handle_response(
         &mut self,
         address: &Address,
         request: &Request,
         sent_ms: Millis,
-        answer: Answer,
+        response: Response,
     ) {
         let Some(peer) = self.peers.get_mut(address) else { return };
         let now_ms = self.facts.now_ms;
-        let is_same_node = peer.status.is_some_and(|status| status.id == answer.status.id);
+        let is_same_node = peer.status.is_some_and(|status| status.id == response.status.id);
         if !is_same_node || now_ms - peer.answered_ms > SILENT_MS {
             self.version += 1;
         }
         peer.has_our_writes &= is_same_node;
-        peer.status = Some(answer.status);
+        peer.status = Some(response.status);
         peer.answered_ms = now_ms;
-        if answer.is_yes {
+        if response.is_granted {
             peer.followed_ms = now_ms;
         }
-        if self.is_foreign(&answer.status) || request.sender.id != self.me.id {
+        if self.is_foreign(&response.status) || request.sender.id != self.me.id {
             return;
         }
         match request.kind {
-            Kind::Claim { .. } => self.count_promise(request.term, answer),
-            Kind::Beat { .. } => self.count_beat(request.term, sent_ms, answer),
+            RequestKind::Vote { .. } => self.record_vote(request.term, response),
+            RequestKind::Heartbeat { .. } => self.record_heartbeat(request.term, sent_ms, response),
         }
     }
 }

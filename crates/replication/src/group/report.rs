@@ -5,9 +5,9 @@ use super::{LEASE_MS, Leadership, Machine, Member, Role, Status};
 /// A member as the primary sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberState {
-    /// The member follows the leader, or has promised to the claimant.
+    /// The member follows the leader, or has voted for the candidate.
     Up,
-    /// The member supports the leader, but lacks the newest roster or acknowledges nothing.
+    /// The member supports the leader, but lacks the newest membership or acknowledges nothing.
     Syncing,
     /// The member answers, but supports another node or is loading.
     Refusing,
@@ -46,7 +46,7 @@ pub struct Summary {
     pub refusal: Option<String>,
     /// The members that a primary misses, such as `10.0.0.2:6379 (silent)`, separated by spaces.
     pub missing: String,
-    /// The members of the newest roster.
+    /// The members of the newest membership.
     pub members: Vec<(Member, MemberState)>,
 }
 
@@ -56,15 +56,15 @@ impl Machine {
         let state = match &self.role {
             _ if self.config.replicas == 0 => "off",
             _ if !self.is_running => "loading",
-            Role::Leader(_) if self.has_lease() => "leading",
-            Role::Leader(_) => "no-majority",
-            Role::Claimant(_) if self.source().is_some() => "copying",
-            Role::Claimant(_) if self.knows_group() => "claiming",
-            Role::Claimant(_) => "founding",
-            Role::Follower if self.is_member() => "member",
-            Role::Follower => "spare",
+            Role::Leader(_) if self.has_lease() => "leader",
+            Role::Leader(_) => "no-quorum",
+            Role::Candidate(_) if self.catch_up_source().is_some() => "catching-up",
+            Role::Candidate(_) if self.knows_group() => "candidate",
+            Role::Candidate(_) => "bootstrapping",
+            Role::Follower if self.is_member() => "follower",
+            Role::Follower => "learner",
         };
-        let members = self.roster.iter().flat_map(|roster| &roster.members);
+        let members = self.membership.iter().flat_map(|membership| &membership.members);
         Summary {
             state,
             status: self.status(),
@@ -77,7 +77,7 @@ impl Machine {
 
     fn missing(&self) -> String {
         let mut missing = Vec::new();
-        for member in self.roster.iter().flat_map(|roster| &roster.members) {
+        for member in self.membership.iter().flat_map(|membership| &membership.members) {
             let state = self.state_of(member);
             if !matches!(state, MemberState::Up | MemberState::Unknown) {
                 missing.push(format!("{} ({})", member.address, state.name()));
@@ -87,7 +87,7 @@ impl Machine {
     }
 
     fn is_member(&self) -> bool {
-        self.roster.as_ref().is_some_and(|roster| roster.has(self.me.id))
+        self.membership.as_ref().is_some_and(|membership| membership.has(self.me.id))
     }
 
     fn state_of(&self, member: &Member) -> MemberState {
@@ -103,8 +103,8 @@ impl Machine {
             _ if !answers => MemberState::Silent,
             Role::Leader(it) if self.is_up(it, member) => MemberState::Up,
             Role::Leader(it) if self.supports(it, member.id, LEASE_MS) => MemberState::Syncing,
-            Role::Claimant(it) if it.promises.contains_key(&member.id) => MemberState::Up,
-            Role::Leader(_) | Role::Claimant(_) => MemberState::Refusing,
+            Role::Candidate(it) if it.votes.contains_key(&member.id) => MemberState::Up,
+            Role::Leader(_) | Role::Candidate(_) => MemberState::Refusing,
         }
     }
 
@@ -113,12 +113,12 @@ impl Machine {
     pub fn is_ready(&self) -> bool {
         match self.role {
             _ if self.config.replicas == 0 => true,
-            Role::Leader(_) => self.has_lease() && (self.is_member() || self.is_whole()),
-            Role::Claimant(_) => false,
+            Role::Leader(_) => self.has_lease() && (self.is_member() || self.is_complete()),
+            Role::Candidate(_) => false,
             // The primary has no group yet, as during a rolling change of the directive.
-            Role::Follower if self.roster.is_none() && self.voter.link_term == 0 => true,
+            Role::Follower if self.membership.is_none() && self.voter.link_term == 0 => true,
             Role::Follower if self.is_member() => self.me.acknowledged.term == self.voter.link_term,
-            Role::Follower => self.voter.is_group_whole,
+            Role::Follower => self.voter.is_group_complete,
         }
     }
 
@@ -128,13 +128,13 @@ impl Machine {
         if matches!(self.role, Role::Follower) || self.has_lease() || !is_late {
             return None;
         }
-        if let Some(source) = self.source() {
-            return Some(format!("This primary is copying newer data from {source}."));
+        if let Some(source) = self.catch_up_source() {
+            return Some(format!("This primary is catching up from {source}."));
         }
-        if let Some(roster) = &self.roster {
+        if let Some(membership) = &self.membership {
             let missing = self.missing();
             let missing = if missing.is_empty() { "none" } else { &missing };
-            let is_lost = !roster.majority(|member| !self.is_replaced(member));
+            let is_lost = !membership.quorum_value(|member| !self.is_replaced(member));
             let advice =
                 if is_lost { "Run ochre-cli --restart-group." } else { "Bring them back." };
             return Some(format!(

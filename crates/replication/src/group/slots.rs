@@ -1,14 +1,14 @@
-//! The hash slots of a group in a cluster, which are part of its roster (rule 22).
+//! The hash slots of a group in a cluster, which are part of its membership (rule 22).
 //!
 //! ```text
 //! source                                 target
-//! writes "leaving"; when that is safe ─> writes "taken", only in the term in which the import began
+//! writes "leaving"; when that is committed ─> writes "taken", only in the term in which the import began
 //! asks whether the target has the move <─> yes, or no for good
 //! gives the slots up, or serves them again
 //! no longer has the move               <─ asks, and then forgets "taken"
 //! ```
 //!
-//! Invariant: at most one group's safe roster serves a slot.
+//! Invariant: at most one group's committed membership serves a slot.
 //!
 //! The text form is `owned=RANGES given=RANGES move=SIDE/NAME/PARTNER/SHARD/RANGES...`.
 
@@ -17,7 +17,7 @@ use std::fmt;
 use ochre_base::slot::SLOTS;
 use ochre_base::slot_set::SlotSet;
 
-use super::roster::{NodeId, parse_term};
+use super::membership::{NodeId, parse_term};
 
 /// One end of a move: a group, and the only term in which it may write its entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Slots {
         self.moves.push(new);
     }
 
-    /// Applies the other end's final answer to whether its roster has the move `name`.
+    /// Applies the other end's final answer to whether its membership has the move `name`.
     pub fn settle(&mut self, name: &str, partner_has_it: bool) {
         let Some(at) = self.moves.iter().position(|it| it.name == name) else { return };
         if partner_has_it && !self.moves[at].is_leaving {
@@ -127,7 +127,7 @@ impl Slots {
         }
     }
 
-    /// Reads one word of a roster's text. An unknown word is ignored.
+    /// Reads one word of a membership's text. An unknown word is ignored.
     pub(super) fn parse_word(&mut self, name: &str, value: &str) -> Option<()> {
         match name {
             "owned" => self.owned = parse_ranges(value)?,

@@ -10,12 +10,12 @@ use super::*;
 
 const STEPS: usize = 4000;
 
-/// A write, or a roster. Each has a number of its own, so it names the whole log up to it.
+/// A write, or a membership. Each has a number of its own, so it names the whole log up to it.
 #[derive(Debug, Clone)]
 struct Entry {
     number: usize,
-    /// The newest roster up to this entry.
-    roster: Rc<Roster>,
+    /// The newest membership up to this entry.
+    membership: Rc<Membership>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +42,7 @@ struct Node {
 
 enum Body {
     Request { request: Request, sent_ms: Millis },
-    Answer { request: Request, sent_ms: Millis, answer: Answer },
+    Response { request: Request, sent_ms: Millis, response: Response },
     Acknowledgement { link: Link, offset: u64 },
 }
 
@@ -58,15 +58,15 @@ struct World {
     now_ms: Millis,
     nodes: Vec<Node>,
     messages: Vec<Message>,
-    /// The routes that hold claims, beats and acknowledgements back, and those that hold data back.
+    /// The routes that hold vote requests, heartbeats and acknowledgements back, and those that hold data back.
     blocked: Vec<[usize; 2]>,
     stalled: Vec<[usize; 2]>,
     entries: usize,
-    /// The longest log that a leader has found safe.
-    told: Vec<Entry>,
+    /// The longest log that a leader has committed.
+    committed: Vec<Entry>,
     led_terms: Vec<u64>,
-    /// The highest promise of each ID.
-    promises: BTreeMap<NodeId, u64>,
+    /// The highest term of each ID.
+    votes: BTreeMap<NodeId, u64>,
 }
 
 type Verdict = Result<(), &'static str>;
@@ -84,8 +84,8 @@ fn is_prefix(part: &[Entry], whole: &[Entry]) -> bool {
         .is_none_or(|last| whole.get(part.len() - 1).is_some_and(|it| it.number == last.number))
 }
 
-fn roster_of(log: &[Entry]) -> Option<Roster> {
-    log.last().map(|entry| (*entry.roster).clone())
+fn membership_of(log: &[Entry]) -> Option<Membership> {
+    log.last().map(|entry| (*entry.membership).clone())
 }
 
 impl World {
@@ -117,9 +117,9 @@ impl World {
             blocked: Vec::new(),
             stalled: Vec::new(),
             entries: 0,
-            told: Vec::new(),
+            committed: Vec::new(),
             led_terms: Vec::new(),
-            promises: BTreeMap::new(),
+            votes: BTreeMap::new(),
         }
     }
 
@@ -147,19 +147,19 @@ impl World {
         }
     }
 
-    fn append(&mut self, at: usize, roster: Roster) -> u64 {
+    fn append(&mut self, at: usize, membership: Membership) -> u64 {
         self.entries += 1;
         let log = &mut self.nodes[at].log;
-        log.push(Entry { number: self.entries, roster: roster.into() });
+        log.push(Entry { number: self.entries, membership: membership.into() });
         log.len() as u64
     }
 
     /// Does what the threads of a primary do.
     fn lead(&mut self, at: usize) -> Verdict {
-        let mut candidates = Vec::new();
+        let mut replicas = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
             if let Some(link) = node.link.filter(|it| node.primary == Some(at) && it.to == at) {
-                candidates.push(Candidate {
+                replicas.push(ConnectedReplica {
                     status: link.status,
                     address: address(index),
                     primary_address: address(at),
@@ -167,23 +167,23 @@ impl World {
                 });
             }
         }
-        self.machine(at).tick(&candidates);
-        // A second founding needs so many empty nodes that the promise does not cover it.
+        self.machine(at).tick(&replicas);
+        // A second bootstrap needs so many empty nodes that the guarantee does not cover it.
         let may_write = self.entries == 0 || !self.nodes[at].log.is_empty();
-        if let Some(roster) = self.machine(at).proposal(&candidates).filter(|_| may_write) {
+        if let Some(membership) = self.machine(at).proposal(&replicas).filter(|_| may_write) {
             if self.machine(at).leadership().is_none() {
-                require(!self.led_terms.contains(&roster.term), "a term has two leaders")?;
-                self.led_terms.push(roster.term);
+                require(!self.led_terms.contains(&membership.term), "a term has two leaders")?;
+                self.led_terms.push(membership.term);
                 self.nodes[at].epoch += 1;
                 self.nodes[at].link = None;
             }
-            let offset = self.append(at, roster.clone());
-            self.machine(at).appended(roster, offset);
+            let offset = self.append(at, membership.clone());
+            self.machine(at).appended(membership, offset);
         } else if self.machine(at).has_lease() && self.below(4) == 0 {
-            self.append(at, roster_of(&self.nodes[at].log).unwrap());
+            self.append(at, membership_of(&self.nodes[at].log).unwrap());
         }
         let machine = self.machine(at);
-        machine.count_own_offset(machine.me.promised, machine.facts.offset);
+        machine.record_own_ack(machine.me.current_term, machine.facts.offset);
         let sent_ms = machine.facts.now_ms;
         let Some(request) = machine.request(address(at)) else { return Ok(()) };
         for to in Vec::from_iter(machine.peers().map(|it| usize::from(it.port))) {
@@ -194,8 +194,9 @@ impl World {
 
     fn connect(&mut self, at: usize, to: usize) -> Option<Link> {
         let status = self.machine(at).status()?;
-        let copies = self.nodes[at].primary.is_none();
-        let handshake = Handshake { status, address: address(at), copies, has_our_writes: true };
+        let is_catching_up = self.nodes[at].primary.is_none();
+        let handshake =
+            Handshake { status, address: address(at), is_catching_up, has_our_writes: true };
         let grant = self.machine(to).admit(Some(&handshake)).ok()??;
         let link = Link { to, status, term: grant.term, epoch: self.nodes[to].epoch };
         self.machine(at).open_link(Some(grant)).then_some(link)
@@ -209,7 +210,7 @@ impl World {
         if let Some(leader) = self.machine(at).take_new_leader() {
             self.set_primary(at, Some(leader.port.into()));
         }
-        let source = self.machine(at).source().map(|it| usize::from(it.port));
+        let source = self.machine(at).catch_up_source().map(|it| usize::from(it.port));
         let to =
             self.nodes[at].primary.or(source).filter(|to| !self.blocked.contains(&[*to, at]))?;
         let old =
@@ -227,7 +228,7 @@ impl World {
             // A snapshot may have been taken some time ago.
             let cut = theirs.saturating_sub(self.below(3));
             let snapshot = self.nodes[to].log[..cut].to_vec();
-            if self.machine(at).begin_load(roster_of(&snapshot).as_ref(), cut as u64) {
+            if self.machine(at).begin_load(membership_of(&snapshot).as_ref(), cut as u64) {
                 self.nodes[at].snapshot = Some(snapshot);
                 self.nodes[at].epoch += 1;
             }
@@ -236,7 +237,7 @@ impl World {
         if theirs > ours {
             let end = theirs - self.below(theirs - ours);
             let entries = self.nodes[to].log[ours..end].to_vec();
-            self.machine(at).adopt(roster_of(&entries));
+            self.machine(at).adopt(membership_of(&entries));
             self.nodes[at].log.extend(entries);
         }
         let offset = self.nodes[at].log.len() as u64;
@@ -249,7 +250,7 @@ impl World {
     fn finish_load(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.log = node.snapshot.take().unwrap();
-        node.machine.adopt(roster_of(&node.log));
+        node.machine.adopt(membership_of(&node.log));
         node.machine.end_load(true);
     }
 
@@ -271,14 +272,14 @@ impl World {
         let machine = self.machine(to);
         match body {
             Body::Request { request, sent_ms } => {
-                let answer = machine.answer(&request).unwrap();
-                self.send(to, from, Body::Answer { request, sent_ms, answer });
+                let response = machine.handle_request(&request).unwrap();
+                self.send(to, from, Body::Response { request, sent_ms, response });
             }
-            Body::Answer { request, sent_ms, answer } => {
-                machine.receive(&address(from), &request, sent_ms, answer);
+            Body::Response { request, sent_ms, response } => {
+                machine.handle_response(&address(from), &request, sent_ms, response);
             }
             Body::Acknowledgement { link, offset } => {
-                machine.count_offset(link.status.id, link.term, offset);
+                machine.record_ack(link.status.id, link.term, offset);
             }
         }
     }
@@ -292,7 +293,7 @@ impl World {
         node.snapshot = None;
         node.epoch += 1;
         node.machine = Machine::new(self.config, self.rng.next_u64());
-        node.machine.adopt(roster_of(&node.log));
+        node.machine.adopt(membership_of(&node.log));
         let machine = self.machine(at);
         machine.start(stored.filter(|it| machine.may_keep(it)));
     }
@@ -350,21 +351,21 @@ impl World {
     fn check(&mut self, at: usize) -> Verdict {
         let me = self.machine(at).me;
         let Node { machine, log, .. } = &self.nodes[at];
-        let earlier = self.promises.insert(me.id, me.promised);
-        require(earlier <= Some(me.promised), "an ID has forgotten a promise")?;
+        let earlier = self.votes.insert(me.id, me.current_term);
+        require(earlier <= Some(me.current_term), "an ID has forgotten a vote")?;
         require(
             machine.is_loading || machine.position() >= me.acknowledged,
             "an ID has lost data",
         )?;
         let Some(leadership) = machine.leadership() else { return Ok(()) };
-        let safe = &log[..leadership.safe_offset as usize];
-        if is_prefix(&self.told, safe) {
-            self.told.extend_from_slice(&safe[self.told.len()..]);
+        let prefix = &log[..leadership.commit_offset as usize];
+        if is_prefix(&self.committed, prefix) {
+            self.committed.extend_from_slice(&prefix[self.committed.len()..]);
         }
-        require(is_prefix(safe, &self.told), "a write is lost")?;
-        let is_newest = self.told.last().is_none_or(|it| it.roster.term < leadership.term);
-        require(!is_newest || is_prefix(&self.told, log), "a new leader lacks a write")?;
-        require(!machine.has_lease() || is_prefix(&self.told, log), "a read is stale")
+        require(is_prefix(prefix, &self.committed), "a write is lost")?;
+        let is_newest = self.committed.last().is_none_or(|it| it.membership.term < leadership.term);
+        require(!is_newest || is_prefix(&self.committed, log), "a new leader lacks a write")?;
+        require(!machine.has_lease() || is_prefix(&self.committed, log), "a read is stale")
     }
 
     /// Ends the faults. If a majority has kept its IDs, the group must become whole again.
@@ -375,14 +376,15 @@ impl World {
         for _ in 0..STEPS {
             self.elect(primary);
             self.step()?;
-            if self.machine(primary).is_whole() {
+            if self.machine(primary).is_complete() {
                 return Ok(());
             }
         }
         let newest = self.nodes.iter().map(|it| &it.machine).max_by_key(|it| it.position());
         let is_alive = |member: &Member| self.nodes.iter().any(|it| it.machine.me.id == member.id);
-        let has_majority = newest.and_then(Machine::roster).is_some_and(|it| it.majority(is_alive));
-        require(!has_majority, "a majority does not recover")
+        let has_quorum =
+            newest.and_then(Machine::membership).is_some_and(|it| it.quorum_value(is_alive));
+        require(!has_quorum, "a majority does not recover")
     }
 
     fn run(&mut self) -> Verdict {
@@ -390,10 +392,10 @@ impl World {
         for _ in 0..STEPS {
             let lines = self.nodes.iter().map(|it| it.machine.log.len()).sum::<usize>();
             self.step()?;
-            // A promise or a roster is the best moment for a fault.
+            // A vote or a membership is the best moment for a fault.
             let is_eventful =
                 self.nodes.iter().map(|it| it.machine.log.len()).sum::<usize>() > lines;
-            if !self.told.is_empty() && self.below(if is_eventful { 3 } else { calm }) == 0 {
+            if !self.committed.is_empty() && self.below(if is_eventful { 3 } else { calm }) == 0 {
                 let at = self.below(self.nodes.len());
                 self.strike(at);
             }
@@ -419,18 +421,18 @@ fn no_history_loses_a_write_and_a_majority_always_recovers() {
 fn random_histories_find_each_planted_bug() {
     const PLANTED: &[&str] = &[
         "ByOffset",
-        "AckAfterPromise",
-        "PromiseTwice",
-        "NoCopy",
+        "AckAfterVote",
+        "VoteTwice",
+        "NoCatchUp",
         "OlderSnapshot",
-        "PromiseEmpty",
+        "VoteEmpty",
         "KeepId",
-        "ForgetPromise",
+        "ForgetVote",
         "SwapAtOnce",
         "ChangeEarly",
-        "FirstUnsafe",
+        "FirstUncommitted",
         "NoLease",
-        "PromiseInLease",
+        "VoteInLease",
     ];
     for bug in PLANTED {
         let found = ochre_base::plant::with(bug, || search(0..3000));
@@ -441,7 +443,7 @@ fn random_histories_find_each_planted_bug() {
 }
 
 #[test]
-fn a_founder_takes_no_id_that_has_ended_since_its_handshake() {
+fn a_bootstrap_takes_no_id_that_has_ended_since_its_handshake() {
     let mut world = World::new(1);
     world.nodes.truncate(3);
     world.lead(0).unwrap();
@@ -450,30 +452,30 @@ fn a_founder_takes_no_id_that_has_ended_since_its_handshake() {
     let old_link = world.nodes[2].link;
     world.nodes[2].machine = Machine::new(world.config, 7);
     world.machine(2).start(None);
-    for (link, is_founded) in [(old_link, false), (world.connect(2, 0), true)] {
+    for (link, is_bootstrapped) in [(old_link, false), (world.connect(2, 0), true)] {
         world.nodes[2].link = link;
         for _ in 0..100 {
             world.now_ms += 50;
             world.lead(0).unwrap();
         }
-        assert_eq!(roster_of(&world.nodes[0].log).is_some(), is_founded);
+        assert_eq!(membership_of(&world.nodes[0].log).is_some(), is_bootstrapped);
     }
 }
 
 #[test]
-fn a_roster_survives_its_text_form() {
-    let text = "ochre-roster 0000000000000001 7 0000000000000002@::1:6379 owned=0-5,9-9 given=6-8 \
+fn a_membership_survives_its_text_form() {
+    let text = "ochre-membership 0000000000000001 7 0000000000000002@::1:6379 owned=0-5,9-9 given=6-8 \
                 move=leaving/n/0000000000000003,2/s/4-5";
-    let roster = Roster::parse(text).unwrap();
-    assert_eq!(roster.to_string(), text);
-    assert_eq!(roster.slots.served().ranges(), [(0, 3), (9, 9)]);
+    let membership = Membership::parse(text).unwrap();
+    assert_eq!(membership.to_string(), text);
+    assert_eq!(membership.slots.served().ranges(), [(0, 3), (9, 9)]);
 }
 
 #[test]
-fn a_malformed_roster_is_refused() {
+fn a_malformed_membership_is_refused() {
     for rest in
         ["", " 1 1", " 1 x 2@h:1", " 1 1 2@h", " 1 1 2@h:1 owned=0-16384", " 1 1 2@h:1 move=x"]
     {
-        assert_eq!(Roster::parse(&format!("{MARK}{rest}")), None, "{rest}");
+        assert_eq!(Membership::parse(&format!("{MARK}{rest}")), None, "{rest}");
     }
 }

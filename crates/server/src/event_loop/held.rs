@@ -1,22 +1,22 @@
-//! Output that waits for a majority of the group ([`ochre_engine::state::tenure`]).
+//! Output that waits for a majority of the group ([`ochre_engine::state::leader_term`]).
 //!
-//! Each iteration stamps the new output of the listed connections, and sends what has become safe. If
+//! Each iteration sets a commit point for the new output of the listed connections, and sends what has become committed. If
 //! the outcome of a command is unknown, its connection is closed: a client would take an error for
 //! "not done".
 
 use ochre_engine::session::Wait;
+use ochre_engine::state::leader_term::Outcome;
 use ochre_engine::state::mailbox::Message;
-use ochre_engine::state::tenure::Outcome;
 
 use super::EventLoop;
 use crate::persist::aof::Durable;
 use crate::process::log;
 
 impl EventLoop {
-    /// Sends the held output that is safe now.
+    /// Sends the held output that is committed now.
     pub(super) fn release_output(&mut self, durable: &Durable) {
-        // The wish comes before the tests, so that no rise of the safe offset is missed.
-        self.engine.group.wake_when_safe(self.worker.index);
+        // The wake-up request comes before the tests, so that no rise of the commit offset is missed.
+        self.engine.group.wake_on_commit(self.worker.index);
         let mut held = std::mem::take(&mut self.io.held);
         held.retain(|index| self.release(*index, durable));
         self.io.held = held;

@@ -623,9 +623,9 @@ impl EventLoop {
             (Message::Unblock { error, .. }, Some(index)) => {
                 self.end_block(index, Unblocked::by_command(error));
             }
-            (Message::Hold { tenure, .. }, Some(index)) => {
+            (Message::Hold { leader_term, .. }, Some(index)) => {
                 if let Some(connection) = self.io.connections.here(index) {
-                    connection.session.held.mark(&tenure);
+                    connection.session.held.mark(&leader_term);
                 }
             }
             (Message::Resume { .. }, Some(index)) => self.resume(index),

@@ -1,7 +1,7 @@
 //! The threads of synchronous replication. They exist only while the mode is on.
 //!
 //! The thread `group` carries out the state machine's decisions, and may wait for a slow command or a
-//! slow disk. A primary also has one thread `group-link` for each peer, which sends claims and beats to
+//! slow disk. A primary also has one thread `group-link` for each peer, which sends vote requests and heartbeats to
 //! that node's client port. Those threads take no lock of the data, so only the network ends a lease.
 //! In a cluster, the thread `group-slots` settles moves, and may wait for other groups.
 //!
@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ochre_config::Settings;
-use ochre_engine::actions::{group, roster};
+use ochre_engine::actions::{group, membership};
 use ochre_engine::cluster::group::SlotKeeper;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::group::config_of;
@@ -23,7 +23,7 @@ use ochre_engine::state::pause::Pause;
 use ochre_engine::state::primary_link::Primary;
 use ochre_os::net::resolve;
 use ochre_os::sync::Mutex;
-use ochre_replication::group::{Address, Answer, Machine};
+use ochre_replication::group::{Address, Machine, Response};
 use ochre_resp::push_command;
 
 use super::Services;
@@ -34,7 +34,7 @@ use crate::process::{instance, log, reason};
 const TICK: Duration = Duration::from_millis(100);
 /// The time between two looks while a primary has no lease.
 const SHORT_TICK: Duration = Duration::from_millis(20);
-/// The wait for a peer. A promise may need an fsync.
+/// The wait for a peer. A vote may need an fsync.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The operator's wishes for the thread `group`.
@@ -53,7 +53,7 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
     let mut wishes = services.group.0.lock();
     wishes.is_wanted = settings.sync_replicas > 0;
     if wishes.is_wanted {
-        roster::switch_on(engine, config_of(settings));
+        membership::switch_on(engine, config_of(settings));
     }
     if !engine.group.is_on() || wishes.has_thread {
         return;
@@ -108,7 +108,7 @@ impl Driver {
     fn follow_wishes(&self) -> bool {
         let is_wanted = self.services.group.0.lock().is_wanted;
         if !is_wanted {
-            roster::switch_off(self.engine);
+            membership::switch_off(self.engine);
         }
         let mut wishes = self.services.group.0.lock();
         wishes.has_thread = self.engine.group.is_on();
@@ -117,36 +117,37 @@ impl Driver {
 
     fn step(&mut self) {
         let engine = self.engine;
-        let candidates = roster::candidates(engine, |ip| own_address(engine, self.services, ip));
-        group::with(engine, |machine| machine.tick(&candidates));
+        let replicas =
+            membership::connected_replicas(engine, |ip| own_address(engine, self.services, ip));
+        group::with(engine, |machine| machine.tick(&replicas));
         self.tend_links();
         self.start_slot_keeper();
-        roster::stop_writing(engine);
-        let source = group::with(engine, |machine| machine.source().cloned());
+        membership::stop_writing(engine);
+        let source = group::with(engine, |machine| machine.catch_up_source().cloned());
         engine.primary_link.copy_from(source.map(|Address { host, port }| Primary { host, port }));
         self.join_new_leader();
-        let proposal = group::with(engine, |machine| machine.proposal(&candidates));
-        let is_stored = self.store(proposal.as_ref().map_or(0, |roster| roster.term));
+        let proposal = group::with(engine, |machine| machine.proposal(&replicas));
+        let is_stored = self.store(proposal.as_ref().map_or(0, |membership| membership.term));
         let leadership = group::with(engine, |machine| machine.leadership());
         if let Some(leadership) = leadership {
-            group::count_offsets(engine, leadership.term, None);
+            group::record_acks(engine, leadership.term, None);
         }
         // A failover or a shutdown waits for the log to stand still.
         let is_paused = engine.pause(engine.host.now().steady_ms) != Pause::Off;
         let must_rest = (is_paused && leadership.is_some()) || engine.shutdown.is_final();
-        if let Some(roster) = proposal.filter(|_| is_stored && !must_rest) {
-            roster::append(engine, roster.term, &candidates);
+        if let Some(membership) = proposal.filter(|_| is_stored && !must_rest) {
+            membership::append(engine, membership.term, &replicas);
         }
     }
 
-    /// Stores the node's identity, with a promise of at least `term`. Returns whether that has worked.
+    /// Stores the node's identity, with a current term of at least `term`. Returns whether that has worked.
     fn store(&mut self, term: u64) -> bool {
         let result = self.services.identity.store(self.engine, self.services.aof, term);
         if let Err(error) = &result
             && !self.has_disk_error
         {
             let why = reason(error);
-            log::warning(&format!("Cannot write sync.id: {why}. This node can promise nothing."));
+            log::warning(&format!("Cannot write sync.id: {why}. This node cannot vote."));
         }
         self.has_disk_error = result.is_err();
         result.is_ok()
@@ -199,7 +200,7 @@ impl Driver {
         let leader = Primary { host: leader.host, port: leader.port };
         let may_turn = self.engine.group.has_group_data() && !self.engine.cluster.is_on();
         if may_turn && !is_same_server(&primary, &leader) {
-            roster::turn_to(self.engine, leader, version);
+            membership::turn_to(self.engine, leader, version);
         }
     }
 }
@@ -277,10 +278,12 @@ impl PeerLink {
         let mut command = Vec::new();
         push_command(&mut command, &["REPLCONF", request.option(), &request.to_string()]);
         let reply = client.ask(&command, PATIENCE)?;
-        let answer = reply.bytes().and_then(|text| Answer::parse(str::from_utf8(text).ok()?));
-        let answer =
-            answer.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
-        group::with(engine, |machine| machine.receive(&self.address, &request, sent_ms, answer));
+        let response = reply.bytes().and_then(|text| Response::parse(str::from_utf8(text).ok()?));
+        let response =
+            response.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
+        group::with(engine, |machine| {
+            machine.handle_response(&self.address, &request, sent_ms, response)
+        });
         self.client = Some(client);
         Ok(())
     }

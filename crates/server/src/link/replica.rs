@@ -82,7 +82,7 @@ pub(super) struct Wire {
 pub(super) enum Broken {
     #[error("the primary changed or the server is shutting down")]
     Obsolete,
-    #[error("this node has promised a later term of its group")]
+    #[error("this node knows a later term of its group")]
     Superseded,
     #[error("this node's ID in its group has changed")]
     NewId,
@@ -230,7 +230,7 @@ impl LinkThread {
         match broken {
             // The link broke before the target's earlier reply.
             Broken::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
-            // The target has taken over, and is claiming its term.
+            // The target has taken over, and is still a candidate.
             Broken::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
             Broken::NewId => engine.primary_link.hurry(),
             Broken::Failed(Failure::Refused(why)) => failover::refused(engine, self.version, why),
@@ -308,10 +308,11 @@ impl LinkThread {
         let group_status = group::with(wire.engine, |machine| machine.status());
         // An ID that has ended must leave the disk before its data does.
         wire.services.identity.store(wire.engine, wire.services.aof, 0)?;
-        let copies = group_status.is_some() && !wire.engine.primary_link.is_on();
+        let is_catching_up = group_status.is_some() && !wire.engine.primary_link.is_on();
         let resumable = self.resumable.get_or_insert(false);
-        // Only a snapshot is sure to give a claimant a position.
-        *resumable &= !copies || group_status.is_some_and(|status| status.position.is_known());
+        // Only a snapshot is sure to give a candidate a position.
+        *resumable &=
+            !is_catching_up || group_status.is_some_and(|status| status.position.is_known());
         let resume = resumable.then(|| (lineage.current.id.clone(), wire.engine.log.end()));
         let replica = &settings.replica;
         let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
@@ -327,7 +328,7 @@ impl LinkThread {
             holds_out,
             open_slots: wire.engine.cluster.open_slots(),
             group_status,
-            copies,
+            is_catching_up,
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");

@@ -44,7 +44,7 @@ use ochre_replication::lineage::Point;
 use super::replica::{Broken, Conversation};
 use crate::persist::aof::directory;
 use crate::persist::load::{
-    self, Aside, Counts, LoadOptions, Origin, ROSTER_FIELD, load_functions,
+    self, Aside, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, load_functions,
 };
 use crate::persist::received::Received;
 use crate::process::{log, reason};
@@ -112,7 +112,7 @@ pub(super) fn receive(
 /// Number of bytes that hold all metadata of an RDB that begins with `start`.
 fn header_size(start: &[u8]) -> usize {
     let has = |field: &[u8]| start.windows(field.len()).take(HEADER).any(|name| name == field);
-    if has(OPEN_SLOTS_FIELD) || has(ROSTER_FIELD) { LONG_HEADER } else { HEADER }
+    if has(OPEN_SLOTS_FIELD) || has(MEMBERSHIP_FIELD) { LONG_HEADER } else { HEADER }
 }
 
 /// Replaces the open slots of a cluster node with those of its primary.
@@ -357,7 +357,7 @@ fn give_up_data(talk: &Conversation<'_>, position: &Position) -> Result<Replacin
         return Err(Broken::Obsolete);
     }
     let offset = if let Point::Logged(offset) = position.lineage.current.end { offset } else { 0 };
-    if !group::with(engine, |machine| machine.begin_load(position.roster.as_ref(), offset)) {
+    if !group::with(engine, |machine| machine.begin_load(position.membership.as_ref(), offset)) {
         return Err(Broken::OlderSnapshot);
     }
     engine.loading.set_incomplete(true);

@@ -2,13 +2,13 @@
 //! `docs/internals/sync.md`).
 //!
 //! Invariant: while the file exists, the data files have all that its ID has acknowledged, and the
-//! file has that ID's highest promise. So it exists in two cases:
+//! file has that ID's current term. So it exists in two cases:
 //!
 //! - `always IDENTITY`: the node acknowledges only what its AOF has synced.
 //! - `closed IDENTITY`: the node has shut down. The next start checks the loaded position against the
 //!   acknowledged one, and removes the file before it answers anyone.
 //!
-//! Failure: a missing or damaged file gives the node a new ID, which is always safe. If a promise
+//! Failure: a missing or damaged file gives the node a new ID, which is always safe. If a vote
 //! cannot be stored, it is not given.
 
 use std::io;
@@ -135,19 +135,19 @@ impl IdentityFile {
         *self.state.lock() = State { is_wanted: is_wanted(settings), ..State::default() };
     }
 
-    /// Brings the file up to date. The promise in it becomes at least `term`.
+    /// Brings the file up to date. The term in it becomes at least `term`.
     pub(crate) fn store(&self, engine: &Engine, aof: &Aof, term: u64) -> io::Result<()> {
         let _writing = self.writing.lock();
         let state = *self.state.lock();
         let identity = group::with(engine, |machine| machine.identity());
         let Some(mut identity) = identity.filter(|_| state.is_wanted) else { return Ok(()) };
-        identity.promised = identity.promised.max(term);
+        identity.current_term = identity.current_term.max(term);
         if let Some(old) = state.written.filter(|old| old.id == identity.id) {
             let has_term = old.acknowledged.term == identity.acknowledged.term;
-            if state.is_durable && has_term && old.promised >= identity.promised {
+            if state.is_durable && has_term && old.current_term >= identity.current_term {
                 return Ok(());
             }
-            identity.promised = identity.promised.max(old.promised);
+            identity.current_term = identity.current_term.max(old.current_term);
         } else {
             if state.written.is_some() {
                 remove(&engine.runtime().0.settings.dir)?;

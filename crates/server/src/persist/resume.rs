@@ -61,7 +61,7 @@ fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
     let mut sample = disk::metadata(path)?.bytes.to_le_bytes().to_vec();
     File::open(path)?.take(SAMPLE).read_to_end(&mut sample)?;
     let lineage = Lineage::at(history::id_of(&sample), Point::Unlogged(keys.max(1)));
-    Ok(Position { lineage, db: 0, roster: None })
+    Ok(Position { lineage, db: 0, membership: None })
 }
 
 /// Adopts the replication position at the end of the loaded AOF in `folder`. `verdicts` has one
@@ -108,8 +108,8 @@ pub(super) fn after_aof(
         log::notice(&format!("The AOF ends at replication ID {}, offset {offset}", current.id));
     }
     let _all = engine.shards.lock_all();
-    // The replay has found the newest roster.
-    history::adopt(engine, Position { roster: engine.group.roster(), ..position });
+    // The replay has found the newest membership.
+    history::adopt(engine, Position { membership: engine.group.membership(), ..position });
     engine.log.restore_backlog(&backlog);
     restart::note_start(engine);
     if unsealed > 0 {

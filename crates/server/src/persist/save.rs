@@ -27,13 +27,13 @@ use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_os::thread;
 use ochre_rdb::Dialect;
 use ochre_rdb::{Content, IoSink, RdbWriter};
-use ochre_replication::group::Roster;
+use ochre_replication::group::Membership;
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_resp::push_command;
 
 use super::aof::command_base;
 use super::capture::{Encoded, Records};
-use super::load::{LINEAGE_FIELD, NATIVE_FIELD, ROSTER_FIELD};
+use super::load::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
@@ -199,7 +199,7 @@ struct Origin {
     db: DbIndex,
     /// The slots that move key by key, encoded for the aux field.
     open_slots: String,
-    roster: Option<Roster>,
+    membership: Option<Membership>,
 }
 
 impl Origin {
@@ -211,7 +211,7 @@ impl Origin {
         lineage.end_at(lineage.current.end.min(Point::Logged(offset)));
         let view = engine.cluster.handle().map(|handle| handle.view());
         let open_slots = encode_open_slots(view.iter().flat_map(|view| view.open_slots()));
-        Self { lineage, db, open_slots, roster: engine.group.roster() }
+        Self { lineage, db, open_slots, membership: engine.group.membership() }
     }
 
     /// The aux fields that record the replication position in an RDB.
@@ -221,7 +221,9 @@ impl Origin {
             fields.push((&b"repl-stream-db"[..], self.db.to_string()));
             fields.push((b"repl-id", self.lineage.current.id.clone()));
             fields.push((b"repl-offset", offset.to_string()));
-            fields.extend(self.roster.iter().map(|roster| (ROSTER_FIELD, roster.to_string())));
+            fields.extend(
+                self.membership.iter().map(|membership| (MEMBERSHIP_FIELD, membership.to_string())),
+            );
             if !self.open_slots.is_empty() {
                 fields.push((OPEN_SLOTS_FIELD, self.open_slots.clone()));
             }

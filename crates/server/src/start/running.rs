@@ -12,7 +12,7 @@ use ochre_base::trace::{self, Trace};
 use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
 use ochre_disk as disk;
-use ochre_engine::actions::{acl, roster};
+use ochre_engine::actions::{acl, membership};
 use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
@@ -399,7 +399,7 @@ fn identity_error(error: io::Error) -> anyhow::Error {
 fn join_group(engine: &Engine, shared: &Shared) -> anyhow::Result<()> {
     if !engine.group.is_on() && !engine.primary_link.is_on() {
         let _all = engine.shards.lock_all();
-        roster::end_group(engine);
+        membership::end_group(engine);
     }
     shared.identity.start(engine).map_err(identity_error)
 }

@@ -51,7 +51,7 @@ fn has_blackout(plan: &Plan, history: &History) -> bool {
     })
 }
 
-/// The time at which a whole group's worth of nodes has restarted without a roster.
+/// The time at which a whole group's worth of nodes has restarted without a membership.
 fn total_loss(plan: &Plan, history: &History) -> Duration {
     let mut emptied = vec![BTreeSet::new(); plan.shards];
     for life in history.lives.iter().filter(|life| history.life_before(life).is_some()) {
@@ -60,11 +60,11 @@ fn total_loss(plan: &Plan, history: &History) -> Duration {
             life.events(is!(Trace::GroupNodeStarted { has_position: false, .. }))
                 .map(|_| life.node),
         );
-        let founds = history
+        let bootstraps = history
             .lives
             .iter()
             .any(|it| it.emits(is!(Trace::GroupCreated), life.span.start..NEVER));
-        if nodes.len() > 2 * plan.sync_replicas && founds {
+        if nodes.len() > 2 * plan.sync_replicas && bootstraps {
             return life.span.start;
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn check_whole(run: &Run) -> Result<()> {
         let reports = reports(run, shard)?;
         let primary = reports.iter().find(|info| field(info, "role") == Some("master"));
         let info = primary.with_context(|| format!("shard {shard} has no primary"))?;
-        let is_whole = field(info, "sync_state") == Some("leading")
+        let is_whole = field(info, "sync_state") == Some("leader")
             && info.matches("state=up").count() > 2 * run.plan.sync_replicas
             && (field(info, "sync_open_moves") == Some("0")
                 || run.world.history().group_reset.is_some());
@@ -32,14 +32,14 @@ pub(crate) fn check_whole(run: &Run) -> Result<()> {
     Ok(())
 }
 
-/// Whether a shard can never serve again: most members of its newest roster have lost their IDs, or
+/// Whether a shard can never serve again: most members of its newest membership have lost their IDs, or
 /// its nodes belong to two groups.
 fn has_lost_majority(reports: &[String]) -> Result<bool> {
     let number = |info, name| field(info, name).and_then(|text| text.parse::<u64>().ok());
     let mut ids = Vec::new();
     for info in reports {
         let is_loading =
-            field(info, "master_sync_in_progress") == Some("1") || info.contains("copying");
+            field(info, "master_sync_in_progress") == Some("1") || info.contains("catching-up");
         ensure!(!is_loading, "a node is synchronizing");
         ids.push(field(info, "sync_id").context("a node is loading")?);
     }

@@ -63,7 +63,7 @@ impl Node {
 fn await_whole(primary: &mut Client) {
     eventually("the group is whole", || {
         let info = text(&primary.line("INFO replication"));
-        info.contains("sync_state:leading") && info.matches("state=up").count() == 3
+        info.contains("sync_state:leader") && info.matches("state=up").count() == 3
     });
 }
 
@@ -74,14 +74,14 @@ fn servers(more: &[&str]) -> [Node; 3] {
     [primary, Node::start(&options), Node::start(&options)]
 }
 
-/// A primary and two replicas that have founded their group.
+/// A primary and two replicas that have bootstrapped their group.
 fn group(more: &[&str]) -> [Node; 3] {
     let nodes = servers(more);
     nodes[0].await_whole();
     nodes
 }
 
-/// Makes replicas stop applying the stream. They still answer beats.
+/// Makes replicas stop applying the stream. They still answer heartbeats.
 fn withhold_acknowledgements(replicas: &[Node]) {
     for replica in replicas {
         replica.ok("CLIENT PAUSE 600000 WRITE");
@@ -148,7 +148,7 @@ fn a_command_that_has_run_closes_its_connection_and_one_that_has_not_is_refused(
     nodes[1].server.kill();
     nodes[2].server.kill();
     eventually("the lease ends", || {
-        nodes[0].server.client().info("replication", "sync_state") == "no-majority"
+        nodes[0].server.client().info("replication", "sync_state") == "no-quorum"
     });
     let reply = nodes[0].server.client().line("GET k");
     let error = String::from_utf8_lossy(reply.error().unwrap());
@@ -171,7 +171,7 @@ fn a_client_with_much_held_output_runs_no_further_command() {
 }
 
 #[test]
-fn a_lagging_replica_copies_the_missing_writes_before_it_serves() {
+fn a_lagging_replica_catches_up_before_it_serves() {
     simulate!();
     let mut nodes = group(&["--replica-serve-stale-data", "no"]);
     withhold_acknowledgements(&nodes[2..]);
@@ -338,7 +338,7 @@ fn a_source_keeps_the_keys_until_a_majority_of_the_target_has_taken_the_slot() {
     }
     cluster.0[1].ok("DEBUG SLOTMIGRATION PREVENT-FAILOVER 0");
     eventually("the target stops", || {
-        cluster.0[1].client().info("replication", "sync_state") == "no-majority"
+        cluster.0[1].client().info("replication", "sync_state") == "no-quorum"
     });
     assert!(cluster.0[0].client().shown("GET b").contains("TRYAGAIN"));
     assert_eq!(cluster.0[0].client().info("replication", "sync_open_moves"), "1");
@@ -374,7 +374,7 @@ fn switching_the_source_off_and_on_ends_a_move_whose_target_group_is_gone() {
 }
 
 #[test]
-fn a_message_about_a_write_crosses_the_bus_only_when_the_write_is_safe() {
+fn a_message_about_a_write_crosses_the_bus_only_when_the_write_is_committed() {
     simulate!();
     let cluster = two_groups();
     let mut subscriber = cluster.0[1].client();
@@ -415,24 +415,26 @@ fn slots_move_between_groups_only_atomically() {
 }
 
 #[test]
-fn a_spare_replaces_a_stalled_member_and_a_stalled_majority_refuses_commands() {
+fn a_learner_replaces_a_stalled_member_and_a_stalled_majority_refuses_commands() {
     simulate!();
     let nodes = group(&[]);
-    let spare = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
+    let learner = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
     withhold_acknowledgements(&nodes[2..]);
     nodes[0].ok("SET k v");
-    eventually("it joins", || spare.server.client().info("replication", "sync_state") == "member");
+    eventually("it joins", || {
+        learner.server.client().info("replication", "sync_state") == "follower"
+    });
     withhold_acknowledgements(&nodes[1..2]);
-    spare.ok("CLIENT PAUSE 600000 WRITE");
+    learner.ok("CLIENT PAUSE 600000 WRITE");
     assert_eq!(nodes[0].send("SET k w").until_closed(), b"");
     eventually("it stops", || {
-        nodes[0].server.client().info("replication", "sync_state") == "no-majority"
+        nodes[0].server.client().info("replication", "sync_state") == "no-quorum"
     });
     assert!(nodes[0].shown("GET k").contains("NOSYNCREPLICAS"));
 }
 
 #[test]
-fn a_server_that_is_started_on_a_backup_claims_nothing() {
+fn a_server_that_is_started_on_a_backup_starts_no_election() {
     simulate!();
     let mut nodes = group(&[]);
     nodes[0].ok("SAVE");
@@ -445,15 +447,17 @@ fn a_server_that_is_started_on_a_backup_claims_nothing() {
 }
 
 #[test]
-fn a_spare_that_was_silent_on_an_open_connection_can_still_join() {
+fn a_learner_that_was_silent_on_an_open_connection_can_still_join() {
     simulate!();
     let nodes = group(&[]);
-    let spare = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
-    await_link(&mut spare.server.client());
-    spare.server.signal("-STOP");
+    let learner = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
+    await_link(&mut learner.server.client());
+    learner.server.signal("-STOP");
     sleep(Duration::from_secs(20));
-    spare.server.signal("-CONT");
+    learner.server.signal("-CONT");
     withhold_acknowledgements(&nodes[2..]);
     nodes[0].ok("SET k v");
-    eventually("it joins", || spare.server.client().info("replication", "sync_state") == "member");
+    eventually("it joins", || {
+        learner.server.client().info("replication", "sync_state") == "follower"
+    });
 }

@@ -1,4 +1,4 @@
-//! The subcommands of CLUSTER that could make the bus contradict the roster of a synchronous group.
+//! The subcommands of CLUSTER that could make the bus contradict the membership of a synchronous group.
 
 use ochre_cluster::{Answer, NodeId, SlotSet, View};
 use ochre_command::args::is;

@@ -299,7 +299,7 @@ fn advance(
     Ok(())
 }
 
-/// Takes the slots of an import. A synchronous group first makes that safe in its roster.
+/// Takes the slots of an import. A synchronous group first commits that in its membership.
 fn take_slots(engine: &'static Engine, import: &Arc<Move>) {
     let job = Arc::clone(import);
     if !engine.group.is_on() && import.parties.get().is_none() {

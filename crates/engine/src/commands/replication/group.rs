@@ -1,9 +1,9 @@
-//! The commands of synchronous replication: REPLCONF CLAIM, BEAT and MOVE, the group's part of PSYNC, and
-//! rosters in the stream.
+//! The commands of synchronous replication: REPLCONF VOTE, HEARTBEAT and MOVE, the group's part of PSYNC, and
+//! memberships in the stream.
 
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
-use ochre_replication::group::{Address, Handshake, MARK, NoLeader, Party, Request, Roster};
+use ochre_replication::group::{Address, Handshake, MARK, Membership, NoLeader, Party, Request};
 use ochre_replication::lineage::Relation;
 
 use crate::actions::{group, history};
@@ -14,24 +14,24 @@ use crate::state::clients::FLAG_GROUP_LINK;
 use crate::state::replicas::GroupLink;
 use crate::worker::Source;
 
-/// Handles REPLCONF CLAIM, or else REPLCONF BEAT.
-pub(super) fn answer(cx: &mut Context<'_>, is_claim: bool, text: &[u8]) -> Result {
+/// Handles REPLCONF VOTE, or else REPLCONF HEARTBEAT.
+pub(super) fn answer(cx: &mut Context<'_>, is_vote: bool, text: &[u8]) -> Result {
     let engine = cx.engine;
-    let request = str::from_utf8(text).ok().and_then(|text| Request::parse(is_claim, text));
+    let request = str::from_utf8(text).ok().and_then(|text| Request::parse(is_vote, text));
     let request = request.ok_or(SYNTAX)?;
-    let Some(answer) = group::with(engine, |machine| machine.answer(&request)) else {
+    let Some(answer) = group::with(engine, |machine| machine.handle_request(&request)) else {
         return Err(ReplyError::fixed("ERR This server is loading, or has min-sync-replicas 0"));
     };
     cx.session.info.set_flag(FLAG_GROUP_LINK, true);
-    if is_claim && answer.is_yes {
-        let failed = |error| ReplyError::new(format!("MISCONF Cannot store the promise: {error}"));
+    if is_vote && answer.is_granted {
+        let failed = |error| ReplyError::new(format!("MISCONF Cannot store the vote: {error}"));
         engine.host.store_identity(engine).map_err(failed)?;
     }
     cx.reply().status(answer.to_string());
     Ok(())
 }
 
-/// Handles `REPLCONF MOVE "PARTY NAME"`. The reply is 1 if this group's safe roster has that move, and
+/// Handles `REPLCONF MOVE "PARTY NAME"`. The reply is 1 if this group's committed membership has that move, and
 /// 0 if it never will.
 pub(super) fn answer_about_move(cx: &mut Context<'_>, question: &[u8]) -> Result {
     let (party, name) =
@@ -56,7 +56,7 @@ fn handshake(cx: &Context<'_>) -> Option<Handshake> {
     Some(Handshake {
         status,
         address: Address { host, port: says.port },
-        copies: says.copies,
+        is_catching_up: says.is_catching_up,
         has_our_writes: says
             .lineage
             .as_ref()
@@ -86,29 +86,31 @@ pub(super) fn admit(cx: &mut Context<'_>) -> Result {
 /// The facts about a new replica that could be a member.
 pub(super) fn link_of(cx: &Context<'_>) -> Option<GroupLink> {
     Some(GroupLink {
-        handshake: handshake(cx).filter(|handshake| !handshake.copies)?,
+        handshake: handshake(cx).filter(|handshake| !handshake.is_catching_up)?,
         local_ip: ip_of(&cx.session.info.laddr),
         term: cx.session.replica_says.grant.map_or(0, |grant| grant.term),
     })
 }
 
-/// Handles the argument of a PING from the primary or the AOF, which may be a roster.
+/// Handles the argument of a PING from the primary or the AOF, which may be a membership.
 pub(crate) fn obey_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
     let engine = cx.engine;
     if !text.starts_with(MARK.as_bytes()) || cx.held.is_some() {
         return Ok(());
     }
-    let mut roster = str::from_utf8(text).ok().and_then(Roster::parse);
-    if roster.is_none() && text != MARK.as_bytes() {
-        return Err(ReplyError::fixed("ERR malformed roster"));
+    let mut membership = str::from_utf8(text).ok().and_then(Membership::parse);
+    if membership.is_none() && text != MARK.as_bytes() {
+        return Err(ReplyError::fixed("ERR malformed membership"));
     }
-    if let Some(roster) = roster.as_mut().filter(|_| engine.primary_link.divergence().is_some()) {
-        roster.term = 0;
+    if let Some(membership) =
+        membership.as_mut().filter(|_| engine.primary_link.divergence().is_some())
+    {
+        membership.term = 0;
     }
     // No snapshot is taken while a file is replayed.
     let _all = (cx.worker.source == Source::Primary).then(|| engine.shards.lock_all());
     group::with(engine, |machine| {
-        machine.adopt(roster);
+        machine.adopt(membership);
         commit::log(engine, &mut cx.worker.work, cx.session.db);
     });
     Ok(())

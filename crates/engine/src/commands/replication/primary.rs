@@ -16,7 +16,7 @@ use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::group;
 use crate::actions::failover::show_primary;
-use crate::actions::group::count_offsets;
+use crate::actions::group::record_acks;
 use crate::actions::{history, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
@@ -150,7 +150,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
 /// Whether this server must not synchronize replicas, because its own data may soon be replaced.
 fn is_cut_off(cx: &Context<'_>) -> bool {
     let says = &cx.session.replica_says;
-    if says.copies && says.grant.is_some() {
+    if says.is_catching_up && says.grant.is_some() {
         return false;
     }
     let link = &cx.engine.primary_link;
@@ -248,9 +248,9 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         return Err(SYNTAX);
     }
     if let [_, word, request] = args
-        && (is(word, "claim") || is(word, "beat"))
+        && (is(word, "vote") || is(word, "heartbeat"))
     {
-        return group::answer(cx, is(word, "claim"), request);
+        return group::answer(cx, is(word, "vote"), request);
     }
     if let [_, word, question] = args
         && is(word, "move")
@@ -282,7 +282,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             says.eof |= is(value, "eof");
             says.has_rdb_channel |= is(value, "rdb-channel-repl");
             says.holds_out |= is(value, "holds-out");
-            says.copies |= is(value, "copies");
+            says.is_catching_up |= is(value, "catch-up");
             if let Some(text) = value.strip_prefix(b"sync=") {
                 says.group_status = str::from_utf8(text).ok().and_then(Status::parse).map(Box::new);
             }
@@ -290,7 +290,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                 && let Some(state) = &cx.session.replica
                 && let Some(link) = &state.replica.group_link
             {
-                count_offsets(cx.engine, link.term, Some((link.handshake.status.id, offset)));
+                record_acks(cx.engine, link.term, Some((link.handshake.status.id, offset)));
             }
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 says.lineage = str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);

@@ -363,8 +363,8 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         None => MASTER_DOWN,
     };
     // A new primary of the group copies data just when the old one is gone.
-    let is_copy =
-        cx.session.replica_says.copies && request.row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA);
+    let is_copy = cx.session.replica_says.is_catching_up
+        && request.row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA);
     refuse_if(
         is_stale(cx) && !is_copy && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
         error,
@@ -441,11 +441,11 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Pause::Write => cx.worker.must_obey() || may_write(cx, request.row, request.args),
         Pause::All => true,
     };
-    let is_beat = cx.session.info.has_flag(FLAG_GROUP_LINK)
+    let is_heartbeat = cx.session.info.has_flag(FLAG_GROUP_LINK)
         && request.row.spec.flags.contains(Flags::ALLOW_BUSY | Flags::IN_STREAM);
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
     let is_exempt = cx.session.replica.is_some()
-        || is_beat
+        || is_heartbeat
         || request.row.spec.flags.contains(Flags::ALLOW_PAUSED)
         || is_rescue(cx, request);
     if is_held && !is_exempt { Err(Stop::Pause) } else { Ok(()) }

@@ -43,9 +43,9 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if cx.worker.follows {
         return Ok(());
     }
-    match &cx.worker.tenure {
-        Some(tenure) if cx.worker.has_lease => {
-            cx.session.held.mark(tenure);
+    match &cx.worker.leader_term {
+        Some(leader_term) if cx.worker.has_lease => {
+            cx.session.held.mark(leader_term);
             cx.worker.is_output_held = true;
             Ok(())
         }

@@ -109,8 +109,8 @@ fn read(
     let mut at = 0;
     if begins_with_snapshot(&mut file)? {
         log::notice(&format!("Reading RDB base file {} on AOF loading...", source.name));
-        let roster = Origin::read(&mut file).roster;
-        group::with(engine, |machine| machine.adopt(roster));
+        let membership = Origin::read(&mut file).membership;
+        group::with(engine, |machine| machine.adopt(membership));
         file.rewind()?;
         let options = LoadOptions {
             before: source.before,

@@ -51,7 +51,7 @@ use crate::process::log;
 pub(crate) use self::aside::Aside;
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
-pub(crate) use self::origin::{LINEAGE_FIELD, NATIVE_FIELD, Origin, ROSTER_FIELD};
+pub(crate) use self::origin::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, Origin};
 pub(crate) use self::pace::{Interrupted, Pace};
 
 /// Batch size in bytes that triggers a hand-over to a worker.

@@ -5,15 +5,15 @@ use std::io::Read;
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, SetSlot, decode_open_slots};
 use ochre_engine::actions::history::Position;
 use ochre_rdb::{Item, RdbReader, ReadOptions};
-use ochre_replication::group::Roster;
+use ochre_replication::group::Membership;
 use ochre_replication::lineage::{Lineage, Point, is_id};
 
 use crate::process::log;
 
 /// The name of the aux field with the lineage.
 pub(crate) const LINEAGE_FIELD: &[u8] = b"ochre-lineage";
-/// The name of the aux field with the roster of a synchronous group.
-pub(crate) const ROSTER_FIELD: &[u8] = b"ochre-roster";
+/// The name of the aux field with the membership of a synchronous group.
+pub(crate) const MEMBERSHIP_FIELD: &[u8] = b"ochre-membership";
 /// The aux field of a snapshot whose data did not come from Redis or Valkey. It comes after the
 /// version field, and overrides it.
 pub(crate) const NATIVE_FIELD: &[u8] = b"ochre-native";
@@ -27,8 +27,8 @@ pub(crate) struct Origin {
     pub(crate) offset: Option<u64>,
     /// The lineage, if Ochre has written the file.
     pub(crate) lineage: Option<Lineage>,
-    /// The newest roster in the data, if it belongs to a group.
-    pub(crate) roster: Option<Roster>,
+    /// The newest membership in the data, if it belongs to a group.
+    pub(crate) membership: Option<Membership>,
     /// The file says that it was not written as the base of an AOF.
     pub(crate) is_no_base: bool,
     /// The database selected at that offset.
@@ -47,7 +47,7 @@ impl Origin {
         matches!(lineage.current.end, Point::Unlogged(_)).then_some(Position {
             lineage,
             db: 0,
-            roster: None,
+            membership: None,
         })
     }
 
@@ -57,7 +57,7 @@ impl Origin {
         let stated = self.lineage.clone().filter(|it| it.current.id == id);
         let mut lineage = stated.unwrap_or_else(|| Lineage::at(id, end));
         lineage.end_at(end);
-        Position { lineage, db: self.db, roster: self.roster.clone() }
+        Position { lineage, db: self.db, membership: self.membership.clone() }
     }
 
     /// Reads the metadata from the file header. Unreadable fields stay unset.
@@ -72,7 +72,7 @@ impl Origin {
                 b"repl-stream-db" => origin.db = text.parse().unwrap_or(0),
                 b"aof-base" => origin.is_no_base = text == "0",
                 LINEAGE_FIELD => origin.lineage = Lineage::parse(&text),
-                ROSTER_FIELD => origin.roster = Roster::parse(&text),
+                MEMBERSHIP_FIELD => origin.membership = Membership::parse(&text),
                 OPEN_SLOTS_FIELD => match decode_open_slots(&text) {
                     Some(open) => origin.open_slots = open,
                     None => log::warning("Ignoring the malformed RDB field cluster-slot-states"),

@@ -26,7 +26,7 @@ final class Servers {
         int primary = start(durable);
         start(durable + "replicaof 127.0.0.1 " + primary);
         start(durable + "replicaof 127.0.0.1 " + primary);
-        await(primary, "INFO replication", "sync_state:leading");
+        await(primary, "INFO replication", "sync_state:leader");
         await(primary, "INFO replication", "connected_slaves:2");
         String watching = "sentinel monitor shop 127.0.0.1 " + primary + " 2\nsentinel down-after-milliseconds shop 1500\n"
                 + "sentinel failover-timeout shop 6000\n";

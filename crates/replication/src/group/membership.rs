@@ -1,15 +1,15 @@
-//! The roster: the entry in the log that names a group, its term and its members.
+//! The membership: the entry in the log that names a group, its term and its members.
 //!
-//! The text form is `ochre-roster GROUP TERM ID@HOST:PORT...`. The stream carries it as the argument
-//! of a PING, which Redis and Valkey ignore. The bare word `ochre-roster` ends the group.
+//! The text form is `ochre-membership GROUP TERM ID@HOST:PORT...`. The stream carries it as the argument
+//! of a PING, which Redis and Valkey ignore. The bare word `ochre-membership` ends the group.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::Slots;
 
-/// The first word of a roster's text. Alone, it is the entry that ends a group.
-pub const MARK: &str = "ochre-roster";
+/// The first word of a membership's text. Alone, it is the entry that ends a group.
+pub const MARK: &str = "ochre-membership";
 /// Maximum number of members: 2K + 1 for the largest K.
 const MEMBERS_MAX: usize = 5;
 /// Maximum length of a host name, in bytes.
@@ -62,7 +62,7 @@ impl fmt::Display for Address {
 /// The place of a data set in its group's history. The default is the lowest, and means "unknown".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The term of the newest roster in the data.
+    /// The term of the newest membership in the data.
     pub term: u64,
     /// The replication offset.
     pub offset: u64,
@@ -95,19 +95,19 @@ pub(super) fn parse_term(text: &str) -> Option<u64> {
 /// A node that counts towards a majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Only promises and acknowledgements under this ID count.
+    /// Only votes and acknowledgements under this ID count.
     pub id: NodeId,
     /// The address at which the leader has last seen the node.
     pub address: Address,
 }
 
-/// The members of a group, from one entry in the log to the next roster.
+/// The members of a group, from one entry in the log to the next membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Roster {
-    /// The group's name, which is the ID of its founder.
+pub struct Membership {
+    /// The group's name, which is the ID of its first leader.
     pub group: NodeId,
     /// The term of the leader that wrote the entry. It is 0 on a node whose data has no known
-    /// position. Such a node keeps the roster only to find its group.
+    /// position. Such a node keeps the membership only to find its group.
     pub term: u64,
     /// The members, at least one.
     pub members: Vec<Member>,
@@ -115,7 +115,7 @@ pub struct Roster {
     pub slots: Arc<Slots>,
 }
 
-impl Roster {
+impl Membership {
     /// Reads the text form. Returns `None` for the end of a group, and for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.strip_prefix(MARK)?.split_ascii_whitespace();
@@ -144,20 +144,20 @@ impl Roster {
         self.members.iter().any(|member| member.id == id)
     }
 
-    /// The position of data that has this roster, and ends at `offset`.
+    /// The position of data that has this membership, and ends at `offset`.
     pub fn position(&self, offset: u64) -> Position {
         if self.term == 0 { Position::default() } else { Position { term: self.term, offset } }
     }
 
     /// The highest value that a majority of the members has reached.
-    pub(super) fn majority<T: Ord + Copy>(&self, value: impl Fn(&Member) -> T) -> T {
+    pub(super) fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(&Member) -> T) -> T {
         let mut values = Vec::from_iter(self.members.iter().map(value));
         values.sort_unstable();
         values[(values.len() - 1) / 2]
     }
 }
 
-impl fmt::Display for Roster {
+impl fmt::Display for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{MARK} {} {}", self.group, self.term)?;
         self.members

@@ -1,23 +1,23 @@
-//! The steps of synchronous replication that change the log: rosters, taking the lead, and switching
+//! The steps of synchronous replication that change the log: memberships, taking the lead, and switching
 //! the mode on and off.
 //!
-//! A roster enters the log only while no command runs, on a leader and on a replica. So a snapshot has
-//! exactly the roster of its offset.
+//! A membership enters the log only while no command runs, on a leader and on a replica. So a snapshot has
+//! exactly the membership of its offset.
 //!
-//! Invariant: a node with a roster logs its own writes only as the leader. A primary that does not lead
+//! Invariant: a node with a membership logs its own writes only as the leader. A primary that does not lead
 //! keeps its log as a replica does, so its position stays one of the last leader's log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 
-use ochre_replication::group::{Address, Candidate, Config, MARK, Party, Roster, Slots};
+use ochre_replication::group::{Address, Config, ConnectedReplica, MARK, Membership, Party, Slots};
 
 use super::failover::show_primary;
 use super::{group, history};
 use crate::engine::Engine;
+use crate::state::leader_term::{CommitPoint, LeaderTerm};
 use crate::state::mailbox::Message;
 use crate::state::primary_link::Primary;
-use crate::state::tenure::{Stamp, Tenure};
 
 /// Makes the group's rules apply, or changes their directives.
 pub fn switch_on(engine: &Engine, config: Config) {
@@ -37,12 +37,14 @@ pub fn switch_off(engine: &Engine) {
     engine.primary_link.copy_from(None);
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
-    if let Some(tenure) = engine.group.tenure().filter(|tenure| !tenure.is_over()) {
+    if let Some(leader_term) =
+        engine.group.leader_term().filter(|leader_term| !leader_term.is_over())
+    {
         // The operator has given up the guarantee, so the held output may leave.
-        tenure.safe_offset.store(u64::MAX, SeqCst);
+        leader_term.commit_offset.store(u64::MAX, SeqCst);
     }
     group::with(engine, |machine| machine.configure(Config::default()));
-    group::close_tenure(engine);
+    group::close_leader_term(engine);
     if !engine.primary_link.is_on() {
         if engine.log.follows() {
             history::lead(engine);
@@ -66,7 +68,7 @@ pub(crate) fn await_switch_off(engine: &Engine) {
 
 /// Ends the group of a primary that does not obey its rules, if its data has one. No command runs.
 pub fn end_group(engine: &Engine) {
-    if engine.group.roster().is_some() {
+    if engine.group.membership().is_some() {
         engine.log.append_control(&[b"PING", MARK.as_bytes()]);
         group::with(engine, |machine| machine.adopt(None));
         engine.host.log(
@@ -95,7 +97,7 @@ fn announce(engine: &Engine) {
 
 /// Stops the log of a former leader. Waits for the commands that still run.
 pub fn stop_writing(engine: &Engine) {
-    if engine.group.tenure().is_some_and(|tenure| tenure.is_over()) {
+    if engine.group.leader_term().is_some_and(|leader_term| leader_term.is_over()) {
         let _all = engine.shards.lock_all();
         history::follow(engine);
     }
@@ -103,14 +105,17 @@ pub fn stop_writing(engine: &Engine) {
 
 /// The connected replicas that could be members. `own_address` gives this server's address for a
 /// connection's local IP address.
-pub fn candidates(engine: &Engine, own_address: impl Fn(&str) -> Address) -> Vec<Candidate> {
-    let mut candidates = Vec::new();
+pub fn connected_replicas(
+    engine: &Engine,
+    own_address: impl Fn(&str) -> Address,
+) -> Vec<ConnectedReplica> {
+    let mut replicas = Vec::new();
     for replica in engine.replicas.all() {
         if let Some(link) = &replica.group_link
             && replica.has_applied(0)
             && !replica.has_diverged.load(Relaxed)
         {
-            candidates.push(Candidate {
+            replicas.push(ConnectedReplica {
                 status: link.handshake.status,
                 address: link.handshake.address.clone(),
                 primary_address: own_address(&link.local_ip),
@@ -118,17 +123,17 @@ pub fn candidates(engine: &Engine, own_address: impl Fn(&str) -> Address) -> Vec
             });
         }
     }
-    candidates
+    replicas
 }
 
-/// Appends the roster that the machine proposes, if it is still for `term`. The caller has stored
-/// that term as promised. Waits for the commands that run.
-pub fn append(engine: &Engine, term: u64, candidates: &[Candidate]) {
+/// Appends the membership that the machine proposes, if it is still for `term`. The caller has stored
+/// its vote in that term. Waits for the commands that run.
+pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
-    let is_due = |roster: &Roster| roster.term == term;
+    let is_due = |membership: &Membership| membership.term == term;
     let leadership = group::with(engine, |machine| machine.leadership());
-    if !group::with(engine, |machine| machine.proposal(candidates)).is_some_and(|it| is_due(&it)) {
+    if !group::with(engine, |machine| machine.proposal(replicas)).is_some_and(|it| is_due(&it)) {
         return;
     }
     if leadership.is_none() {
@@ -137,50 +142,50 @@ pub fn append(engine: &Engine, term: u64, candidates: &[Candidate]) {
     }
     let assigned = engine.cluster.own_slots();
     group::with(engine, |machine| {
-        // The machine may have promised a higher term meanwhile.
-        let Some(mut roster) = machine.proposal(candidates).filter(is_due) else { return };
-        if machine.roster().is_none() {
-            Arc::make_mut(&mut roster.slots).adopt(&assigned);
+        // The machine may have seen a higher term meanwhile.
+        let Some(mut membership) = machine.proposal(replicas).filter(is_due) else { return };
+        if machine.membership().is_none() {
+            Arc::make_mut(&mut membership.slots).adopt(&assigned);
         }
-        let text = roster.to_string();
+        let text = membership.to_string();
         let entry = [b"PING", text.as_bytes()];
         let offset = if leadership.is_some() {
             engine.log.append_control(&entry)
         } else {
-            let tenure = Tenure::new(term, engine.cluster.is_on());
-            tenure.set_served(&roster.slots.served());
-            *engine.group.tenure.lock() = Some(Arc::new(tenure));
+            let leader_term = LeaderTerm::new(term, engine.cluster.is_on());
+            leader_term.set_served(&membership.slots.served());
+            *engine.group.leader_term.lock() = Some(Arc::new(leader_term));
             engine.log.lead_with(&entry)
         };
-        machine.appended(roster, offset);
+        machine.appended(membership, offset);
     });
     engine.loading.set_incomplete(false);
     announce(engine);
 }
 
-/// Appends a roster with changed slots, if this node still leads the group and term of `own`. Returns
-/// the entry's stamp; `None` if nothing was written. Waits for the commands that run.
+/// Appends a membership with changed slots, if this node still leads the group and term of `own`. Returns
+/// the entry's commit point; `None` if nothing was written. Waits for the commands that run.
 pub(crate) fn change_slots(
     engine: &Engine,
     own: Party,
     change: impl FnOnce(&mut Slots),
-) -> Option<Stamp> {
+) -> Option<CommitPoint> {
     let _all = engine.shards.lock_all();
-    let tenure = engine.group.tenure()?;
+    let leader_term = engine.group.leader_term()?;
     group::with(engine, |machine| {
         machine.leadership().filter(|it| it.term == own.term)?;
-        let mut roster = machine.roster().filter(|it| it.group == own.group)?.clone();
-        change(Arc::make_mut(&mut roster.slots));
-        if machine.roster() == Some(&roster) {
+        let mut membership = machine.membership().filter(|it| it.group == own.group)?.clone();
+        change(Arc::make_mut(&mut membership.slots));
+        if machine.membership() == Some(&membership) {
             return None;
         }
-        tenure.set_served(&roster.slots.served());
-        let offset = engine.log.append_control(&[b"PING", roster.to_string().as_bytes()]);
-        machine.appended(roster, offset);
+        leader_term.set_served(&membership.slots.served());
+        let offset = engine.log.append_control(&[b"PING", membership.to_string().as_bytes()]);
+        machine.appended(membership, offset);
         Some(())
     })?;
     announce(engine);
-    Some(Stamp::new(tenure, &engine.log))
+    Some(CommitPoint::new(leader_term, &engine.log))
 }
 
 /// Makes this replica follow the leader of its group, unless its primary has changed since `version`.

@@ -1,12 +1,12 @@
 //! A leader's term as its clients' connections see it, and the output that waits for it (rules 3
 //! and 4 of `docs/internals/sync.md`).
 //!
-//! A command on data marks its connection with the [`Tenure`] in which it runs. The next flush turns
-//! that mark into a [`Stamp`], which holds back all output since the flush before. The log only grows
-//! during a tenure, so its end at the flush covers all that the command has seen.
+//! A command on data marks its connection with the [`LeaderTerm`] in which it runs. The next flush turns
+//! that mark into a [`CommitPoint`], which holds back all output since the flush before. The log only grows
+//! during a leader term, so its end at the flush covers all that the command has seen.
 //!
-//! The gate has tested the lease after the request arrived. So a safe stamp stays good after the
-//! tenure, and a planned hand-over closes no connection.
+//! The gate has tested the lease after the request arrived. So a reached commit point stays good after the
+//! leader term, and a planned hand-over closes no connection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,30 +20,30 @@ use ochre_keyspace::log::ReplicationLog;
 
 /// Bytes of held output from which a connection runs no further commands.
 const HELD_MAX: usize = 256 << 10;
-/// Stands for the last offset of a tenure whose log is still in use.
+/// Stands for the last offset of a leader term whose log is still in use.
 const OPEN: u64 = u64::MAX;
 
 /// The time in which this server leads one term. It changes only under the lock of the group's machine.
 #[derive(Debug)]
-pub struct Tenure {
+pub struct LeaderTerm {
     pub(crate) term: u64,
     /// A majority has the log up to this offset.
-    pub(crate) safe_offset: AtomicU64,
+    pub(crate) commit_offset: AtomicU64,
     /// The end of the lease, on the clock of `Host::boot_ms`.
     pub(crate) lease_until_ms: AtomicI64,
-    /// The safe offset will not rise any more.
+    /// The commit offset will not rise any more.
     pub(crate) is_over: AtomicBool,
     /// The end of the log before it has begun to take another server's stream.
     pub(crate) last_offset: AtomicU64,
-    /// For each hash slot, whether the newest roster lets the leader serve it. Empty outside a cluster.
+    /// For each hash slot, whether the newest membership lets the leader serve it. Empty outside a cluster.
     served: Vec<AtomicBool>,
 }
 
-impl Tenure {
+impl LeaderTerm {
     pub(crate) fn new(term: u64, is_in_cluster: bool) -> Self {
         Self {
             term,
-            safe_offset: 0.into(),
+            commit_offset: 0.into(),
             lease_until_ms: Millis::MIN.into(),
             is_over: false.into(),
             last_offset: OPEN.into(),
@@ -51,7 +51,7 @@ impl Tenure {
         }
     }
 
-    /// A tenure in which nothing is ever safe.
+    /// A leader term in which nothing is ever committed.
     pub(crate) fn void() -> Self {
         Self { is_over: true.into(), last_offset: 1.into(), ..Self::new(0, false) }
     }
@@ -72,44 +72,44 @@ impl Tenure {
         }
     }
 
-    /// Whether the tenure has ended with all its writes safe.
+    /// Whether the leader term has ended with all its writes committed.
     fn is_settled(&self) -> bool {
-        self.last_offset.load(SeqCst) <= self.safe_offset.load(SeqCst)
+        self.last_offset.load(SeqCst) <= self.commit_offset.load(SeqCst)
     }
 }
 
-/// The condition on which output may leave: an offset is safe in a tenure.
+/// The condition on which output may leave: an offset is committed in a leader term.
 #[derive(Debug, Clone)]
-pub struct Stamp {
-    tenure: Arc<Tenure>,
+pub struct CommitPoint {
+    leader_term: Arc<LeaderTerm>,
     offset: u64,
 }
 
-/// The state of a [`Stamp`].
+/// The state of a [`CommitPoint`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// Every later leader has the data.
-    Safe,
+    Committed,
     /// No majority has acknowledged the data yet.
     Waiting,
     /// The server has stopped leading. It will never learn whether the data survives.
     Unknown,
 }
 
-impl Stamp {
-    /// A stamp for all that has happened in a tenure so far.
-    pub fn new(tenure: Arc<Tenure>, log: &ReplicationLog) -> Self {
+impl CommitPoint {
+    /// A commit point for all that has happened in a leader term so far.
+    pub fn new(leader_term: Arc<LeaderTerm>, log: &ReplicationLog) -> Self {
         // The last offset is set before the log changes its history, so it is read second.
         let end = log.end();
-        let last_offset = tenure.last_offset.load(SeqCst);
-        Self { offset: if last_offset == OPEN { end } else { last_offset }, tenure }
+        let last_offset = leader_term.last_offset.load(SeqCst);
+        Self { offset: if last_offset == OPEN { end } else { last_offset }, leader_term }
     }
 
     /// Whether the output may leave.
     pub fn outcome(&self) -> Outcome {
-        let is_over = self.tenure.is_over();
-        if self.offset <= self.tenure.safe_offset.load(SeqCst) {
-            Outcome::Safe
+        let is_over = self.leader_term.is_over();
+        if self.offset <= self.leader_term.commit_offset.load(SeqCst) {
+            Outcome::Committed
         } else if is_over {
             Outcome::Unknown
         } else {
@@ -118,20 +118,20 @@ impl Stamp {
     }
 }
 
-/// A run of output that waits for its stamp.
+/// A run of output that waits for its commit point.
 #[derive(Debug)]
 struct Part {
     bytes: usize,
-    stamp: Stamp,
+    commit_point: CommitPoint,
     since_ms: Millis,
 }
 
-/// The stamps on a connection's output. That output consists of `free_bytes`, the parts, and the bytes
+/// The commit points on a connection's output. That output consists of `free_bytes`, the parts, and the bytes
 /// since the last flush.
 #[derive(Debug, Default)]
 pub struct HeldOutput {
-    /// The tenure whose data the output since the last flush tells of.
-    mark: Option<Arc<Tenure>>,
+    /// The leader term whose data the output since the last flush tells of.
+    mark: Option<Arc<LeaderTerm>>,
     parts: VecDeque<Part>,
     /// Released bytes that the socket has not taken yet.
     free_bytes: usize,
@@ -140,12 +140,12 @@ pub struct HeldOutput {
 }
 
 impl HeldOutput {
-    /// Takes note that the next output tells of the data of `tenure`.
+    /// Takes note that the next output tells of the data of `leader_term`.
     #[inline]
-    pub fn mark(&mut self, tenure: &Arc<Tenure>) {
-        // An earlier tenure that has not settled will close the connection, so its mark stays.
-        if self.mark.as_ref().is_none_or(|old| !Arc::ptr_eq(old, tenure) && old.is_settled()) {
-            self.mark = Some(Arc::clone(tenure));
+    pub fn mark(&mut self, leader_term: &Arc<LeaderTerm>) {
+        // An earlier leader term that has not settled will close the connection, so its mark stays.
+        if self.mark.as_ref().is_none_or(|old| !Arc::ptr_eq(old, leader_term) && old.is_settled()) {
+            self.mark = Some(Arc::clone(leader_term));
         }
     }
 
@@ -163,10 +163,10 @@ impl HeldOutput {
 
     /// Whether some output will never be released.
     pub(crate) fn is_lost(&self) -> bool {
-        self.parts.back().is_some_and(|part| part.stamp.outcome() == Outcome::Unknown)
+        self.parts.back().is_some_and(|part| part.commit_point.outcome() == Outcome::Unknown)
     }
 
-    /// Stamps the new ones of the `pending` bytes of output, and releases the parts that are safe.
+    /// Sets a commit point for the new ones of the `pending` bytes of output, and releases the parts that are committed.
     /// Returns the state of the rest. A part that has waited for `timeout_ms` is `Unknown`.
     pub fn release(
         &mut self,
@@ -176,10 +176,10 @@ impl HeldOutput {
         timeout_ms: Millis,
     ) -> Outcome {
         let bytes = pending.saturating_sub(self.free_bytes + self.part_bytes);
-        if let Some(tenure) = self.mark.take() {
+        if let Some(leader_term) = self.mark.take() {
             self.parts.push_back(Part {
                 bytes: 0,
-                stamp: Stamp::new(tenure, log),
+                commit_point: CommitPoint::new(leader_term, log),
                 since_ms: now_ms,
             });
         }
@@ -188,8 +188,8 @@ impl HeldOutput {
             self.part_bytes += bytes;
         }
         while let Some(part) = self.parts.front() {
-            match part.stamp.outcome() {
-                Outcome::Safe => {}
+            match part.commit_point.outcome() {
+                Outcome::Committed => {}
                 Outcome::Waiting if now_ms - part.since_ms < timeout_ms => return Outcome::Waiting,
                 Outcome::Waiting | Outcome::Unknown => return Outcome::Unknown,
             }
@@ -197,7 +197,7 @@ impl HeldOutput {
             self.part_bytes -= part.bytes;
             self.parts.pop_front();
         }
-        Outcome::Safe
+        Outcome::Committed
     }
 
     /// The number of bytes that may be sent now.
