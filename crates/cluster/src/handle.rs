@@ -22,7 +22,7 @@ pub const PUBLISHED_MAX: usize = 64 * 1024 * 1024;
 
 /// Callback that receives one answer per CLUSTER subcommand of a request. Called on the bus thread,
 /// or dropped if the server exits first.
-pub type Answerer = Box<dyn FnOnce(Vec<Answer>) + Send>;
+pub type ReplyCallback = Box<dyn FnOnce(Vec<Answer>) + Send>;
 
 /// A request from an event loop to the bus thread.
 pub enum Request {
@@ -31,7 +31,7 @@ pub enum Request {
         /// The subcommands to run, in order.
         orders: Vec<Order>,
         /// Callback for the subcommands' answers.
-        answer: Answerer,
+        answer: ReplyCallback,
     },
     /// The primary's migrating and importing slots, or a change to them.
     Replicated(Replicated),
@@ -127,7 +127,7 @@ impl Handle {
 
     /// Enqueues a command or the commands of a transaction. `answer` is called once they have run and their effect is on
     /// disk.
-    pub fn command(&self, orders: Vec<Order>, answer: Answerer) {
+    pub fn command(&self, orders: Vec<Order>, answer: ReplyCallback) {
         self.push(Request::Command { orders, answer }, 0);
     }
 

@@ -74,7 +74,7 @@ impl Cluster {
         }
     }
 
-    fn carry_out(&mut self, node: usize, output: Output) {
+    fn execute(&mut self, node: usize, output: Output) {
         match output {
             Output::Open { link, ip, .. } => self.open(node, link, &ip),
             Output::Close { link } => self.close(node, link),
@@ -94,7 +94,7 @@ impl Cluster {
         for node in 0..self.machines.len() {
             self.input(node, Input::Tick);
             while let Some((node, output)) = self.outputs.pop_front() {
-                self.carry_out(node, output);
+                self.execute(node, output);
             }
         }
     }

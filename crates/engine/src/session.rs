@@ -143,7 +143,7 @@ pub struct ReplicaSays {
     /// The lineage of the replica's data. Only Ochre sends it.
     pub lineage: Option<Box<Lineage>>,
     /// If the replica is ahead of this primary, it waits for a failover.
-    pub holds_out: bool,
+    pub keeps_data: bool,
     /// The replica has marked a slot as migrating or importing, and this server has not.
     pub has_extra_open_slot: bool,
     /// The result of comparing the replica's replication history with this server's, for the reply

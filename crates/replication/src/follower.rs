@@ -14,11 +14,11 @@ const EAGER_ATTEMPTS: u32 = 20;
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Minimum time that a replication link must have lasted for the replica to reconnect without
 /// delay.
-const SETTLED: Duration = Duration::from_millis(100);
+const STABLE_AFTER: Duration = Duration::from_millis(100);
 
 /// The outcome of one attempt to replicate from the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum Disconnect {
     /// The replica has applied the primary's stream. Holds the duration of the whole attempt.
     Linked(Duration),
     /// No connection was made.
@@ -51,22 +51,22 @@ impl Follower {
     }
 
     /// Records the end of an attempt, and returns the pause before the next one.
-    pub fn pause_after(&mut self, ending: Ending) -> Duration {
-        match ending {
-            Ending::Linked(time) => {
+    pub fn pause_after(&mut self, disconnect: Disconnect) -> Duration {
+        match disconnect {
+            Disconnect::Linked(time) => {
                 *self = Self { has_its_data: true, backoff: RETRY, eager_attempts: EAGER_ATTEMPTS };
-                if time < SETTLED { RETRY } else { Duration::ZERO }
+                if time < STABLE_AFTER { RETRY } else { Duration::ZERO }
             }
-            Ending::Unreachable if self.eager_attempts > 0 => {
+            Disconnect::Unreachable if self.eager_attempts > 0 => {
                 self.eager_attempts -= 1;
                 EAGER_RETRY
             }
-            Ending::Unreadable => {
+            Disconnect::Unreadable => {
                 let pause = self.backoff;
                 self.backoff = (2 * pause).min(BACKOFF_MAX);
                 pause
             }
-            Ending::Unreachable | Ending::Failed => RETRY,
+            Disconnect::Unreachable | Disconnect::Failed => RETRY,
         }
     }
 }
@@ -78,11 +78,11 @@ mod tests {
     #[test]
     fn retries_after_unreadable_snapshots_back_off_until_a_sync_succeeds() {
         let mut follower = Follower::new(false);
-        let pauses = [Ending::Unreadable; 11].map(|it| follower.pause_after(it).as_secs());
+        let pauses = [Disconnect::Unreadable; 11].map(|it| follower.pause_after(it).as_secs());
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
         assert!(!follower.has_its_data());
-        assert_eq!(follower.pause_after(Ending::Linked(RETRY)), Duration::ZERO);
+        assert_eq!(follower.pause_after(Disconnect::Linked(RETRY)), Duration::ZERO);
         assert!(follower.has_its_data());
-        assert_eq!(follower.pause_after(Ending::Unreadable), RETRY);
+        assert_eq!(follower.pause_after(Disconnect::Unreadable), RETRY);
     }
 }

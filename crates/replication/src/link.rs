@@ -12,7 +12,7 @@
 //! <- the stream                               -> REPLCONF ACK offset, each second and when asked
 //! ```
 //!
-//! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT`, `holds-out` and
+//! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT`, `keeps-data` and
 //! `open-slot=N`, the replica's [`Relation`] after +FULLRESYNC, and `capa diverged` in an
 //! acknowledgement. [`crate::group`] has further ones.
 //!
@@ -41,7 +41,7 @@ const NEWLINE_EVERY_MS: i64 = 1000;
 
 /// A replica's handshake parameters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Introduction {
+pub struct ReplicaHandshake {
     /// The announced listening port.
     pub port: u16,
     /// The announced IP, if it differs from the one that the primary sees.
@@ -59,7 +59,7 @@ pub struct Introduction {
     /// The lineage of the replica's data.
     pub lineage: Option<Lineage>,
     /// The replica would wait for a failover if its data is ahead of the primary's.
-    pub holds_out: bool,
+    pub keeps_data: bool,
     /// The slots that the replica has marked as migrating or importing.
     pub open_slots: Vec<u16>,
     /// Replication ID and offset for a partial resync.
@@ -141,7 +141,7 @@ pub enum Failure {
         String,
     ),
     /// The primary violated the protocol.
-    Nonsense(
+    UnexpectedReply(
         /// Description of the violation.
         String,
     ),
@@ -166,7 +166,9 @@ impl std::fmt::Display for Failure {
             Failure::AlreadyPrimary => f.write_str("the failover target is a primary already"),
             Failure::NotReady(words) => write!(f, "MASTER is not ready: {words}"),
             Failure::Refused(words) => f.write_str(words),
-            Failure::Nonsense(words) => write!(f, "unexpected reply from the primary: {words}"),
+            Failure::UnexpectedReply(words) => {
+                write!(f, "unexpected reply from the primary: {words}")
+            }
         }
     }
 }
@@ -220,9 +222,9 @@ pub struct Received {
 /// The replica's state machine for one connection to its primary.
 #[derive(Debug)]
 pub struct Link {
-    who: Introduction,
+    handshake: ReplicaHandshake,
     phase: Phase,
-    heard_ms: i64,
+    last_input_ms: i64,
     /// Bytes that the last call has left unconsumed. When they are passed again, they do not count
     /// as activity of the primary.
     held: usize,
@@ -240,12 +242,12 @@ fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
 
 impl Link {
     /// Starts the handshake on a new connection, appending PING to `out`.
-    pub fn connected(who: Introduction, now_ms: i64, out: &mut Vec<u8>) -> Self {
+    pub fn connected(handshake: ReplicaHandshake, now_ms: i64, out: &mut Vec<u8>) -> Self {
         request(out, &[b"PING"]);
         Self {
-            who,
+            handshake,
             phase: Phase::Greeting(Step::Ping),
-            heard_ms: now_ms,
+            last_input_ms: now_ms,
             held: 0,
             acked_ms: now_ms,
             acked: Progress::default(),
@@ -255,8 +257,8 @@ impl Link {
     }
 
     /// Time of the last input from the primary.
-    pub fn heard_ms(&self) -> i64 {
-        self.heard_ms
+    pub fn last_input_ms(&self) -> i64 {
+        self.last_input_ms
     }
 
     /// The primary's statement that this link obeys the rules of a group, if it has made one.
@@ -281,7 +283,7 @@ impl Link {
         }
         // Stream bytes are always consumed, so they are always new.
         if bytes.len() > self.held || self.is_streaming() {
-            self.heard_ms = now_ms;
+            self.last_input_ms = now_ms;
         }
         let received = self.take(bytes, out)?;
         // After an event the caller may work for long, and then go on with what it has read before.
@@ -329,7 +331,7 @@ impl Link {
             )));
         }
         let payload = line.strip_prefix(b"$").and_then(Payload::announced);
-        let payload = payload.ok_or_else(|| Failure::Nonsense(shown(line)))?;
+        let payload = payload.ok_or_else(|| Failure::UnexpectedReply(shown(line)))?;
         let event = Event::PayloadBegins { total: payload.total() };
         self.phase = Phase::Payload(payload);
         Ok(Received { consumed, event: Some(event) })
@@ -347,7 +349,7 @@ impl Link {
                 let expected = [&b"-NOAUTH"[..], b"-NOPERM", b"-ERR operation not permitted"];
                 let known = expected.iter().any(|words| line.starts_with(words));
                 // A node that is stale or cannot write can still give a copy.
-                if line.starts_with(b"-") && !known && !self.who.is_catching_up {
+                if line.starts_with(b"-") && !known && !self.handshake.is_catching_up {
                     return Err(refused("PING", line));
                 }
                 self.after_ping(out);
@@ -356,35 +358,35 @@ impl Link {
                 if line.starts_with(b"-") {
                     return Err(refused("Unable to AUTH to MASTER: AUTH", line));
                 }
-                self.introduce(out);
+                self.send_replconf(out);
             }
             // These options are optional, so errors are ignored.
-            Step::Port if self.who.ip.is_some() => self.phase = Phase::Greeting(Step::Ip),
+            Step::Port if self.handshake.ip.is_some() => self.phase = Phase::Greeting(Step::Ip),
             Step::Port | Step::Ip => self.phase = Phase::Greeting(Step::Capa),
             Step::Capa => self.phase = Phase::Greeting(Step::Version),
             Step::Version => {
                 // PSYNC names the first byte that is wanted. `? -1` asks for a full sync.
-                let (id, next) = match &self.who.resume {
+                let (id, next) = match &self.handshake.resume {
                     Some((id, offset)) => (id.clone(), (offset + 1).to_string()),
                     None => ("?".to_owned(), "-1".to_owned()),
                 };
                 let id = id.as_bytes();
                 let next = next.as_bytes();
-                if self.who.takes_over {
+                if self.handshake.takes_over {
                     request(out, &[b"PSYNC", id, next, b"FAILOVER"]);
                 } else {
                     request(out, &[b"PSYNC", id, next]);
                 }
                 self.phase = Phase::Greeting(Step::Psync);
             }
-            Step::Psync => return self.synchronise(line).map(Some),
+            Step::Psync => return self.send_psync(line).map(Some),
         }
         Ok(None)
     }
 
     fn after_ping(&mut self, out: &mut Vec<u8>) {
-        match (&self.who.user, &self.who.password) {
-            (_, None) => return self.introduce(out),
+        match (&self.handshake.user, &self.handshake.password) {
+            (_, None) => return self.send_replconf(out),
             (Some(user), Some(password)) => request(out, &[b"AUTH", user, password]),
             (None, Some(password)) => request(out, &[b"AUTH", password]),
         }
@@ -392,49 +394,49 @@ impl Link {
     }
 
     /// Sends the REPLCONF commands as one pipeline.
-    fn introduce(&mut self, out: &mut Vec<u8>) {
-        let port = self.who.port.to_string();
+    fn send_replconf(&mut self, out: &mut Vec<u8>) {
+        let port = self.handshake.port.to_string();
         request(out, &[b"REPLCONF", b"listening-port", port.as_bytes()]);
-        if let Some(ip) = &self.who.ip {
+        if let Some(ip) = &self.handshake.ip {
             request(out, &[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
         let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"];
-        let lineage = self.who.lineage.as_ref().map(|lineage| format!("lineage={lineage}"));
+        let lineage = self.handshake.lineage.as_ref().map(|lineage| format!("lineage={lineage}"));
         if let Some(lineage) = &lineage {
             capabilities.extend([&b"capa"[..], lineage.as_bytes()]);
         }
-        if self.who.holds_out {
-            capabilities.extend([&b"capa"[..], b"holds-out"]);
+        if self.handshake.keeps_data {
+            capabilities.extend([&b"capa"[..], b"keeps-data"]);
         }
-        let group_status = self.who.group_status.map(|status| format!("sync={status}"));
+        let group_status = self.handshake.group_status.map(|status| format!("sync={status}"));
         if let Some(status) = &group_status {
             capabilities.extend([&b"capa"[..], status.as_bytes()]);
         }
-        if self.who.is_catching_up {
+        if self.handshake.is_catching_up {
             capabilities.extend([&b"capa"[..], b"catch-up"]);
         }
         let open_slots: Vec<String> =
-            self.who.open_slots.iter().map(|slot| format!("open-slot={slot}")).collect();
+            self.handshake.open_slots.iter().map(|slot| format!("open-slot={slot}")).collect();
         for slot in &open_slots {
             capabilities.extend([&b"capa"[..], slot.as_bytes()]);
         }
         request(out, &capabilities);
         // Send this option separately: a primary that does not know it rejects the whole command.
-        request(out, &[b"REPLCONF", b"version", self.who.version.as_bytes()]);
+        request(out, &[b"REPLCONF", b"version", self.handshake.version.as_bytes()]);
         self.phase = Phase::Greeting(Step::Port);
     }
 
-    fn synchronise(&mut self, line: &[u8]) -> Result<Event, Failure> {
+    fn send_psync(&mut self, line: &[u8]) -> Result<Event, Failure> {
         let text = shown(line);
         self.grant = text.split(' ').find_map(Grant::parse);
         let mut words = text.split(' ');
         match words.next() {
             Some("+FULLRESYNC") => {
                 let Some(id) = words.next().filter(|id| is_id(id)) else {
-                    return Err(Failure::Nonsense(text));
+                    return Err(Failure::UnexpectedReply(text));
                 };
                 let Some(offset) = words.next().and_then(|word| parse_u64(word.as_bytes())) else {
-                    return Err(Failure::Nonsense(text));
+                    return Err(Failure::UnexpectedReply(text));
                 };
                 self.phase = Phase::Announced;
                 Ok(Event::FullSync {
@@ -450,12 +452,12 @@ impl Link {
                 Err(Failure::AlreadyPrimary)
             }
             Some("+CONTINUE") => {
-                let Some((known, _)) = &self.who.resume else {
-                    return Err(Failure::Nonsense(text));
+                let Some((known, _)) = &self.handshake.resume else {
+                    return Err(Failure::UnexpectedReply(text));
                 };
                 let id = words.next().filter(|id| !id.is_empty());
                 if id.is_some_and(|id| !is_id(id)) {
-                    return Err(Failure::Nonsense(text));
+                    return Err(Failure::UnexpectedReply(text));
                 }
                 let id = id.filter(|id| id != known).map(str::to_owned);
                 self.phase = Phase::Streaming;
@@ -465,7 +467,7 @@ impl Link {
                 Err(Failure::NotReady(text.trim_start_matches('-').to_owned()))
             }
             _ if line.starts_with(b"-") => Err(refused("PSYNC", line)),
-            _ => Err(Failure::Nonsense(text)),
+            _ => Err(Failure::UnexpectedReply(text)),
         }
     }
 
@@ -474,7 +476,7 @@ impl Link {
     pub fn loaded(&mut self, progress: Progress, now_ms: i64, out: &mut Vec<u8>) {
         if let Phase::Loading { .. } = self.phase {
             self.phase = Phase::Streaming;
-            self.heard_ms = now_ms;
+            self.last_input_ms = now_ms;
             self.acknowledge(progress, now_ms, out);
         }
     }
@@ -511,7 +513,7 @@ impl Link {
         out: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let loads = matches!(self.phase, Phase::Loading { .. });
-        if !loads && now_ms - self.heard_ms > self.who.timeout_ms {
+        if !loads && now_ms - self.last_input_ms > self.handshake.timeout_ms {
             return Err(Failure::TimedOut(match self.phase {
                 Phase::Payload(_) => Wait::Snapshot,
                 _ if self.is_streaming() => Wait::Stream,
@@ -519,7 +521,7 @@ impl Link {
             }));
         }
         // In a group, the primary's clients wait for each acknowledgement.
-        let is_awaited = self.who.group_status.is_some() && progress != self.acked;
+        let is_awaited = self.handshake.group_status.is_some() && progress != self.acked;
         if self.is_streaming() && (is_awaited || now_ms - self.acked_ms >= ACK_EVERY_MS) {
             self.acknowledge(progress, now_ms, out);
         }
@@ -539,7 +541,7 @@ fn line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, Failure> {
             let line = &bytes[..at];
             Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), at + 1)))
         }
-        None if bytes.len() >= LINE_MAX => Err(Failure::Nonsense("line too long".into())),
+        None if bytes.len() >= LINE_MAX => Err(Failure::UnexpectedReply("line too long".into())),
         None => Ok(None),
     }
 }

@@ -18,14 +18,14 @@ use crate::primary::Primary;
 
 /// Whether to query other sentinels immediately or at the next regular interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hurry {
+pub(crate) enum Urgency {
     Now,
     Periodic,
 }
 
 /// Asks the other sentinels whether the primary is down, and for their votes when a failover is
 /// starting.
-pub(crate) fn ask(core: &mut Core, primary: &mut Primary, hurry: Hurry) {
+pub(crate) fn ask(core: &mut Core, primary: &mut Primary, urgency: Urgency) {
     let now = core.now;
     let period = core.timing.ask_period;
     let epoch = if primary.is_failing_over() { primary.failover.epoch } else { core.current_epoch };
@@ -39,7 +39,7 @@ pub(crate) fn ask(core: &mut Core, primary: &mut Primary, hurry: Hurry) {
             peer.leader.clear();
         }
         let recently = peer.asked_at.is_some_and(|at| now - at < period);
-        if !primary.node.is_down() || (recently && hurry == Hurry::Periodic) {
+        if !primary.node.is_down() || (recently && urgency == Urgency::Periodic) {
             continue;
         }
         let addr = &primary.node.addr;

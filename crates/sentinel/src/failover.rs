@@ -15,7 +15,7 @@ use ochre_base::plant;
 use ochre_base::trace::Trace;
 
 use crate::addr::Addr;
-use crate::election::{self, Hurry};
+use crate::election::{self, Urgency};
 use crate::hello::announce_switch;
 use crate::link::{LinkId, Purpose};
 use crate::machine::Core;
@@ -29,7 +29,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     if may_start(core, primary) {
         start(core, primary, Cause::Down);
         ask_replicas(core, primary);
-        election::ask(core, primary, Hurry::Now);
+        election::ask(core, primary, Urgency::Now);
     }
     loop {
         let before = primary.failover.step;
@@ -49,7 +49,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     if primary.failover.step == Step::UpdateConfig {
         update_config(core, primary);
     }
-    election::ask(core, primary, Hurry::Periodic);
+    election::ask(core, primary, Urgency::Periodic);
 }
 
 fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
@@ -93,7 +93,7 @@ pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
     primary.failover.epoch = epoch;
     primary.failover.cause = cause;
     primary.failover.saves_replica =
-        cause == Cause::Down && primary.replicas.values().any(|replica| replica.holds_out);
+        cause == Cause::Down && primary.replicas.values().any(|replica| replica.keeps_data);
     primary.failover.promoted = None;
     primary.failover.started_at = Some(core.now + core.desync());
     warn(core, primary, "+try-failover");
@@ -173,11 +173,12 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
 
 /// Delay between the announcement of a forced failover and the promotion. The old primary still
 /// accepts writes, and loses them. Clients that listen to the events need this time to stop writing.
-const NOTICE: Millis = 200;
+const PROMOTION_DELAY: Millis = 200;
 
 fn select(core: &mut Core, primary: &mut Primary) {
     let failover = &primary.failover;
-    let is_too_early = failover.cause == Cause::Forced && core.now - failover.step_at < NOTICE;
+    let is_too_early =
+        failover.cause == Cause::Forced && core.now - failover.step_at < PROMOTION_DELAY;
     if is_too_early || awaits_offsets(core, primary) {
         return;
     }
@@ -236,7 +237,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     let holders = primary
         .replicas
         .values()
-        .filter(|one| one.holds_out && (!is_gone || is_healthy(core, one)));
+        .filter(|one| one.keeps_data && (!is_gone || is_healthy(core, one)));
     let least = holders.map(|one| one.offset).max();
     if least.is_none() && !is_gone && primary.is_failing_over() && primary.failover.saves_replica {
         // The replica that was ahead has lost that data since.
@@ -248,7 +249,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
             return false;
         }
         let is_primary = one.node.role == Role::Primary;
-        one.holds_out || one.offset > least || (is_primary && one.offset == least)
+        one.keeps_data || one.offset > least || (is_primary && one.offset == least)
     };
     let all = || {
         primary.replicas.values().filter(|one| is_candidate(core, primary, one)).filter(has_enough)
@@ -317,7 +318,12 @@ fn replicaof(core: &mut Core, options: &Options, link: LinkId, to: Option<&Addr>
 }
 
 /// Sends REPLICAOF to one of a primary's replicas.
-pub(crate) fn point_at(core: &mut Core, primary: &Primary, key: &str, to: Option<&Addr>) -> bool {
+pub(crate) fn send_replicaof(
+    core: &mut Core,
+    primary: &Primary,
+    key: &str,
+    to: Option<&Addr>,
+) -> bool {
     let Some(node) = primary.replicas.get(key).map(|replica| &replica.node) else { return false };
     if node.failover_since.is_some() {
         // A server refuses REPLICAOF during a FAILOVER.
@@ -337,7 +343,7 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
     };
     let sent = match primary.failover.cause {
         Cause::Coordinated => coordinate(core, primary, &key),
-        Cause::Down | Cause::Forced => point_at(core, primary, &key, None),
+        Cause::Down | Cause::Forced => send_replicaof(core, primary, &key, None),
     };
     if sent {
         notice_of_replica(core, primary, "+failover-state-wait-promotion", &key);
@@ -364,7 +370,7 @@ fn end_pause(core: &mut Core, primary: &mut Primary) {
 }
 
 /// Makes a server store the role that FAILOVER has given it, and disconnect its clients.
-fn settle_role(core: &mut Core, options: &Options, link: LinkId) {
+fn persist_role(core: &mut Core, options: &Options, link: LinkId) {
     core.send(link, Purpose::Other, &[&*server_command(options, "config"), "REWRITE"]);
     let client = server_command(options, "client");
     for kind in ["normal", "pubsub"] {
@@ -383,7 +389,7 @@ fn release_writers(core: &mut Core, primary: &mut Primary) {
     });
     let patience = (primary.options.down_after / 8).min(CONFIRMATION_MS);
     if all_know || core.now - promoted_at > patience {
-        settle_role(core, &primary.options, primary.node.link);
+        persist_role(core, &primary.options, primary.node.link);
         end_pause(core, primary);
     }
 }
@@ -451,7 +457,7 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     if primary.failover.cause == Cause::Coordinated
         && let Some(replica) = primary.replicas.get(key)
     {
-        settle_role(core, &primary.options, replica.node.link);
+        persist_role(core, &primary.options, replica.node.link);
     }
     enter_step(core, primary, Step::Reconfigure);
     core.persist();
@@ -462,7 +468,7 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     warn(core, primary, "+failover-state-reconf-slaves");
     let to = primary.current_addr().clone();
     scripts::reconfigured(core, primary, "leader", "start", &to);
-    say_hello_soon(core, primary);
+    schedule_hello(core, primary);
     if primary.failover.has_paused {
         // Writers wait for these messages, so they do not wait for the next tick.
         schedule::run(core, primary);
@@ -470,7 +476,7 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
 }
 
 /// Schedules hello messages to all instances for the next tick.
-fn say_hello_soon(core: &Core, primary: &mut Primary) {
+fn schedule_hello(core: &Core, primary: &mut Primary) {
     let at = core.now - core.timing.publish_period - 1;
     let nodes = std::iter::once(&mut primary.node)
         .chain(primary.replicas.values_mut().map(|replica| &mut replica.node))
@@ -504,7 +510,7 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
             Reconf::None
                 if busy < primary.options.parallel_syncs as usize
                     && !replica.node.is_down()
-                    && point_at(core, primary, key, Some(&to)) =>
+                    && send_replicaof(core, primary, key, Some(&to)) =>
             {
                 busy += 1;
                 mark_sent(core, primary, key);
@@ -545,7 +551,7 @@ fn detect_end(core: &mut Core, primary: &mut Primary, others: &[String], to: &Ad
                 !matches!(replica.reconf, Reconf::Done | Reconf::Sent)
                     && core.is_open(replica.node.link)
             });
-            if is_open && point_at(core, primary, key, Some(to)) {
+            if is_open && send_replicaof(core, primary, key, Some(to)) {
                 mark_sent(core, primary, key);
                 notice_of_replica(core, primary, "+slave-reconf-sent-be", key);
             }

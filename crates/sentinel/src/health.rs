@@ -85,7 +85,7 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
 fn has_lost_data(core: &mut Core, primary: &Primary) -> bool {
     plant!(TrustEmptyStart, return false);
     primary.replicas.values().any(|replica| {
-        replica.holds_out
+        replica.keeps_data
             && replica.priority != 0
             && !replica.node.is_down()
             && crate::info::is_at(core, &replica.follows, &primary.node.addr)

@@ -98,7 +98,7 @@ pub(crate) fn receive(core: &mut Core, primaries: &mut BTreeMap<String, Primary>
     if newer {
         follow(core, primary, &message);
     } else if message.config_epoch == primary.config_epoch {
-        settle(core, primary, &message);
+        resolve_epoch_collision(core, primary, &message);
     }
     if let Some(peer) = primary.sentinels.get_mut(message.run_id) {
         peer.hello_at = core.now;
@@ -129,7 +129,7 @@ fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
                 votes = Some((old.leader, old.leader_epoch));
             }
         }
-        None => displace(core, primary, &addr),
+        None => invalidate_address(core, primary, &addr),
     }
     if !core.add_peer(primary, message.run_id, &addr) {
         return;
@@ -148,7 +148,7 @@ fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
 
 /// Invalidates a known sentinel's address after another one claims it. The sentinel stays listed,
 /// because it counts towards the majority.
-fn displace(core: &mut Core, primary: &mut Primary, addr: &Addr) {
+fn invalidate_address(core: &mut Core, primary: &mut Primary, addr: &Addr) {
     let there = primary.sentinels.iter().find(|(_, peer)| peer.node.addr.is_same(addr));
     let Some(run_id) = there.map(|(run_id, _)| run_id.clone()) else { return };
     let text = core.describe_peer(primary, &run_id);
@@ -156,7 +156,7 @@ fn displace(core: &mut Core, primary: &mut Primary, addr: &Addr) {
     let Some(peer) = primary.sentinels.get_mut(&run_id) else { return };
     peer.node.addr.port = 0;
     let id = peer.node.link;
-    core.cut(id);
+    core.close_link(id);
     if let Some(link) = core.links.get_mut(&id) {
         link.addr.port = 0;
     }
@@ -180,8 +180,8 @@ fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
         }
         return;
     }
-    let speaker = core.describe_peer(primary, message.run_id);
-    core.event(Level::Warning, "+config-update-from", speaker, None);
+    let sender = core.describe_peer(primary, message.run_id);
+    core.event(Level::Warning, "+config-update-from", sender, None);
     announce_switch(core, primary, &addr);
     scripts::reconfigured(core, primary, "observer", "start", &addr);
     core.move_primary(primary, addr);
@@ -190,7 +190,7 @@ fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
 /// Resolves two configurations with the same epoch, which would otherwise both persist. A forced
 /// failover has no election, so its epoch can collide. The sentinel with the smaller run ID moves
 /// to a new epoch and the others follow; one that is failing over gets a new epoch anyway.
-fn settle(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
+fn resolve_epoch_collision(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     let known = &primary.node.addr;
     let is_same_text = known.port == message.primary_port
         && (known.host == message.primary_host || known.ip == message.primary_host);

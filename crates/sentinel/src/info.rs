@@ -9,7 +9,7 @@ use ochre_base::clock::Millis;
 use ochre_base::plant;
 
 use crate::addr::Addr;
-use crate::failover::{self, point_at};
+use crate::failover::{self, send_replicaof};
 use crate::link::Target;
 use crate::machine::Core;
 use crate::output::Level;
@@ -33,7 +33,7 @@ struct Facts<'a> {
     announced: Option<bool>,
     /// The server runs a FAILOVER command.
     in_failover: bool,
-    holds_out: bool,
+    keeps_data: bool,
 }
 
 fn facts(text: &str) -> Facts<'_> {
@@ -53,7 +53,7 @@ fn facts(text: &str) -> Facts<'_> {
                 facts.link_down_s = value.parse::<i64>().unwrap_or(0).max(0);
             }
             "master_failover_state" => facts.in_failover = value != "no-failover",
-            "master_lost_history" => facts.holds_out = value == "yes",
+            "master_lost_history" => facts.keeps_data = value == "yes",
             "slave_priority" => facts.priority = value.parse().ok(),
             "slave_repl_offset" => facts.offset = value.parse().ok(),
             "master_repl_offset" => facts.end = value.parse().ok(),
@@ -186,7 +186,7 @@ fn apply_replica_info(
         replica.link_up = facts.link_up;
         replica.link_down_ms = facts.link_down_s.saturating_mul(1000);
     }
-    replica.holds_out = facts.holds_out;
+    replica.keeps_data = facts.keeps_data;
     replica.priority = facts.priority.unwrap_or(replica.priority);
     // A promoted replica no longer reports a replica offset, and its previous one is stale.
     let mut offset = if facts.role == Some(Role::Primary) { facts.end } else { facts.offset };
@@ -233,7 +233,7 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     let since = core.now - replica.node.role_at;
     if since > wait && is_sane(core, primary) && was_up_for(core, &replica.node, wait) {
         let to = primary.node.addr.clone();
-        if point_at(core, primary, key, Some(&to)) {
+        if send_replicaof(core, primary, key, Some(&to)) {
             let text = core.describe_replica(primary, key);
             core.event(Level::Notice, "+convert-to-slave", text, None);
         }
@@ -254,7 +254,7 @@ fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
         && was_up_for(core, &primary.replicas[key].node, wait)
     {
         let to = primary.node.addr.clone();
-        if point_at(core, primary, key, Some(&to)) {
+        if send_replicaof(core, primary, key, Some(&to)) {
             let text = core.describe_replica(primary, key);
             core.event(Level::Notice, "+fix-slave-config", text, None);
         }
@@ -271,20 +271,20 @@ fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
     let follows = is_at(core, &replica.follows, &promoted);
     let from = replica.reconf;
     let link_up = replica.link_up;
-    let mut told = Vec::new();
+    let mut emitted = Vec::new();
     let mut reconf = from;
     if reconf == Reconf::Sent && follows {
         reconf = Reconf::InProgress;
-        told.push("+slave-reconf-inprog");
+        emitted.push("+slave-reconf-inprog");
     }
     if reconf == Reconf::InProgress && follows && link_up {
         reconf = Reconf::Done;
-        told.push("+slave-reconf-done");
+        emitted.push("+slave-reconf-done");
     }
     if let Some(replica) = primary.replicas.get_mut(key) {
         replica.reconf = reconf;
     }
-    for name in told {
+    for name in emitted {
         let text = core.describe_replica(primary, key);
         core.event(Level::Notice, name, text, None);
     }

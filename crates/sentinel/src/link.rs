@@ -123,7 +123,7 @@ impl Link {
     }
 
     /// Marks the link as closed and drops its pending requests.
-    pub(crate) fn lose(&mut self) {
+    pub(crate) fn mark_closed(&mut self) {
         self.state = State::Closed;
         self.pending.clear();
     }

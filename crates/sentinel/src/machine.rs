@@ -96,7 +96,7 @@ pub(crate) struct Core {
     last_tick: Option<Now>,
     pub(crate) out: Vec<Output>,
     /// The state must be persisted at the next tick.
-    has_news: bool,
+    is_dirty: bool,
     /// The last attempt to store the state has failed.
     pub(crate) is_unsaved: bool,
 }
@@ -126,7 +126,7 @@ impl Core {
     }
 
     pub(crate) fn persist(&mut self) {
-        self.has_news = false;
+        self.is_dirty = false;
         self.out.push(Output::Persist);
     }
 
@@ -134,7 +134,7 @@ impl Core {
     /// a crash. Writing immediately would let any publisher on a primary flood this sentinel with
     /// disk writes.
     pub(crate) fn persist_soon(&mut self) {
-        self.has_news = true;
+        self.is_dirty = true;
     }
 
     /// Advances the current epoch to `epoch`.
@@ -194,11 +194,11 @@ impl Core {
     }
 
     /// Closes a link; it will be opened again.
-    pub(crate) fn cut(&mut self, id: LinkId) {
+    pub(crate) fn close_link(&mut self, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id)
             && link.state != State::Closed
         {
-            link.lose();
+            link.mark_closed();
             self.out.push(Output::Close { link: id });
         }
     }
@@ -442,7 +442,7 @@ impl Sentinel {
             tilt_since: None,
             last_tick: None,
             out: Vec::new(),
-            has_news: false,
+            is_dirty: false,
             is_unsaved: false,
         };
         Self { core, primaries: BTreeMap::new() }
@@ -508,7 +508,7 @@ impl Sentinel {
     /// random, to desynchronize sentinels.
     pub fn tick(&mut self, now: Now) -> Millis {
         self.at(now);
-        if self.core.has_news {
+        if self.core.is_dirty {
             self.core.persist();
         }
         let last = self.core.last_tick.replace(now);
@@ -531,7 +531,7 @@ impl Sentinel {
         if let Some(link) = self.core.links.get_mut(&id) {
             local_ip.clone_into(&mut link.local_ip);
         }
-        schedule::greet(&mut self.core, &self.primaries, id);
+        schedule::send_handshake(&mut self.core, &self.primaries, id);
     }
 
     /// Reports that a link was closed or could not be opened.
@@ -539,7 +539,7 @@ impl Sentinel {
         self.at(now);
         let now = self.core.now;
         if let Some(link) = self.core.links.get_mut(&id) {
-            link.lose();
+            link.mark_closed();
             // Count silence from the disconnect, so that a quick restart is not a failure.
             link.unanswered_since.get_or_insert(now);
         }
@@ -557,13 +557,13 @@ impl Sentinel {
             } else if value.error().is_some_and(|error| error.starts_with(b"NO")) {
                 // A rejected subscription (NOAUTH, NOPERM) never receives anything. Reconnect, in
                 // case the password changes.
-                core.cut(id);
+                core.close_link(id);
             }
             return;
         }
         let Some(purpose) = link.pending.pop_front() else { return };
         match purpose {
-            Purpose::Ping => schedule::ponged(core, &mut self.primaries, id, value),
+            Purpose::Ping => schedule::handle_pong(core, &mut self.primaries, id, value),
             Purpose::Info => {
                 if let Some(text) = value.bytes() {
                     let target = link.target.clone();

@@ -119,7 +119,7 @@ pub struct Replica {
     /// Downtime of the replication link, in milliseconds.
     pub link_down_ms: Millis,
     /// The replica is ahead of its restarted primary, and waits for a failover.
-    pub(crate) holds_out: bool,
+    pub(crate) keeps_data: bool,
     /// The replica was selected for promotion.
     pub promoted: bool,
     /// The reconfiguration progress.
@@ -139,7 +139,7 @@ impl Replica {
             follows_at: now,
             link_up: false,
             link_down_ms: 0,
-            holds_out: false,
+            keeps_data: false,
             promoted: false,
             reconf: Reconf::None,
             reconf_at: now,

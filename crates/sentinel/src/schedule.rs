@@ -144,7 +144,7 @@ fn check_link(core: &mut Core, id: LinkId, down_after: Millis) {
             && now - link.pong_at > down_after / 2
     });
     if is_stuck {
-        core.cut(id);
+        core.close_link(id);
     }
 }
 
@@ -159,7 +159,7 @@ fn check_subscription(core: &mut Core, id: LinkId) {
             && now - link.activity_at > publish * 3
     });
     if is_silent {
-        core.cut(id);
+        core.close_link(id);
     }
 }
 
@@ -191,7 +191,7 @@ fn reopen(core: &mut Core, id: LinkId) {
 }
 
 /// Sends the initial commands on a new link: identification and subscription.
-pub(crate) fn greet(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: LinkId) {
+pub(crate) fn send_handshake(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: LinkId) {
     let now = core.now;
     let Some(link) = core.links.get_mut(&id) else { return };
     link.state = State::Open;
@@ -242,7 +242,7 @@ pub(crate) fn greet(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: 
 }
 
 /// Handles a PING reply. LOADING and MASTERDOWN errors count as healthy.
-pub(crate) fn ponged(
+pub(crate) fn handle_pong(
     core: &mut Core,
     primaries: &mut BTreeMap<String, Primary>,
     id: LinkId,

@@ -22,7 +22,7 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a load of the primary's snapshot is given up", "Discarding temporary DB"),
     ("the backlog is freed", "backlog freed"),
     ("a replica diverges", "lacks a write of its primary"),
-    ("a replica holds out", "Keeping the data for"),
+    ("a replica keeps its data", "Keeping the data for"),
     ("data is set aside", "The old data is in"),
     ("FAILOVER succeeds", "Failover complete"),
     ("sentinels fail over", "+promoted-slave"),

@@ -51,7 +51,7 @@ impl Machine {
 
     /// Announces this node's slot claims, and asks the sources of imported slots for their claims.
     pub(super) fn announce_acquired(&mut self) {
-        self.promised();
+        self.epoch_changed();
         self.announce();
         let mut shards: Vec<NodeId> =
             self.acquired.values().map(|slot| slot.source_shard).collect();

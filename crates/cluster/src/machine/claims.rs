@@ -39,7 +39,7 @@ impl Machine {
         if header.primary.is_none() {
             self.take_claims(sender, header.config_epoch, &header.slots);
         }
-        self.correct(sender, header);
+        self.update_stale_sender(sender, header);
     }
 
     /// Asks the other primaries for their slot claims after a promotion. Hidden keys of an
@@ -78,7 +78,7 @@ impl Machine {
     }
 
     /// Sends an UPDATE if the sender claims a slot that has a newer claim.
-    pub(super) fn correct(&mut self, sender: Key, header: &Header) {
+    pub(super) fn update_stale_sender(&mut self, sender: Key, header: &Header) {
         let newer = |slot: u16| {
             let owner = self.nodes.owner(slot).filter(|owner| *owner != sender)?;
             (self.nodes[owner].facts.config_epoch > header.config_epoch).then_some(owner)
@@ -150,7 +150,7 @@ impl Machine {
                 }
                 continue;
             }
-            if !is_claimed || !self.outbids(slot, epoch) {
+            if !is_claimed || !self.claim_wins(slot, epoch) {
                 continue;
             }
             if self.defends(slot, sender) {
@@ -175,7 +175,7 @@ impl Machine {
             self.announce();
         }
         if !lost.is_empty() {
-            self.lose(sender, my_primary, &lost);
+            self.handle_lost_slots(sender, my_primary, &lost);
         }
     }
 
@@ -187,7 +187,7 @@ impl Machine {
     }
 
     /// Whether a claim with this epoch wins a slot.
-    fn outbids(&self, slot: u16, epoch: u64) -> bool {
+    fn claim_wins(&self, slot: u16, epoch: u64) -> bool {
         plant!(TrustOldClaims, return true);
         let Some(owner) = self.nodes.owner(slot) else { return true };
         self.nodes.unclaimed.contains(slot) || self.nodes[owner].facts.config_epoch < epoch
@@ -224,7 +224,7 @@ impl Machine {
     }
 
     /// Handles the loss of this shard's slots to another primary.
-    fn lose(&mut self, mut to: Key, my_primary: Key, lost: &SlotSet) {
+    fn handle_lost_slots(&mut self, mut to: Key, my_primary: Key, lost: &SlotSet) {
         let mut is_same_shard = self.nodes[to].facts.shard == self.my().facts.shard;
         if is_same_shard {
             // The successor may have moved these slots on.
@@ -233,10 +233,11 @@ impl Machine {
         let is_empty = self.nodes[my_primary].slots.is_empty();
         // The last slot may have gone from a successor to another shard.
         let shard = self.my().facts.shard;
-        let heir = self.nodes.iter().find(|(_, node)| node.votes() && node.facts.shard == shard);
+        let new_primary =
+            self.nodes.iter().find(|(_, node)| node.votes() && node.facts.shard == shard);
         if is_empty
             && !is_same_shard
-            && let Some((successor, _)) = heir
+            && let Some((successor, _)) = new_primary
         {
             to = successor;
             is_same_shard = true;
@@ -269,7 +270,7 @@ impl Machine {
     }
 
     /// Decides whether the cluster can serve.
-    pub(super) fn judge_state(&mut self) {
+    pub(super) fn update_state(&mut self) {
         let is_ok = self.can_serve();
         if is_ok == self.is_ok {
             return;

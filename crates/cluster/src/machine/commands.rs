@@ -62,12 +62,12 @@ impl Machine {
         let mut answers = Vec::with_capacity(orders.len());
         for order in orders {
             // SETSLOT is validated against the view, which must show the earlier commands.
-            self.settle(Unsaved::Promise);
+            self.flush_changes(Unsaved::Epoch);
             let answer =
                 self.run(order).unwrap_or_else(|error| Answer::Error(format!("ERR {error}")));
             answers.push(answer);
         }
-        self.settle(Unsaved::Facts);
+        self.flush_changes(Unsaved::Facts);
         self.out.push(Output::Reply { ticket, answers });
     }
 
@@ -145,7 +145,12 @@ impl Machine {
         let address: IpAddr = shown(ip).parse().map_err(|_| invalid())?;
         let port = valid_port(base).ok_or_else(invalid)?;
         let bus_port = valid_port(bus).ok_or_else(invalid)?;
-        self.shake_hands(&address.to_string(), ClientPorts { port, other_port: 0 }, bus_port, true);
+        self.start_handshake(
+            &address.to_string(),
+            ClientPorts { port, other_port: 0 },
+            bus_port,
+            true,
+        );
         Ok(Answer::Ok)
     }
 
@@ -235,7 +240,7 @@ impl Machine {
         if keys > 0 {
             return Err(CommandError::FlushWithKeys);
         }
-        self.disown(self.me);
+        self.clear_slots(self.me);
         self.changed();
         Ok(Answer::Ok)
     }
@@ -273,7 +278,7 @@ impl Machine {
         self.nodes[self.me].facts.shard = NodeId::random(&mut self.rng);
         self.election.give_up();
         self.end_manual_failover();
-        self.settle(Unsaved::Facts);
+        self.flush_changes(Unsaved::Facts);
         self.out.push(Output::DropAll);
     }
 
@@ -350,7 +355,7 @@ impl Machine {
             self.nodes.rename(self.me, id);
             self.log(Level::Notice, format!("Node hard reset, now I'm {id}"));
         }
-        self.promised();
+        self.epoch_changed();
         Ok(Answer::Ok)
     }
 
@@ -367,7 +372,7 @@ impl Machine {
         }
         self.nodes[self.me].facts.config_epoch = epoch;
         self.current_epoch = self.current_epoch.max(epoch);
-        self.promised();
+        self.epoch_changed();
         Ok(Answer::Ok)
     }
 }

@@ -24,7 +24,7 @@ impl Machine {
         self.tick_recovery();
         self.adopt_shard();
         self.expire_acquired();
-        self.cut_strangers();
+        self.close_unidentified_links();
         for key in self.nodes.keys() {
             if key != self.me {
                 self.keep_link(key);
@@ -36,7 +36,7 @@ impl Machine {
         }
         for key in self.nodes.keys() {
             if key != self.me && !self.nodes[key].facts.in_handshake {
-                self.watch(key);
+                self.check_timeouts(key);
             }
         }
         self.watch_orphans();
@@ -46,8 +46,8 @@ impl Machine {
             self.consider_migration();
         }
         self.probe_seeds();
-        self.judge_state();
-        self.publish_vitals();
+        self.update_state();
+        self.publish_stats();
     }
 
     /// Opens the connection to a node, or ends a handshake that takes too long.
@@ -83,7 +83,7 @@ impl Machine {
     }
 
     /// Checks the timeouts of a known node.
-    fn watch(&mut self, key: Key) {
+    fn check_timeouts(&mut self, key: Key) {
         let now = self.now;
         let timeout = self.config.node_timeout;
         let node = &self.nodes[key];
@@ -98,7 +98,7 @@ impl Machine {
                 age > (timeout / 2).max(RETRY_MAX)
             };
             if is_stuck {
-                self.cut(id);
+                self.close_link(id);
             }
         }
         let interval = match self.config.ping_interval {
@@ -115,7 +115,7 @@ impl Machine {
         }
         self.meet_again_if_unheard(key);
         self.suspect_if_silent(key);
-        self.judge_failure(key);
+        self.check_failure_quorum(key);
         self.look_up(key);
     }
 

@@ -246,7 +246,7 @@ impl Machine {
             // A failed primary may have saved the next epoch for an import without announcing it.
             let step = if self.manual.is_some() { 1 } else { 2 };
             self.current_epoch = self.current_epoch.saturating_add(step);
-            self.promised();
+            self.epoch_changed();
             self.election.epoch = Some(self.current_epoch);
             self.election.voters.clear();
             let text = format!("Starting a failover election for epoch {}.", self.current_epoch);
@@ -304,9 +304,9 @@ impl Machine {
         self.nodes[self.me].wants_replicas = true;
         self.election.give_up();
         self.end_manual_failover();
-        self.promised();
+        self.epoch_changed();
         // Switch the server's role before announcing the promotion.
-        self.settle(Unsaved::Facts);
+        self.flush_changes(Unsaved::Facts);
         self.announce();
         self.ask_for_claims(old);
     }
@@ -355,10 +355,10 @@ impl Machine {
             self.send_update(sender, owner);
             return;
         }
-        // `promised` makes the vote durable before the message below is sent.
+        // `epoch_changed` makes the vote durable before the message below is sent.
         self.last_vote_epoch = self.current_epoch;
         self.voted_for = Some(header.sender);
-        self.promised();
+        self.epoch_changed();
         let text = format!(
             "Failover auth granted to {} for epoch {}",
             self.nodes[sender].shown(),

@@ -11,7 +11,7 @@ impl Machine {
     pub(super) fn note_epochs(&mut self, sender: Key, header: &Header) {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
-            self.promised();
+            self.epoch_changed();
         }
         let known = self.nodes[sender].facts.config_epoch;
         if header.primary.is_none() && header.config_epoch > known {
@@ -26,7 +26,7 @@ impl Machine {
 
     /// Resolves an epoch collision between primaries: the one with the smaller id takes a new
     /// epoch. So does a successor whose former primary returns with the same epoch.
-    pub(super) fn settle_collision(&mut self, sender: Key, header: &Header) {
+    pub(super) fn resolve_epoch_collision(&mut self, sender: Key, header: &Header) {
         let me = &self.my().facts;
         let are_primaries = !me.is_replica && header.primary.is_none();
         if !are_primaries || header.config_epoch != me.config_epoch {
@@ -40,7 +40,7 @@ impl Machine {
         self.current_epoch = self.current_epoch.saturating_add(1);
         let epoch = self.current_epoch;
         self.nodes[self.me].facts.config_epoch = epoch;
-        self.promised();
+        self.epoch_changed();
         let text = format!(
             "WARNING: configEpoch collision with node {}. Updating my configEpoch to {epoch}",
             self.nodes[sender].shown()
@@ -71,7 +71,7 @@ impl Machine {
     pub(super) fn take_new_epoch(&mut self) {
         self.current_epoch = self.highest_epoch().saturating_add(1);
         self.nodes[self.me].facts.config_epoch = self.current_epoch;
-        self.promised();
+        self.epoch_changed();
         let text = format!("New configEpoch set to {}", self.current_epoch);
         self.log(Level::Notice, text);
     }

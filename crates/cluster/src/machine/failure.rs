@@ -32,7 +32,7 @@ impl Machine {
         self.is_view_stale = true;
         let text = format!("*** NODE {} possibly failing", self.nodes[key].shown());
         self.log(Level::Debug, text);
-        self.judge_failure(key);
+        self.check_failure_quorum(key);
         if self.my().votes() && self.nodes[key].votes() && !self.nodes[key].is_failed() {
             let replicas = self.nodes.replicas(&self.nodes[key].facts.id);
             self.announce_to(replicas);
@@ -48,7 +48,7 @@ impl Machine {
 
     /// Marks a suspected node as failed if a majority of the voting primaries cannot reach it, and
     /// broadcasts FAIL.
-    pub(super) fn judge_failure(&mut self, key: Key) {
+    pub(super) fn check_failure_quorum(&mut self, key: Key) {
         if self.nodes[key].facts.health != Health::Suspected {
             return;
         }
@@ -70,7 +70,7 @@ impl Machine {
     }
 
     /// Handles a FAIL message.
-    pub(super) fn told_of_failure(&mut self, sender: Key, key: Key) {
+    pub(super) fn handle_fail(&mut self, sender: Key, key: Key) {
         if key == sender {
             self.nodes[key].yielded_at = Some(self.now);
         }

@@ -55,7 +55,7 @@ impl Machine {
             _ => return Err(CommandError::UnknownDirection(shown(direction))),
         };
         for link in links.into_iter().flatten() {
-            self.cut(link);
+            self.close_link(link);
         }
         self.is_view_stale = true;
         Ok(Answer::Ok)

@@ -13,18 +13,18 @@ use crate::wire::{ClientPorts, Gossip, flags};
 const CLOCK_SKEW: i64 = 500;
 
 impl Machine {
-    pub(super) fn hear(&mut self, sender: Key, gossip: &[Gossip]) {
+    pub(super) fn handle_gossip(&mut self, sender: Key, gossip: &[Gossip]) {
         for entry in gossip {
             match self.nodes.find(&entry.id) {
                 Some(key) if key == self.me => {}
-                Some(key) => self.hear_of(sender, key, entry),
-                None => self.hear_of_new(entry),
+                Some(key) => self.gossip_about_known(sender, key, entry),
+                None => self.gossip_about_unknown(entry),
             }
         }
     }
 
     /// Handles gossip about a known node.
-    fn hear_of(&mut self, sender: Key, key: Key, entry: &Gossip) {
+    fn gossip_about_known(&mut self, sender: Key, key: Key, entry: &Gossip) {
         let is_bad = entry.flags & (flags::PFAIL | flags::FAIL) != 0;
         if is_bad {
             self.report(sender, key);
@@ -48,12 +48,12 @@ impl Machine {
         // A node that only other nodes can reach may have changed its address.
         let facts = &self.nodes[key].facts;
         let known = (facts.ip.as_str(), self.order_ports(facts).port, facts.bus_port);
-        let told = (entry.ip.as_str(), entry.port, entry.bus_port);
+        let gossiped = (entry.ip.as_str(), entry.port, entry.bus_port);
         let has_address = entry.flags & flags::NO_ADDRESS == 0 && is_address(&entry.ip);
         if facts.health != Health::Up
             && !is_bad
             && has_address
-            && known != told
+            && known != gossiped
             && entry.bus_port != 0
         {
             self.move_node(key, &entry.ip, entry.ports(), entry.bus_port);
@@ -61,7 +61,7 @@ impl Machine {
     }
 
     /// Handles gossip about an unknown node.
-    fn hear_of_new(&mut self, entry: &Gossip) {
+    fn gossip_about_unknown(&mut self, entry: &Gossip) {
         if entry.flags & (flags::NO_ADDRESS | flags::HANDSHAKE) != 0
             || !is_address(&entry.ip)
             || entry.bus_port == 0
@@ -107,7 +107,7 @@ impl Machine {
             );
             self.log(Level::Notice, text);
         }
-        self.judge_failure(key);
+        self.check_failure_quorum(key);
     }
 
     fn withdraw(&mut self, sender: Key, key: Key) {

@@ -82,7 +82,7 @@ impl Machine {
     }
 
     /// Sends the first message on an outbound connection.
-    pub(super) fn greet(&mut self, link: LinkId, to: Key) {
+    pub(super) fn send_first_heartbeat(&mut self, link: LinkId, to: Key) {
         let kind = if self.nodes[to].needs_meet { Heartbeat::Meet } else { Heartbeat::Ping };
         self.heartbeat(kind, link, Some(to));
     }

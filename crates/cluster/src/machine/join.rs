@@ -22,7 +22,7 @@ use crate::wire::{ClientPorts, Header, Heartbeat};
 impl Machine {
     /// Adds a node whose id is not known yet. Returns false if a handshake with that address is in
     /// progress or too many nodes are known.
-    pub(super) fn shake_hands(
+    pub(super) fn start_handshake(
         &mut self,
         ip: &str,
         ports: ClientPorts,
@@ -53,7 +53,7 @@ impl Machine {
     /// Removes a node and all references to it.
     pub(super) fn remove_node(&mut self, key: Key) {
         for link in [self.nodes[key].link, self.nodes[key].inbound].into_iter().flatten() {
-            self.cut(link);
+            self.close_link(link);
         }
         // Other links may refer to the node too.
         for link in self.links.values_mut() {
@@ -98,7 +98,7 @@ impl Machine {
             };
         }
         if known != Some(expected) {
-            self.found_another(expected, known, header.sender);
+            self.handle_id_mismatch(expected, known, header.sender);
             return None;
         }
         known
@@ -136,13 +136,13 @@ impl Machine {
 
     /// Handles an unexpected node at an address. The expected node loses the address. The node
     /// found gets it, if it is known and unreachable.
-    fn found_another(&mut self, expected: Key, found: Option<Key>, id: NodeId) {
+    fn handle_id_mismatch(&mut self, expected: Key, found: Option<Key>, id: NodeId) {
         let text = format!(
             "PONG contains mismatching sender ID: expected node {}, found {id}. The address of the expected node is not known any more.",
             self.nodes[expected].shown()
         );
         self.log(Level::Notice, text);
-        self.cut_outbound(expected);
+        self.close_outbound(expected);
         let facts = &mut self.nodes[expected].facts;
         facts.has_no_address = true;
         let ip = std::mem::take(&mut facts.ip);
@@ -166,7 +166,7 @@ impl Machine {
         if facts == self.nodes[key].facts {
             return;
         }
-        self.cut_outbound(key);
+        self.close_outbound(key);
         let text =
             format!("Address updated for node {}, now {ip}:{bus_port}", self.nodes[key].shown());
         self.log(Level::Notice, text);
@@ -175,7 +175,7 @@ impl Machine {
     }
 
     /// Updates a known node's address to the one it announces or connects from.
-    pub(super) fn follow_caller(&mut self, key: Key, link: LinkId, header: &Header) {
+    pub(super) fn update_address(&mut self, key: Key, link: LinkId, header: &Header) {
         let peer = self.links.get(&link).and_then(|link| link.peer);
         let ip = if is_address(&header.ip) {
             header.ip.clone()
@@ -235,7 +235,7 @@ impl Machine {
     /// Asks the node at an address for its ID. If the node is known, its address is updated.
     fn probe(&mut self, ip: IpAddr, bus_port: u16) {
         let ip = ip.to_string();
-        if !self.shake_hands(&ip, ClientPorts::default(), bus_port, false) {
+        if !self.start_handshake(&ip, ClientPorts::default(), bus_port, false) {
             return;
         }
         let is_it = |node: &Node| node.facts.in_handshake && node.facts.ip == ip;

@@ -3,8 +3,8 @@
 //! A node sends requests on the connection that it opened. Replies return on the request's
 //! connection.
 //!
-//! Messages are limited to [`STRANGER_MAX`] bytes from unknown senders and [`KNOWN_MAX`] from known
-//! nodes. At most [`STRANGERS_MAX`] unknown senders may be connected, each for [`STRANGER_TIMEOUT`]
+//! Messages are limited to [`UNIDENTIFIED_BYTES_MAX`] bytes from unknown senders and [`KNOWN_MAX`] from known
+//! nodes. At most [`UNIDENTIFIED_LINKS_MAX`] unknown senders may be connected, each for [`UNIDENTIFIED_TIMEOUT`]
 //! or the handshake timeout.
 
 use std::collections::BTreeSet;
@@ -21,13 +21,13 @@ use crate::wire::{self, Body, Message};
 use crate::{LinkId, NodeId};
 
 /// Maximum message size from an unknown sender; enough for gossip about the largest cluster.
-const STRANGER_MAX: usize = 2 * 1024 * 1024;
+const UNIDENTIFIED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Maximum inbound connections from unknown senders, in addition to one per known node.
-const STRANGERS_MAX: usize = 1000;
+const UNIDENTIFIED_LINKS_MAX: usize = 1000;
 
 /// Minimum time that an unknown sender may stay connected, in milliseconds.
-const STRANGER_TIMEOUT: Millis = 10_000;
+const UNIDENTIFIED_TIMEOUT: Millis = 10_000;
 
 /// Maximum message size from a known node; enough for the largest PUBLISH.
 const KNOWN_MAX: usize = 1024 * 1024 * 1024 + 4096;
@@ -89,14 +89,14 @@ impl Machine {
         // An even ID is an inbound link, which the machine has not seen before.
         if id.is_multiple_of(2) {
             self.links.insert(id, Link::new(None, self.now));
-            let most = STRANGERS_MAX + self.nodes.len();
+            let most = UNIDENTIFIED_LINKS_MAX + self.nodes.len();
             let links = self.links.values();
             if links.len() > most && links.filter(|link| link.node.is_none()).count() > most {
                 self.log(
                     Level::Verbose,
                     "Closing a connection to the cluster bus: too many connections from unknown nodes".into(),
                 );
-                self.cut(id);
+                self.close_link(id);
                 return;
             }
         }
@@ -107,7 +107,7 @@ impl Machine {
         if link.is_outbound
             && let Some(key) = link.node
         {
-            self.greet(id, key);
+            self.send_first_heartbeat(id, key);
         }
     }
 
@@ -139,7 +139,7 @@ impl Machine {
                 Level::Warning,
                 format!("Closing the cluster link to node {node}: {bytes} bytes wait to be sent, more than cluster-link-sendbuf-limit {limit}"),
             );
-            self.cut(id);
+            self.close_link(id);
         }
     }
 
@@ -164,17 +164,17 @@ impl Machine {
     }
 
     /// Closes connections whose sender was not identified in time.
-    pub(super) fn cut_strangers(&mut self) {
-        let oldest = self.now - self.handshake_timeout().max(STRANGER_TIMEOUT);
-        let is_strange = |link: &Link| link.node.is_none() && link.created_at < oldest;
-        let links = self.links.iter().filter(|(_, link)| is_strange(link));
+    pub(super) fn close_unidentified_links(&mut self) {
+        let oldest = self.now - self.handshake_timeout().max(UNIDENTIFIED_TIMEOUT);
+        let is_unidentified = |link: &Link| link.node.is_none() && link.created_at < oldest;
+        let links = self.links.iter().filter(|(_, link)| is_unidentified(link));
         for id in links.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.cut(id);
+            self.close_link(id);
         }
     }
 
     /// Closes a connection.
-    pub(super) fn cut(&mut self, id: LinkId) {
+    pub(super) fn close_link(&mut self, id: LinkId) {
         if self.links.contains_key(&id) {
             self.out.push(Output::Close { link: id });
             self.link_closed(id);
@@ -182,9 +182,9 @@ impl Machine {
     }
 
     /// Closes a node's outbound link because its address is wrong.
-    pub(super) fn cut_outbound(&mut self, key: Key) {
+    pub(super) fn close_outbound(&mut self, key: Key) {
         if let Some(link) = self.nodes[key].link {
-            self.cut(link);
+            self.close_link(link);
         }
         // Skip the retry delay, which applied to the old address.
         self.nodes[key].tried_at = None;
@@ -204,7 +204,7 @@ impl Machine {
         loop {
             // The last message may have closed the link, or identified its sender.
             let Some(link) = self.links.get(&id) else { return };
-            let limit = if link.node.is_some() { KNOWN_MAX } else { STRANGER_MAX };
+            let limit = if link.node.is_some() { KNOWN_MAX } else { UNIDENTIFIED_BYTES_MAX };
             match wire::frame(rest, limit) {
                 Ok(Some(length)) if length <= rest.len() => {
                     let (message, behind) = rest.split_at(length);
@@ -223,7 +223,7 @@ impl Machine {
                         Level::Warning,
                         format!("Closing a connection to the cluster bus: {error}"),
                     );
-                    self.cut(id);
+                    self.close_link(id);
                     return;
                 }
             }
@@ -240,7 +240,7 @@ impl Machine {
         if !self.links.get(&id).is_some_and(|link| link.is_open) {
             return;
         }
-        let mut must_persist = self.unsaved == Unsaved::Promise;
+        let mut must_persist = self.unsaved == Unsaved::Epoch;
         plant!(UnsyncedVote, must_persist = false);
         if must_persist {
             self.persist();

@@ -79,12 +79,12 @@ impl Machine {
     pub(super) fn writes_paused(&mut self) {
         if let Some(manual) = &mut self.manual {
             manual.is_paused = manual.pauses_writes;
-            self.tell_offset();
+            self.send_paused_offset();
         }
     }
 
     /// Sends this paused primary's final replication offset to the replica that takes over.
-    fn tell_offset(&mut self) {
+    fn send_paused_offset(&mut self) {
         let manual = self.manual.as_ref().filter(|manual| manual.is_paused);
         if let Some(replica) = manual.and_then(|manual| manual.replica) {
             self.ping(replica);
@@ -133,7 +133,7 @@ impl Machine {
             self.election.give_up();
             self.end_manual_failover();
         }
-        self.tell_offset();
+        self.send_paused_offset();
     }
 
     /// Ends the manual failover and resumes writes.

@@ -74,7 +74,7 @@ enum Unsaved {
     /// Changes that may be announced before they are saved.
     Facts,
     /// An epoch or a vote: it has to be saved before the next message.
-    Promise,
+    Epoch,
 }
 
 /// The state machine of one cluster node.
@@ -130,7 +130,7 @@ pub struct Machine {
     /// Time at which the last view was published.
     published_at: Millis,
     /// Address of the primary that the server was instructed to replicate from.
-    told_to_follow: Option<(String, u16)>,
+    assigned_primary: Option<(String, u16)>,
     /// Whether the next primary to replicate from belongs to another shard.
     shard_change: ShardChange,
     stats: Stats,
@@ -204,10 +204,10 @@ impl Machine {
             faults: faults::Faults::default(),
             knows_address: false,
             resumes_writes: false,
-            unsaved: Unsaved::Promise,
+            unsaved: Unsaved::Epoch,
             is_view_stale: true,
             published_at: now_ms,
-            told_to_follow: None,
+            assigned_primary: None,
             shard_change: ShardChange::None,
             stats: Stats::default(),
             out: Vec::new(),
@@ -246,7 +246,7 @@ impl Machine {
         // Changes other than votes and epochs are saved at most ten times a second.
         let least = match input {
             Input::Tick | Input::Command { .. } => Unsaved::Facts,
-            _ => Unsaved::Promise,
+            _ => Unsaved::Epoch,
         };
         match input {
             Input::Tick => self.tick(),
@@ -263,12 +263,12 @@ impl Machine {
             Input::Received { link, bytes } => self.receive(link, bytes),
             Input::Queued { link, bytes } => self.link_queued(link, bytes),
             Input::Command { ticket, orders } => self.command(ticket, &orders),
-            Input::Replicated(replicated) => self.obey_primary(replicated),
+            Input::Replicated(replicated) => self.apply_replicated(replicated),
             Input::Publish { kind, channel, message } => self.forward(kind, channel, message),
             Input::WritesPaused => self.writes_paused(),
             Input::Resolved { host, addresses } => self.resolved(&host, &addresses),
         }
-        self.settle(least);
+        self.flush_changes(least);
         if std::mem::take(&mut self.resumes_writes) {
             // Resume after the new map is published: a write admitted by the old map would be lost.
             self.out.push(Output::ResumeWrites);
@@ -318,16 +318,16 @@ impl Machine {
     }
 
     /// Marks a new epoch or vote, which must be saved before the next message.
-    fn promised(&mut self) {
-        self.unsaved = Unsaved::Promise;
+    fn epoch_changed(&mut self) {
+        self.unsaved = Unsaved::Epoch;
         self.is_view_stale = true;
     }
 
     /// Updates the disk, the view and the server, in that order. Saves only if an unsaved change
     /// has at least the importance `least`.
-    fn settle(&mut self, least: Unsaved) {
+    fn flush_changes(&mut self, least: Unsaved) {
         if self.is_view_stale {
-            self.judge_state();
+            self.update_state();
         }
         // The next view starts the deletion of keys. After a power cut, the node must not own their slots.
         let drops_keys = || self.out.iter().any(|output| matches!(output, Output::DropSlots(_)));
@@ -343,7 +343,7 @@ impl Machine {
     /// Notifies the server if its role or primary has changed.
     fn assign_role(&mut self) {
         if !self.my().facts.is_replica {
-            if self.told_to_follow.take().is_some() {
+            if self.assigned_primary.take().is_some() {
                 self.out.push(Output::Lead);
             }
             return;
@@ -355,10 +355,10 @@ impl Machine {
             return;
         }
         let place = (facts.ip.clone(), port);
-        if self.told_to_follow.as_ref() != Some(&place) {
+        if self.assigned_primary.as_ref() != Some(&place) {
             let shard_change = std::mem::take(&mut self.shard_change);
             self.out.push(Output::Follow { ip: place.0.clone(), port, shard_change });
-            self.told_to_follow = Some(place);
+            self.assigned_primary = Some(place);
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::output::Output;
 use crate::view::{self, NO_OWNER, NodeIndex, Stats, View};
 
 /// Interval between view updates that change only offsets, times and statistics, in milliseconds.
-const VITALS_PERIOD: Millis = 500;
+const STATS_PERIOD: Millis = 500;
 
 /// The view of a node that knows only itself.
 pub(super) fn first_view(nodes: &Nodes, config: &Config) -> View {
@@ -84,8 +84,8 @@ impl Machine {
     }
 
     /// Publishes offsets, times and statistics, if they are due.
-    pub(super) fn publish_vitals(&mut self) {
-        if self.is_view_stale || self.now - self.published_at < VITALS_PERIOD {
+    pub(super) fn publish_stats(&mut self) {
+        if self.is_view_stale || self.now - self.published_at < STATS_PERIOD {
             return;
         }
         // Membership changes always create a new version, so both lists have the same order.
@@ -124,7 +124,7 @@ impl Machine {
     }
 
     /// Lists the bus links of known nodes. Includes links that are still connecting, because they
-    /// may open during the view's lifetime of [`VITALS_PERIOD`].
+    /// may open during the view's lifetime of [`STATS_PERIOD`].
     fn shown_links(&self) -> Vec<view::Link> {
         let mut links = Vec::new();
         for (_, node) in self.nodes.iter() {

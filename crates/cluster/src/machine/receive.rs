@@ -24,12 +24,12 @@ impl Machine {
         }
         if self.faults.drops(message.body.number()) {
             if self.faults.closes_on_drop {
-                self.cut(link);
+                self.close_link(link);
             }
             return;
         }
         let Some(header) = message.header else {
-            self.light(link, message.body);
+            self.handle_light(link, message.body);
             return;
         };
         if let Some(link) = self.links.get_mut(&link) {
@@ -41,26 +41,26 @@ impl Machine {
         }
         match message.body {
             Body::Heartbeat { kind, gossip, extensions } => {
-                self.heard(link, known, &header, kind, &gossip, &extensions);
+                self.handle_heartbeat(link, known, &header, kind, &gossip, &extensions);
             }
             body => {
                 // Only known nodes are trusted. A node in handshake still has a temporary ID.
                 if let Some(sender) = known {
-                    self.obey(sender, link, &header, body);
+                    self.handle_control(sender, link, &header, body);
                 }
             }
         }
     }
 
     /// Handles a message with a light header. Its sender is the connection's node.
-    fn light(&mut self, id: LinkId, body: Body) {
+    fn handle_light(&mut self, id: LinkId, body: Body) {
         let Some(link) = self.links.get(&id) else { return };
         if link.sender.is_none() && link.node.is_none() {
             self.log(
                 Level::Verbose,
                 "Closing a connection to the cluster bus: its first message does not name the sender".into(),
             );
-            self.cut(id);
+            self.close_link(id);
             return;
         }
         // A message from an unknown node is ignored, as it is with a full header.
@@ -91,7 +91,7 @@ impl Machine {
     }
 
     /// Handles PING, PONG or MEET.
-    fn heard(
+    fn handle_heartbeat(
         &mut self,
         link: LinkId,
         known: Option<Key>,
@@ -110,7 +110,7 @@ impl Machine {
             // A forgotten node that still knows the cluster invites itself. One that was reset does not.
             let is_banned = self.forgotten.contains_key(&header.sender) && !gossip.is_empty();
             if kind == Heartbeat::Meet && !is_banned {
-                self.invited(link, known, header);
+                self.handle_meet(link, known, header);
             }
             self.heartbeat(Heartbeat::Pong, link, known);
         }
@@ -121,7 +121,7 @@ impl Machine {
         self.nodes[sender].capabilities = capabilities(header);
         let is_mine = self.links.get(&link).is_some_and(|link| link.is_outbound);
         match kind {
-            Heartbeat::Ping if !is_mine => self.follow_caller(sender, link, header),
+            Heartbeat::Ping if !is_mine => self.update_address(sender, link, header),
             Heartbeat::Pong if is_mine => {
                 let node = &mut self.nodes[sender];
                 node.pong_at = Some(self.now);
@@ -135,18 +135,18 @@ impl Machine {
             return;
         }
         self.take_claims_of(sender, header);
-        self.settle_collision(sender, header);
-        self.hear(sender, gossip);
+        self.resolve_epoch_collision(sender, header);
+        self.handle_gossip(sender, gossip);
         self.take_extensions(sender, extensions);
         self.review_open_slots(sender);
     }
 
     /// Handles a MEET: adds an unknown node and connects to it. From a known node, it means that
     /// this node's messages do not arrive.
-    fn invited(&mut self, link: LinkId, known: Option<Key>, header: &Header) {
+    fn handle_meet(&mut self, link: LinkId, known: Option<Key>, header: &Header) {
         if let Some(known) = known {
             if self.now - self.nodes[known].added_at > self.handshake_timeout() {
-                self.cut_outbound(known);
+                self.close_outbound(known);
             }
             return;
         }
@@ -157,16 +157,16 @@ impl Machine {
             peer.map(|ip| ip.to_string()).unwrap_or_default()
         };
         if header.sender != self.my().facts.id && !ip.is_empty() && header.bus_port != 0 {
-            self.shake_hands(&ip, header.ports(), header.bus_port, false);
+            self.start_handshake(&ip, header.ports(), header.bus_port, false);
         }
     }
 
     /// Handles any message other than a heartbeat from a known node.
-    fn obey(&mut self, sender: Key, link: LinkId, header: &Header, body: Body) {
+    fn handle_control(&mut self, sender: Key, link: LinkId, header: &Header, body: Body) {
         match body {
             Body::Fail(id) => {
                 if let Some(key) = self.nodes.find(&id) {
-                    self.told_of_failure(sender, key);
+                    self.handle_fail(sender, key);
                 }
             }
             Body::Publish { kind, channel, message } => {

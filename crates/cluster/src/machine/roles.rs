@@ -50,7 +50,7 @@ impl Machine {
         let shard = self.nodes[sender].facts.shard;
         let successor = primary.filter(|key| self.nodes[*key].facts.shard == shard);
         let Some(successor) = successor else {
-            self.disown(sender);
+            self.clear_slots(sender);
             return true;
         };
         let is_newer = |key: Key| self.nodes[key].facts.config_epoch > claimed_epoch;
@@ -69,13 +69,13 @@ impl Machine {
                 self.nodes.set_owner(slot, Some(successor));
             }
         }
-        self.pass_marks(sender, successor);
-        self.disown(sender);
+        self.redirect_open_slots(sender, successor);
+        self.clear_slots(sender);
         true
     }
 
     /// Points the slots that migrate to or from a node at that node's successor.
-    fn pass_marks(&mut self, from: Key, to: Key) {
+    fn redirect_open_slots(&mut self, from: Key, to: Key) {
         let marks = self.migrating.values_mut().chain(self.importing.values_mut());
         for key in marks.filter(|key| **key == from) {
             *key = to;
@@ -83,7 +83,7 @@ impl Machine {
     }
 
     /// Takes all slots from a node.
-    pub(super) fn disown(&mut self, key: Key) {
+    pub(super) fn clear_slots(&mut self, key: Key) {
         for slot in self.nodes[key].slots.clone().iter() {
             self.nodes.set_owner(slot, None);
         }
@@ -157,7 +157,7 @@ impl Machine {
     pub(super) fn follow(&mut self, primary: Key) {
         debug_assert_ne!(primary, self.me);
         if !self.my().facts.is_replica {
-            self.disown(self.me);
+            self.clear_slots(self.me);
         }
         self.end_manual_failover();
         self.end_recovery();

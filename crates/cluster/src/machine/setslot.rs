@@ -31,7 +31,7 @@ impl Machine {
     }
 
     /// Applies what the primary has replicated.
-    pub(super) fn obey_primary(&mut self, replicated: Replicated) {
+    pub(super) fn apply_replicated(&mut self, replicated: Replicated) {
         if !self.my().facts.is_replica {
             return;
         }

@@ -112,12 +112,12 @@ impl Net {
         if self.hosts[at].is_up {
             let outputs = self.hosts[at].machine.handle(time(self.now), input);
             for output in outputs {
-                self.carry_out(at, output);
+                self.execute(at, output);
             }
         }
     }
 
-    fn carry_out(&mut self, at: usize, output: Output) {
+    fn execute(&mut self, at: usize, output: Output) {
         let host = &mut self.hosts[at];
         match output {
             Output::Open { link, ip, port } => {

@@ -41,7 +41,7 @@ mod read;
 mod write;
 
 pub use extensions::{Extensions, Forgotten};
-pub use read::{Broken, Invalid, frame};
+pub use read::{FrameError, Invalid, frame};
 
 use crate::SlotSet;
 use crate::id::NodeId;

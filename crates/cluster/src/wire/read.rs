@@ -13,7 +13,7 @@ use crate::output::PubSub;
 
 /// A framing error. The connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum Broken {
+pub enum FrameError {
     /// The first bytes are not `RCmb`.
     #[error("wrong signature")]
     Signature,
@@ -47,20 +47,20 @@ pub enum Invalid {
 
 /// Returns the length of the first message in `bytes`, or `None` if more header bytes are needed.
 /// `limit` is this sender's maximum message size.
-pub fn frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, Broken> {
+pub fn frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let known = bytes.len().min(4);
     if bytes[..known] != b"RCmb"[..known] {
-        return Err(Broken::Signature);
+        return Err(FrameError::Signature);
     }
     let Some(start) = bytes.first_chunk::<14>() else { return Ok(None) };
     let length = u32::from_be_bytes([start[4], start[5], start[6], start[7]]) as usize;
     let is_light = u16::from_be_bytes([start[12], start[13]]) & LIGHT != 0;
     let header = if is_light { LIGHT_HEADER } else { FULL_HEADER };
     if length < header {
-        return Err(Broken::Short(length));
+        return Err(FrameError::Short(length));
     }
     if length > limit {
-        return Err(Broken::Long(length));
+        return Err(FrameError::Long(length));
     }
     Ok(Some(length))
 }

@@ -73,14 +73,14 @@ fn truncated_and_damaged_messages_are_refused_without_harm() {
 fn an_invalid_frame_is_refused_by_its_first_bytes() {
     let mut bytes = CAUGHT[0].1[..14].to_vec();
     assert_eq!(frame(b"RCmb", NO_LIMIT), Ok(None));
-    assert_eq!(frame(b"RCx", NO_LIMIT), Err(Broken::Signature));
-    assert_eq!(frame(&bytes, 100), Err(Broken::Long(2600)));
+    assert_eq!(frame(b"RCx", NO_LIMIT), Err(FrameError::Signature));
+    assert_eq!(frame(&bytes, 100), Err(FrameError::Long(2600)));
     bytes[4..8].copy_from_slice(&2255u32.to_be_bytes());
-    assert_eq!(frame(&bytes, NO_LIMIT), Err(Broken::Short(2255)));
+    assert_eq!(frame(&bytes, NO_LIMIT), Err(FrameError::Short(2255)));
     bytes[12] = 0x80;
     assert_eq!(frame(&bytes, NO_LIMIT), Ok(Some(2255)));
     bytes[4..8].copy_from_slice(&15u32.to_be_bytes());
-    assert_eq!(frame(&bytes, NO_LIMIT), Err(Broken::Short(15)));
+    assert_eq!(frame(&bytes, NO_LIMIT), Err(FrameError::Short(15)));
 }
 
 fn id() -> impl Strategy<Value = NodeId> {

@@ -52,8 +52,8 @@ pub fn note_expiry(engine: &Engine, deletions: &Effects) {
 }
 
 /// Compares a replica's data with this primary's. If the replica is ahead, the primary may refuse
-/// writes and wait for a failover. `holds_out` means that the replica would wait for that failover.
-pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms: i64) -> Relation {
+/// writes and wait for a failover. `keeps_data` means that the replica would wait for that failover.
+pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms: i64) -> Relation {
     let mut descent = history::descent(engine);
     let Descent { lineage, start, .. } = &mut *descent;
     let relation = replica.compare(lineage);
@@ -82,7 +82,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
         start.found_lacking_ms = Some(now_ms);
     }
     plant!(AlwaysAhead, is_ahead = true);
-    if is_ahead && holds_out && until_ms.load(Ordering::Acquire) == 0 {
+    if is_ahead && keeps_data && until_ms.load(Ordering::Acquire) == 0 {
         until_ms.store(now_ms + YIELD_MS, Ordering::Release);
         start.yielded_volume = Some(own_volume);
         drop(descent);
@@ -97,12 +97,12 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, holds_out: bool, now_ms:
     } else if let Point::Logged(offset) = replica.current.end {
         start.cleared_offset = start.cleared_offset.max(offset);
         drop(descent);
-        if is_lacking && !holds_out {
+        if is_lacking && !keeps_data {
             engine.host.log(
                 "A replica has writes that this primary has restarted without. It drops them when it \
                  synchronizes, and keeps a copy if it is Ochre.",
             );
-        } else if is_outweighed && holds_out {
+        } else if is_outweighed && keeps_data {
             engine.host.log(
                 "A replica has writes that this primary has restarted without. No failover follows, \
                  because it would lose the writes since the start, and those weigh more.",

@@ -161,7 +161,7 @@ impl Server for NodeData {
             offset: if has_data { self.engine.log.end() } else { 0 },
             link_is_up,
             cleared_offset: None,
-            awaits_failover: view.holds_out,
+            awaits_failover: view.keeps_data,
             is_in_group: self.engine.group.has_group_data(),
             is_outside_group: self.engine.group.is_outsider(),
             data_age: match view.freshness {

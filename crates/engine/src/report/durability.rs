@@ -229,7 +229,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
         let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
         fields!(out, MASTER_LINK_DOWN_SINCE_SECONDS: since,);
     }
-    if view.holds_out {
+    if view.keeps_data {
         fields!(out, MASTER_LOST_HISTORY: "yes",);
     }
     if gate::disk_error(engine, &server.runtime.settings).is_some() {

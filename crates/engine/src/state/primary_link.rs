@@ -100,7 +100,7 @@ pub struct LinkView {
     /// The age of the data.
     pub freshness: Freshness,
     /// The primary has said that this replica is ahead, and waits for a failover.
-    pub holds_out: bool,
+    pub keeps_data: bool,
     /// The [`Freshness::Unrelated`] data needs no safety copy, because other nodes have it.
     pub has_left_data: bool,
 }

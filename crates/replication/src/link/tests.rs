@@ -6,8 +6,13 @@ fn id(byte: char) -> String {
     byte.to_string().repeat(40)
 }
 
-fn someone() -> Introduction {
-    Introduction { port: 7000, version: "9.1.2", timeout_ms: 60_000, ..Introduction::default() }
+fn plain_handshake() -> ReplicaHandshake {
+    ReplicaHandshake {
+        port: 7000,
+        version: "9.1.2",
+        timeout_ms: 60_000,
+        ..ReplicaHandshake::default()
+    }
 }
 
 /// The outcome of a test conversation.
@@ -20,9 +25,9 @@ struct Outcome {
 }
 
 /// Feeds `pieces` to a link in order. A complete snapshot counts as loaded at offset 100.
-fn converse(who: &Introduction, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
+fn run_handshake(handshake: &ReplicaHandshake, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
     let mut sent = Vec::new();
-    let mut link = Link::connected(who.clone(), 0, &mut sent);
+    let mut link = Link::connected(handshake.clone(), 0, &mut sent);
     let mut held = Vec::new();
     let mut outcome = Outcome::default();
     for piece in pieces {
@@ -52,14 +57,14 @@ fn converse(who: &Introduction, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
 }
 
 /// Checks that every split of the input gives the same outcome.
-fn everywhere(who: &Introduction, bytes: &[u8]) -> Outcome {
-    let whole = converse(who, &[bytes]).unwrap();
+fn everywhere(handshake: &ReplicaHandshake, bytes: &[u8]) -> Outcome {
+    let whole = run_handshake(handshake, &[bytes]).unwrap();
     for cut in 0..bytes.len() {
-        let outcome = converse(who, &[&bytes[..cut], &bytes[cut..]]).unwrap();
+        let outcome = run_handshake(handshake, &[&bytes[..cut], &bytes[cut..]]).unwrap();
         assert_eq!(outcome, whole, "cut at {cut}");
     }
     let single: Vec<&[u8]> = bytes.chunks(1).collect();
-    assert_eq!(converse(who, &single).unwrap(), whole);
+    assert_eq!(run_handshake(handshake, &single).unwrap(), whole);
     whole
 }
 
@@ -73,7 +78,7 @@ fn a_full_sync_delivers_a_snapshot_of_known_size() {
         "+PONG\r\n+OK\r\n+OK\r\n+OK\r\n\n\n+FULLRESYNC {} 42\r\n\n\n$9\r\nREDIS0011*1\r\n$4\r\nPING\r\n",
         id('a')
     );
-    let outcome = everywhere(&someone(), answers.as_bytes());
+    let outcome = everywhere(&plain_handshake(), answers.as_bytes());
     let full = Event::FullSync { id: id('a'), offset: 42, relation: None };
     assert_eq!(outcome.events, [full, Event::PayloadBegins { total: Some(9) }]);
     assert_eq!(outcome.payload, b"REDIS0011");
@@ -93,8 +98,8 @@ fn a_diskless_snapshot_ends_at_its_eof_marker() {
         id('b'),
         &mark[..30]
     );
-    let who = Introduction { ip: Some("10.0.0.1".into()), ..someone() };
-    let outcome = everywhere(&who, answers.as_bytes());
+    let handshake = ReplicaHandshake { ip: Some("10.0.0.1".into()), ..plain_handshake() };
+    let outcome = everywhere(&handshake, answers.as_bytes());
     assert_eq!(outcome.payload, format!("REDIS{}", &mark[..30]).as_bytes());
     assert_eq!(outcome.stream, b"*1\r\n");
     assert!(outcome.sent.contains("$10 ip-address $8 10.0.0.1"));
@@ -102,14 +107,14 @@ fn a_diskless_snapshot_ends_at_its_eof_marker() {
 
 #[test]
 fn a_partial_resync_reports_a_changed_replication_id() {
-    let who = Introduction { resume: Some((id('c'), 99)), ..someone() };
+    let handshake = ReplicaHandshake { resume: Some((id('c'), 99)), ..plain_handshake() };
     for (line, expected) in [
         ("+CONTINUE".to_owned(), None),
         (format!("+CONTINUE {}", id('c')), None),
         (format!("+CONTINUE {}", id('d')), Some(id('d'))),
     ] {
         let answers = format!("+PONG\r\n+OK\r\n+OK\r\n+OK\r\n{line}\r\nrest");
-        let outcome = everywhere(&who, answers.as_bytes());
+        let outcome = everywhere(&handshake, answers.as_bytes());
         assert_eq!(outcome.events, [Event::Continue { id: expected }]);
         assert_eq!(outcome.stream, b"rest");
         assert!(outcome.sent.ends_with(&format!("$5 PSYNC $40 {} $3 100 ", id('c'))));
@@ -118,11 +123,15 @@ fn a_partial_resync_reports_a_changed_replication_id() {
 
 #[test]
 fn auth_is_sent_after_the_ping() {
-    let who =
-        Introduction { user: Some(b"u".to_vec()), password: Some(b"p".to_vec()), ..someone() };
-    let outcome = everywhere(&who, b"-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n");
+    let handshake = ReplicaHandshake {
+        user: Some(b"u".to_vec()),
+        password: Some(b"p".to_vec()),
+        ..plain_handshake()
+    };
+    let outcome =
+        everywhere(&handshake, b"-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n");
     assert!(outcome.sent.starts_with("*1 $4 PING *3 $4 AUTH $1 u $1 p *3 $8 REPLCONF"));
-    let wrong = converse(&who, &[b"+PONG\r\n-WRONGPASS no\r\n"]);
+    let wrong = run_handshake(&handshake, &[b"+PONG\r\n-WRONGPASS no\r\n"]);
     assert_eq!(
         wrong,
         Err(Failure::Refused(
@@ -135,7 +144,7 @@ fn auth_is_sent_after_the_ping() {
 fn a_primary_that_is_not_ready_is_asked_again_later() {
     for words in ["NOMASTERLINK Can't SYNC", "LOADING Redis is loading", "BUSY a script"] {
         let answers = format!("+PONG\r\n+OK\r\n+OK\r\n+OK\r\n-{words}\r\n");
-        let failure = converse(&someone(), &[answers.as_bytes()]);
+        let failure = run_handshake(&plain_handshake(), &[answers.as_bytes()]);
         assert_eq!(failure, Err(Failure::NotReady(words.into())));
     }
 }
@@ -144,7 +153,7 @@ fn a_primary_that_is_not_ready_is_asked_again_later() {
 fn a_protocol_violation_ends_the_link() {
     let after = |answer: &str| {
         let answers = format!("+PONG\r\n+OK\r\n+OK\r\n+OK\r\n{answer}\r\n");
-        converse(&someone(), &[answers.as_bytes()]).unwrap_err()
+        run_handshake(&plain_handshake(), &[answers.as_bytes()]).unwrap_err()
     };
     for answer in [
         "+FULLRESYNC",
@@ -156,17 +165,20 @@ fn a_protocol_violation_ends_the_link() {
         &format!("+FULLRESYNC {} 1\r\n$x", id('a')),
         &format!("+FULLRESYNC {} 1\r\n+OK", id('a')),
     ] {
-        assert!(matches!(after(answer), Failure::Nonsense(_)), "{answer}");
+        assert!(matches!(after(answer), Failure::UnexpectedReply(_)), "{answer}");
     }
     let long = vec![b'+'; LINE_MAX];
-    assert!(matches!(converse(&someone(), &[&long]), Err(Failure::Nonsense(_))));
+    assert!(matches!(
+        run_handshake(&plain_handshake(), &[&long]),
+        Err(Failure::UnexpectedReply(_))
+    ));
 }
 
 #[test]
 fn the_link_acknowledges_each_second_and_times_out_in_silence() {
     let mut out = Vec::new();
-    let who = Introduction { resume: Some((id('a'), 7)), ..someone() };
-    let mut link = Link::connected(who, 0, &mut out);
+    let handshake = ReplicaHandshake { resume: Some((id('a'), 7)), ..plain_handshake() };
+    let mut link = Link::connected(handshake, 0, &mut out);
     let mut bytes: &[u8] = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+CONTINUE\r\n";
     while !bytes.is_empty() {
         let consumed = link.receive(bytes, 10, &mut out).unwrap().consumed;
@@ -183,7 +195,7 @@ fn the_link_acknowledges_each_second_and_times_out_in_silence() {
         link.tick(progress(7, None), 60_011, &mut out),
         Err(Failure::TimedOut(Wait::Stream))
     );
-    let mut link = Link::connected(someone(), 0, &mut out);
+    let mut link = Link::connected(plain_handshake(), 0, &mut out);
     assert_eq!(
         link.tick(progress(0, None), 60_001, &mut out),
         Err(Failure::TimedOut(Wait::Answer))
@@ -196,7 +208,7 @@ fn the_link_times_out_if_the_primary_stalls_after_any_byte() {
     let whole = format!("{greeting}$EOF:{}\r\n{}", id('b'), "x".repeat(100));
     for end in 0..whole.len() {
         let mut out = Vec::new();
-        let mut link = Link::connected(someone(), 0, &mut out);
+        let mut link = Link::connected(plain_handshake(), 0, &mut out);
         let mut bytes = &whole.as_bytes()[..end];
         for now_ms in (0..70_000).step_by(100) {
             bytes = &bytes[link.receive(bytes, now_ms, &mut out).unwrap().consumed..];

@@ -211,9 +211,9 @@ impl Sentinel {
         let nodes = std::iter::once(&primary.node)
             .chain(primary.replicas.values().map(|replica| &replica.node));
         for node in nodes {
-            self.core.cut(node.link);
+            self.core.close_link(node.link);
             if let Some(id) = node.subscription {
-                self.core.cut(id);
+                self.core.close_link(id);
             }
         }
     }
@@ -312,7 +312,7 @@ impl Sentinel {
                     .flat_map(|primary| primary.sentinels.values().map(|peer| peer.node.link))
                     .collect();
                 for link in links {
-                    core.cut(link);
+                    core.close_link(link);
                 }
             }
             _ => return Err(ArgumentError::UnknownOption { option: option.to_owned() }),

@@ -95,13 +95,17 @@ fn a_vote_outlasts_remove_and_monitor() {
 #[test]
 fn silence_causes_sdown_but_no_odown_without_a_quorum() {
     let mut one = sentinel();
-    let mut told = Vec::new();
+    let mut emitted = Vec::new();
     for ms in (100..2000).step_by(100) {
         one.tick(now(ms));
-        told.extend(events(&mut one));
+        emitted.extend(events(&mut one));
     }
-    let count = |name: &str| told.iter().filter(|event| event.starts_with(name)).count();
-    assert_eq!((count("+sdown"), count("+odown"), count("+try-failover")), (5, 0, 0), "{told:?}");
+    let count = |name: &str| emitted.iter().filter(|event| event.starts_with(name)).count();
+    assert_eq!(
+        (count("+sdown"), count("+odown"), count("+try-failover")),
+        (5, 0, 0),
+        "{emitted:?}"
+    );
 }
 
 /// A clock jump puts the sentinel into TILT mode temporarily.
@@ -112,12 +116,12 @@ fn a_stall_begins_tilt_mode_and_a_stable_period_ends_it() {
     one.tick(now(5000));
     assert_eq!(events(&mut one), ["+tilt #tilt mode entered"]);
     assert_eq!(one.tilt_ms(), Some(0));
-    let mut told = Vec::new();
+    let mut emitted = Vec::new();
     for ms in (6000..37_000).step_by(1000) {
         one.tick(now(ms));
-        told.extend(events(&mut one));
+        emitted.extend(events(&mut one));
     }
-    assert_eq!(told[0], "-tilt #tilt mode exited");
+    assert_eq!(emitted[0], "-tilt #tilt mode exited");
     assert!(one.tilt_ms().is_none());
 }
 
@@ -194,7 +198,7 @@ fn a_primary_does_not_give_way_to_a_preferred_replica_that_lags() {
         replica.node.info_at = Some(core.now);
     }
     assert_eq!(best_replica(core, primary).as_deref(), Some(preferred));
-    primary.replicas.get_mut(ahead).unwrap().holds_out = true;
+    primary.replicas.get_mut(ahead).unwrap().keeps_data = true;
     assert_eq!(best_replica(core, primary).as_deref(), Some(ahead));
 }
 
@@ -205,7 +209,7 @@ fn a_primary_does_not_give_way_to_a_replica_that_has_restarted_during_the_electi
     let Sentinel { core, primaries } = &mut one;
     let primary = primaries.get_mut("m").unwrap();
     let replica = primary.replicas.get_mut(ahead).unwrap();
-    replica.holds_out = true;
+    replica.keeps_data = true;
     replica.node.info_at = Some(core.now);
     let link = replica.node.link;
     crate::failover::start(core, primary, crate::primary::Cause::Down);
@@ -216,7 +220,7 @@ fn a_primary_does_not_give_way_to_a_replica_that_has_restarted_during_the_electi
     assert_eq!(best_replica(core, primary), None, "before the new process has answered");
 
     let replica = primary.replicas.get_mut(ahead).unwrap();
-    replica.holds_out = false;
+    replica.keeps_data = false;
     replica.node.info_at = Some(core.now);
     assert_eq!(best_replica(core, primary), None, "after it has answered");
 }
@@ -241,12 +245,12 @@ fn only_valid_hello_messages_add_sentinels_and_switch_the_primary() {
     ] {
         assert_eq!(hear(text), Vec::<String>::new(), "{text}");
     }
-    let told = hear("10.0.1.4,26379,dddd,7,m,10.0.0.2,6379,7");
-    assert_eq!(told[0], "+sentinel sentinel dddd 10.0.1.4 26379 @ m 10.0.0.1 6379");
-    assert_eq!(told[1], "+new-epoch 7");
-    assert!(told[3] == "+switch-master m 10.0.0.1 6379 10.0.0.2 6379", "{told:?}");
-    let told = hear("10.0.1.9,26379,dddd,7,m,10.0.0.2,6379,7");
-    assert!(told[0].starts_with("+sentinel-address-switch"), "{told:?}");
+    let emitted = hear("10.0.1.4,26379,dddd,7,m,10.0.0.2,6379,7");
+    assert_eq!(emitted[0], "+sentinel sentinel dddd 10.0.1.4 26379 @ m 10.0.0.1 6379");
+    assert_eq!(emitted[1], "+new-epoch 7");
+    assert!(emitted[3] == "+switch-master m 10.0.0.1 6379 10.0.0.2 6379", "{emitted:?}");
+    let emitted = hear("10.0.1.9,26379,dddd,7,m,10.0.0.2,6379,7");
+    assert!(emitted[0].starts_with("+sentinel-address-switch"), "{emitted:?}");
     // The old primary is among the replicas now, and the new one is not.
     let keys: Vec<&String> = one.primaries()["m"].replicas.keys().collect();
     assert_eq!(keys, ["10.0.0.1:6379", "10.0.0.3:6379"]);

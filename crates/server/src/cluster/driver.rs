@@ -4,7 +4,7 @@
 //! Outputs are executed in order, including writing and syncing nodes.conf. A later message
 //! therefore never announces state that a crash could undo.
 //!
-//! Limits: [`STRANGERS_MAX`] accepted connections may be in their handshake;
+//! Limits: [`UNIDENTIFIED_LINKS_MAX`] accepted connections may be in their handshake;
 //! `cluster-link-sendbuf-limit` bounds the send queues.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use ochre_base::trace::{self, Trace};
-use ochre_cluster::handle::{Answerer, Request};
+use ochre_cluster::handle::{ReplyCallback, Request};
 use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Output, Server, View};
 use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
@@ -39,16 +39,16 @@ const LISTENERS: usize = usize::MAX - 64;
 const TICK: i64 = 100;
 
 /// Maximum accepted connections that wait for their TLS handshake.
-const STRANGERS_MAX: usize = 1000;
+const UNIDENTIFIED_LINKS_MAX: usize = 1000;
 
 /// TLS handshake timeout for accepted connections, in milliseconds.
 const HANDSHAKE: i64 = 10_000;
 
 /// Maximum bytes per socket read.
-const BLOCK: usize = 64 * 1024;
+const READ_SIZE: usize = 64 * 1024;
 
 /// Polling interval while DEBUG SLEEP suspends the server.
-const STANDSTILL: Duration = Duration::from_millis(10);
+const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Dependencies of the bus thread.
 pub(crate) struct Parts {
@@ -79,7 +79,7 @@ pub(crate) struct Driver {
     /// Closed connections not yet reported to the state machine.
     lost: VecDeque<LinkId>,
     names: Names,
-    answerers: BTreeMap<u64, Answerer>,
+    callbacks: BTreeMap<u64, ReplyCallback>,
     next_ticket: u64,
     block: Box<[u8]>,
 }
@@ -127,9 +127,9 @@ impl Driver {
             next_inbound: 2,
             lost: VecDeque::new(),
             names,
-            answerers: BTreeMap::new(),
+            callbacks: BTreeMap::new(),
             next_ticket: 0,
-            block: vec![0; BLOCK].into(),
+            block: vec![0; READ_SIZE].into(),
         })
     }
 
@@ -164,7 +164,7 @@ impl Driver {
                 _ => {}
             }
             while (self.parts.stands_still)() {
-                thread::sleep(STANDSTILL);
+                thread::sleep(SUSPENDED_POLL_INTERVAL);
             }
             self.report_facts();
             for event in events.iter() {
@@ -189,14 +189,14 @@ impl Driver {
             let config = settings::config(&settings, self.bus_port);
             self.settings_version = version;
             self.settings = settings;
-            self.pass(Input::Config(Box::new(config)));
+            self.step(Input::Config(Box::new(config)));
         }
     }
 
     fn tick(&mut self) {
         self.take_settings();
         self.report_queues();
-        self.pass(Input::Tick);
+        self.step(Input::Tick);
         self.handle.renew_lease(self.machine.lease());
         self.close_overdue();
     }
@@ -204,7 +204,7 @@ impl Driver {
     fn report_facts(&mut self) {
         if let Some(server) = &self.server {
             let facts = server.facts();
-            self.pass(Input::Facts(facts));
+            self.step(Input::Facts(facts));
         }
     }
 
@@ -218,7 +218,7 @@ impl Driver {
         }
         // The state machine may close links, so it runs only after the loop over them.
         for input in changed {
-            self.pass(input);
+            self.step(input);
         }
     }
 
@@ -229,26 +229,26 @@ impl Driver {
                 Request::Command { orders, answer } => {
                     self.take_settings();
                     self.next_ticket += 1;
-                    self.answerers.insert(self.next_ticket, answer);
-                    self.pass(Input::Command { ticket: self.next_ticket, orders });
+                    self.callbacks.insert(self.next_ticket, answer);
+                    self.step(Input::Command { ticket: self.next_ticket, orders });
                 }
-                Request::Replicated(news) => self.pass(Input::Replicated(news)),
+                Request::Replicated(link_events) => self.step(Input::Replicated(link_events)),
                 Request::Publish { kind, channel, message } => {
                     // The message may tell of a write, which must be in the AOF first.
                     if let Some(server) = &mut self.server {
                         server.secure_writes();
                     }
-                    self.pass(Input::Publish { kind, channel: &channel, message: &message });
+                    self.step(Input::Publish { kind, channel: &channel, message: &message });
                 }
                 // The state machine needs the final offset before it learns of the pause.
                 Request::WritesPaused => {
                     self.report_facts();
-                    self.pass(Input::WritesPaused);
+                    self.step(Input::WritesPaused);
                 }
             }
         }
         while let Some((host, addresses)) = self.names.next() {
-            self.pass(Input::Resolved { host, addresses });
+            self.step(Input::Resolved { host, addresses });
         }
     }
 
@@ -264,7 +264,8 @@ impl Driver {
                     return;
                 }
             };
-            if self.links.values().filter(|link| !link.is_open()).count() >= STRANGERS_MAX {
+            if self.links.values().filter(|link| !link.is_open()).count() >= UNIDENTIFIED_LINKS_MAX
+            {
                 log::verbose(
                     "Rejecting a cluster bus connection: too many TLS handshakes are pending",
                 );
@@ -273,13 +274,13 @@ impl Driver {
             let id = self.next_inbound;
             // Inbound links have even IDs. The state machine assigns the odd ones.
             self.next_inbound += 2;
-            if let Err(error) = self.welcome(id, socket) {
+            if let Err(error) = self.add_inbound(id, socket) {
                 log::verbose(&format!("Error accepting cluster node: {}", reason(&error)));
             }
         }
     }
 
-    fn welcome(&mut self, id: LinkId, socket: Socket) -> io::Result<()> {
+    fn add_inbound(&mut self, id: LinkId, socket: Socket) -> io::Result<()> {
         let socket = match socket {
             Socket::Tcp(stream) if self.settings.tls.cluster => self.parts.tls.accept(stream)?,
             socket => socket,
@@ -317,7 +318,7 @@ impl Driver {
 
     fn on_link(&mut self, id: LinkId) {
         if let Err(error) = self.use_link(id) {
-            self.lose(id, &error);
+            self.drop_link(id, &error);
             self.report_lost();
         }
     }
@@ -326,7 +327,7 @@ impl Driver {
     fn use_link(&mut self, id: LinkId) -> io::Result<()> {
         let Some(link) = self.links.get_mut(&id) else { return Ok(()) };
         if let Some(ends) = link.advance()? {
-            self.pass(Input::Opened { link: id, local: ends.local, peer: ends.peer });
+            self.step(Input::Opened { link: id, local: ends.local, peer: ends.peer });
         }
         let mut block = std::mem::take(&mut self.block);
         let result = self.read_all(id, &mut block);
@@ -339,14 +340,14 @@ impl Driver {
         while let Some(link) = self.links.get_mut(&id).filter(|link| link.is_open()) {
             link.flush()?;
             match link.read(block)? {
-                Some(count) => self.pass(Input::Received { link: id, bytes: &block[..count] }),
+                Some(count) => self.step(Input::Received { link: id, bytes: &block[..count] }),
                 None => break,
             }
         }
         Ok(())
     }
 
-    fn lose(&mut self, id: LinkId, error: &io::Error) {
+    fn drop_link(&mut self, id: LinkId, error: &io::Error) {
         if self.links.remove(&id).is_some() {
             log::debug(&format!("I/O error on a link of the cluster bus: {}", reason(error)));
             self.lost.push_back(id);
@@ -365,10 +366,10 @@ impl Driver {
 
     // Outputs of the state machine.
 
-    fn pass(&mut self, input: Input<'_>) {
+    fn step(&mut self, input: Input<'_>) {
         let outputs = self.machine.handle(self.parts.clock.now(), input);
         for output in outputs {
-            self.carry_out(output);
+            self.execute(output);
         }
         self.report_lost();
     }
@@ -379,12 +380,12 @@ impl Driver {
         while let Some(link) = self.lost.pop_front() {
             let outputs = self.machine.handle(self.parts.clock.now(), Input::Closed { link });
             for output in outputs {
-                self.carry_out(output);
+                self.execute(output);
             }
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn execute(&mut self, output: Output) {
         match output {
             Output::Open { link, ip, port } => self.open(link, &ip, port),
             Output::Close { link } => drop(self.links.remove(&link)),
@@ -392,13 +393,13 @@ impl Driver {
                 let Some(link) = self.links.get_mut(&id) else { return };
                 link.enqueue(bytes);
                 if let Err(error) = link.flush() {
-                    self.lose(id, &error);
+                    self.drop_link(id, &error);
                 }
             }
             Output::Persist { text } => self.save(&text),
             Output::Publish(view) => self.publish(view),
             Output::Reply { ticket, answers } => {
-                if let Some(answer) = self.answerers.remove(&ticket) {
+                if let Some(answer) = self.callbacks.remove(&ticket) {
                     answer(answers);
                 }
             }
@@ -412,7 +413,7 @@ impl Driver {
             },
             output => {
                 if let Some(server) = &mut self.server {
-                    instruct(server.as_mut(), output);
+                    forward_to_server(server.as_mut(), output);
                 }
             }
         }
@@ -444,7 +445,7 @@ impl Driver {
 const WAKER_NUMBER: usize = WAKER.0;
 
 /// Forwards a keyspace-related output to the server.
-fn instruct(server: &mut dyn Server, output: Output) {
+fn forward_to_server(server: &mut dyn Server, output: Output) {
     match output {
         Output::Follow { ip, port, shard_change } => server.follow(&ip, port, shard_change),
         Output::Lead => server.lead(),

@@ -17,7 +17,7 @@ use crate::testing::scratch_folder;
 struct Empty(Sender<String>);
 
 impl Empty {
-    fn tell(&self, text: String) {
+    fn report(&self, text: String) {
         // The test may have ended.
         drop(self.0.send(text));
     }
@@ -29,32 +29,32 @@ impl ochre_cluster::Server for Empty {
     }
 
     fn follow(&mut self, ip: &str, port: u16, _: ochre_cluster::ShardChange) {
-        self.tell(format!("follow {ip}:{port}"));
+        self.report(format!("follow {ip}:{port}"));
     }
 
     fn lead(&mut self) {
-        self.tell("lead".into());
+        self.report("lead".into());
     }
 
     fn drop_slots(&mut self, ranges: &[(u16, u16)]) {
-        self.tell(format!("drop {ranges:?}"));
+        self.report(format!("drop {ranges:?}"));
     }
 
     fn drop_all(&mut self) {
-        self.tell("drop all".into());
+        self.report("drop all".into());
     }
 
     fn pause_writes(&mut self, timeout: i64) {
-        self.tell(format!("pause {timeout}"));
+        self.report(format!("pause {timeout}"));
     }
 
     fn resume_writes(&mut self) {
-        self.tell("resume".into());
+        self.report("resume".into());
     }
 
     fn deliver(&mut self, _: PubSub, channel: &[u8], message: &[u8]) {
         let text = [channel, b" ", message].concat();
-        self.tell(String::from_utf8_lossy(&text).into_owned());
+        self.report(String::from_utf8_lossy(&text).into_owned());
     }
 
     fn view_changed(&mut self, _: &std::sync::Arc<ochre_cluster::View>) {}
@@ -62,7 +62,7 @@ impl ochre_cluster::Server for Empty {
 
 struct Node {
     handle: std::sync::Arc<Handle>,
-    told: Receiver<String>,
+    received: Receiver<String>,
     bus_port: u16,
 }
 
@@ -92,18 +92,18 @@ impl Node {
         let bus_port = free_port();
         let driver = driver(&folder, bus_port).unwrap();
         assert!(super::file::NodesFile::open(&folder.join("nodes.conf")).is_err(), "it is locked");
-        let (teller, told) = channel();
+        let (sender, received) = channel();
         let handle = driver.handle();
-        driver.start(Box::new(Empty(teller))).unwrap();
-        Self { handle, told, bus_port }
+        driver.start(Box::new(Empty(sender))).unwrap();
+        Self { handle, received, bus_port }
     }
 
     fn run(&self, text: &str) -> Answer {
         let words = text.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        let (teller, told) = channel();
-        let answer = Box::new(move |mut answers: Vec<Answer>| drop(teller.send(answers.remove(0))));
+        let (sender, received) = channel();
+        let answer = Box::new(move |mut answers: Vec<Answer>| drop(sender.send(answers.remove(0))));
         self.handle.command(vec![Order { words, keys: 0 }], answer);
-        told.recv_timeout(Duration::from_secs(30)).unwrap()
+        received.recv_timeout(Duration::from_secs(30)).unwrap()
     }
 }
 
@@ -133,12 +133,12 @@ fn three_nodes_join_and_pass_messages_on() {
     let primary = nodes[0].handle.view().me().id;
     assert_eq!(nodes[2].run(&format!("REPLICATE {primary}")), Answer::Ok);
     assert_eq!(
-        nodes[2].told.recv_timeout(Duration::from_secs(30)).unwrap(),
+        nodes[2].received.recv_timeout(Duration::from_secs(30)).unwrap(),
         "follow 127.0.0.1:6379"
     );
     assert!(nodes[1].handle.publish(PubSub::Everywhere, b"channel", b"message"));
     for node in [&nodes[0], &nodes[2]] {
-        assert_eq!(node.told.recv_timeout(Duration::from_secs(30)).unwrap(), "channel message");
+        assert_eq!(node.received.recv_timeout(Duration::from_secs(30)).unwrap(), "channel message");
     }
 }
 
@@ -210,7 +210,7 @@ fn a_node_joins_a_cluster_of_redis() {
             && redis.ask("CLUSTER INFO").contains("cluster_state:ok")
     });
     assert!(redis.ask("PUBLISH channel message").starts_with(":0"));
-    assert_eq!(node.told.recv_timeout(Duration::from_secs(30)).unwrap(), "channel message");
+    assert_eq!(node.received.recv_timeout(Duration::from_secs(30)).unwrap(), "channel message");
 }
 
 #[test]

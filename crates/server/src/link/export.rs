@@ -38,7 +38,7 @@ const STALLED_ROUNDS: usize = 3;
 /// Maximum wait for a message from the target before sending more changes.
 const POLL: Duration = Duration::from_millis(2);
 /// Interval at which the monitoring thread checks the migration.
-const WATCH: Duration = Duration::from_millis(200);
+const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 /// Polling interval while waiting for the target to claim the slots.
 const CLAIM_POLL: Duration = Duration::from_micros(200);
 
@@ -124,10 +124,10 @@ pub(crate) fn start(
 }
 
 /// Shuts the socket down if a migration is cancelled or its target has failed, and the export's thread
-/// does not notice within [`WATCH`].
+/// does not notice within [`MONITOR_INTERVAL`].
 fn watch(engine: &Engine, job: &Move, cut: impl FnOnce(), has_ended: &Receiver<()>) {
     let mut is_due = false;
-    while has_ended.recv_timeout(WATCH) == Err(RecvTimeoutError::Timeout) {
+    while has_ended.recv_timeout(MONITOR_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         if is_due {
             return cut();
         }
@@ -144,7 +144,7 @@ struct Export {
     /// The connection's entry in CLIENT LIST.
     info: Arc<ClientInfo>,
     /// Time of the last keepalive message, by [`Export::now_ms`].
-    told_ms: i64,
+    last_sent_ms: i64,
     /// Time of the target's last message, by [`Export::now_ms`].
     heard_ms: i64,
     /// The target's last request.
@@ -180,7 +180,7 @@ impl Export {
             exporter: Exporter::new(engine, Arc::clone(job)),
             target,
             info,
-            told_ms: 0,
+            last_sent_ms: 0,
             heard_ms: 0,
             request: Vec::new(),
             owned_in: 0,
@@ -198,10 +198,10 @@ impl Export {
         let cut = move || drop(socket.shutdown(Shutdown::Both));
         instance::spawn("slot-watch", move || watch(engine, &job, cut, &has_ended))?;
 
-        let Err(error) = self.establish().and_then(|()| self.carry_out()) else { return Ok(()) };
+        let Err(error) = self.establish().and_then(|()| self.execute()) else { return Ok(()) };
         if error.is_connection_lost() {
             // The target's error may still be in the socket.
-            if let Err(rejection @ ExportError::Rejected(_)) = self.listen() {
+            if let Err(rejection @ ExportError::Rejected(_)) = self.read_control() {
                 return Err(rejection);
             }
             return Err(lost_partner(engine, &self.job).map_or(error, ExportError::TargetFailed));
@@ -211,7 +211,7 @@ impl Export {
             let mut out = Vec::new();
             say(&mut out, &["CAPA", "FAILED", &error.to_string()]);
             // The end of the connection tells the target, too.
-            drop(self.target.send(&out, WATCH));
+            drop(self.target.send(&out, MONITOR_INTERVAL));
         }
         Err(error)
     }
@@ -242,7 +242,7 @@ impl Export {
             job.parties.get_or_init(|| Parties { own, partner });
         }
         self.heard_ms = self.now_ms();
-        self.say("ACK")
+        self.send_control("ACK")
     }
 
     /// The monotonic clock, in milliseconds.
@@ -262,10 +262,10 @@ impl Export {
         Ok(self.target.send(bytes, self.patience())?)
     }
 
-    fn say(&mut self, word: &str) -> Result<(), ExportError> {
+    fn send_control(&mut self, word: &str) -> Result<(), ExportError> {
         let mut out = Vec::new();
         say(&mut out, &[word]);
-        self.told_ms = self.now_ms();
+        self.last_sent_ms = self.now_ms();
         self.send(&out)
     }
 
@@ -283,7 +283,7 @@ impl Export {
     }
 
     /// Reads the target's messages until a request arrives or the target is silent for [`POLL`].
-    fn listen(&mut self) -> Result<(), ExportError> {
+    fn read_control(&mut self) -> Result<(), ExportError> {
         while let Some(message) = self.target.receive(POLL)? {
             self.heard_ms = self.now_ms();
             self.job.hear(self.clock.now().steady_ms / 1000);
@@ -301,11 +301,11 @@ impl Export {
 
     /// Exchanges ACKs with the target once a second.
     fn keep_alive(&mut self) -> Result<(), ExportError> {
-        if self.now_ms() - self.told_ms < 1000 {
+        if self.now_ms() - self.last_sent_ms < 1000 {
             return Ok(());
         }
-        self.say("ACK")?;
-        self.listen()?;
+        self.send_control("ACK")?;
+        self.read_control()?;
         if self.now_ms() - self.heard_ms > self.timeout_ms() {
             Err(NodeError::Silent.into())
         } else {
@@ -407,21 +407,21 @@ impl Export {
         Ok(())
     }
 
-    fn carry_out(&mut self) -> Result<(), ExportError> {
+    fn execute(&mut self) -> Result<(), ExportError> {
         self.set(State::Snapshotting);
         self.send_snapshot()?;
         self.set(State::Replicating);
         // Catching up first makes REQUEST-PAUSE prove that the target has little left to apply.
         self.catch_up()?;
-        self.say("SNAPSHOT-EOF")?;
+        self.send_control("SNAPSHOT-EOF")?;
         while self.request != b"REQUEST-PAUSE" {
             self.send_changes()?;
-            self.listen()?;
+            self.read_control()?;
         }
         self.set(State::WaitingToPause);
         while self.engine.cluster.prevents_pause.load(Ordering::Relaxed) {
             self.send_changes()?;
-            self.listen()?;
+            self.read_control()?;
         }
         self.catch_up()?;
         let engine = self.engine;
@@ -441,9 +441,9 @@ impl Export {
         let until_ms = self.now_ms() + patience_ms;
         self.send_changes()?;
         self.set(State::Paused);
-        self.say("PAUSED")?;
+        self.send_control("PAUSED")?;
         while self.request != b"REQUEST-FAILOVER" {
-            self.listen()?;
+            self.read_control()?;
             self.check()?;
             if self.now_ms() > until_ms {
                 return Err(ExportError::NotRequested);
@@ -458,7 +458,7 @@ impl Export {
         if !group::record(self.engine, &self.job) {
             return Err(ExportError::NotSettled);
         }
-        self.say("FAILOVER-GRANTED")?;
+        self.send_control("FAILOVER-GRANTED")?;
         // The target accepts a grant for up to two seconds, however short the time-out is.
         // A group need not outwait it, because it can ask for the outcome.
         let is_group = self.job.parties.get().is_some();

@@ -30,19 +30,19 @@ use super::Services;
 use super::node::{self, NodeClient, NodeError};
 use crate::process::{instance, log, reason};
 
-/// The longest time between two looks at the state machine.
+/// The longest time between two polls of the state machine.
 const TICK: Duration = Duration::from_millis(100);
-/// The time between two looks while a primary has no lease.
+/// The time between two polls while a primary has no lease.
 const SHORT_TICK: Duration = Duration::from_millis(20);
 /// The wait for a peer. A vote may need an fsync.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The operator's wishes for the thread `group`.
+/// Whether the mode is configured, and whether the thread `group` runs.
 #[derive(Debug, Default)]
-pub(crate) struct GroupSwitch(Mutex<Wishes>);
+pub(crate) struct GroupSwitch(Mutex<SwitchState>);
 
 #[derive(Debug, Default)]
-struct Wishes {
+struct SwitchState {
     is_wanted: bool,
     has_thread: bool,
 }
@@ -50,12 +50,12 @@ struct Wishes {
 /// Applies the directives of synchronous replication, at the start and for CONFIG SET. Switching on
 /// takes effect at once. Switching off needs all locks, so it is left to the thread.
 pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &Settings) {
-    let mut wishes = services.group.0.lock();
-    wishes.is_wanted = settings.sync_replicas > 0;
-    if wishes.is_wanted {
+    let mut switch = services.group.0.lock();
+    switch.is_wanted = settings.sync_replicas > 0;
+    if switch.is_wanted {
         membership::switch_on(engine, config_of(settings));
     }
-    if !engine.group.is_on() || wishes.has_thread {
+    if !engine.group.is_on() || switch.has_thread {
         return;
     }
     let driver = Driver {
@@ -66,7 +66,7 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
         has_disk_error: false,
     };
     match instance::spawn("group", move || driver.run()) {
-        Ok(()) => wishes.has_thread = true,
+        Ok(()) => switch.has_thread = true,
         Err(error) => log::warning(&format!(
             "Cannot start the thread for min-sync-replicas: {}. Set the directive again.",
             reason(&error)
@@ -96,7 +96,7 @@ struct Driver {
 impl Driver {
     fn run(mut self) {
         let mut version = 0;
-        while !self.engine.is_stopping() && self.follow_wishes() {
+        while !self.engine.is_stopping() && self.apply_switch() {
             self.step();
             let is_eager = group::with(self.engine, |machine| machine.is_eager());
             version =
@@ -105,14 +105,14 @@ impl Driver {
     }
 
     /// Switches the mode off if the operator wants that. Returns false if the thread is to end.
-    fn follow_wishes(&self) -> bool {
+    fn apply_switch(&self) -> bool {
         let is_wanted = self.services.group.0.lock().is_wanted;
         if !is_wanted {
             membership::switch_off(self.engine);
         }
-        let mut wishes = self.services.group.0.lock();
-        wishes.has_thread = self.engine.group.is_on();
-        wishes.has_thread
+        let mut switch = self.services.group.0.lock();
+        switch.has_thread = self.engine.group.is_on();
+        switch.has_thread
     }
 
     fn step(&mut self) {
@@ -120,7 +120,7 @@ impl Driver {
         let replicas =
             membership::connected_replicas(engine, |ip| own_address(engine, self.services, ip));
         group::with(engine, |machine| machine.tick(&replicas));
-        self.tend_links();
+        self.update_links();
         self.start_slot_keeper();
         membership::stop_writing(engine);
         let source = group::with(engine, |machine| machine.catch_up_source().cloned());
@@ -134,8 +134,8 @@ impl Driver {
         }
         // A failover or a shutdown waits for the log to stand still.
         let is_paused = engine.pause(engine.host.now().steady_ms) != Pause::Off;
-        let must_rest = (is_paused && leadership.is_some()) || engine.shutdown.is_final();
-        if let Some(membership) = proposal.filter(|_| is_stored && !must_rest) {
+        let must_wait = (is_paused && leadership.is_some()) || engine.shutdown.is_final();
+        if let Some(membership) = proposal.filter(|_| is_stored && !must_wait) {
             membership::append(engine, membership.term, &replicas);
         }
     }
@@ -154,7 +154,7 @@ impl Driver {
     }
 
     /// Keeps one link to each peer.
-    fn tend_links(&mut self) {
+    fn update_links(&mut self) {
         let peers = group::with(self.engine, |machine| Vec::from_iter(machine.peers().cloned()));
         self.links.retain(|address, _| peers.contains(address));
         for address in peers {
@@ -166,7 +166,7 @@ impl Driver {
                 engine: self.engine,
                 services: self.services,
                 address: address.clone(),
-                has_complained: Arc::downgrade(&entry),
+                has_logged_error: Arc::downgrade(&entry),
                 client: None,
             };
             // After a failure the peer counts as silent, and the next step tries again.
@@ -234,24 +234,24 @@ struct PeerLink {
     services: Services,
     address: Address,
     /// The link's entry in [`Driver::links`].
-    has_complained: Weak<AtomicBool>,
+    has_logged_error: Weak<AtomicBool>,
     client: Option<NodeClient>,
 }
 
 impl PeerLink {
     fn run(mut self) {
         let mut version = 0;
-        while let Some(has_complained) = self.has_complained.upgrade()
+        while let Some(has_logged_error) = self.has_logged_error.upgrade()
             && !self.engine.is_stopping()
         {
             match self.exchange() {
-                Ok(()) => has_complained.store(false, Relaxed),
-                Err(error) if !has_complained.swap(true, Relaxed) => {
+                Ok(()) => has_logged_error.store(false, Relaxed),
+                Err(error) if !has_logged_error.swap(true, Relaxed) => {
                     log::warning(&format!("No answer from group node {}: {error}", self.address));
                 }
                 Err(_) => {}
             }
-            drop(has_complained);
+            drop(has_logged_error);
             let is_eager = group::with(self.engine, |machine| machine.is_eager());
             version =
                 self.engine.group.await_change(version, if is_eager { SHORT_TICK } else { TICK });

@@ -1,7 +1,7 @@
 //! MIGRATE connections: one thread per target.
 //!
 //! Each thread owns one connection, processes one [`Round`] at a time and posts it back to its
-//! event loop. It exits after [`IDLE`] without work. There are at most [`TARGETS`] threads. Rounds
+//! event loop. It exits after [`IDLE_TIMEOUT`] without work. There are at most [`TARGETS`] threads. Rounds
 //! for one target run in order, and different targets run concurrently. The engine bounds the total
 //! number of rounds.
 //!
@@ -33,10 +33,10 @@ use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
 
 /// Idle timeout of a cached connection.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without a reply after which the thread checks whether the MIGRATE client is still
 /// connected.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent targets.
 const TARGETS: usize = 64;
 /// Maximum length of a reply line.
@@ -70,11 +70,11 @@ impl DialError {
 
 /// The MIGRATE threads, keyed by target. The lock is a leaf.
 #[derive(Debug, Default)]
-pub(crate) struct Movers {
+pub(crate) struct MigrateWorkers {
     queues: Mutex<BTreeMap<Address, Sender<Box<Round>>>>,
 }
 
-impl Movers {
+impl MigrateWorkers {
     fn queues(&self) -> MutexGuard<'_, BTreeMap<Address, Sender<Box<Round>>>> {
         self.queues.lock()
     }
@@ -105,14 +105,14 @@ impl Movers {
             None if queues.len() >= TARGETS => Some(round),
             None => {
                 let (queue, rounds) = channel();
-                let mover = Mover {
-                    movers: Arc::clone(self),
+                let worker = MigrateWorker {
+                    migrate_workers: Arc::clone(self),
                     engine,
                     tls,
                     address: address.clone(),
-                    wire: None,
+                    connection: None,
                 };
-                match instance::spawn("migrate", move || mover.run(&rounds)) {
+                match instance::spawn("migrate", move || worker.run(&rounds)) {
                     Ok(()) => {
                         let left = queue.send(round).err().map(|error| error.0);
                         queues.insert(address, queue);
@@ -131,16 +131,16 @@ impl Movers {
 }
 
 /// The state of the thread that sends keys to one MIGRATE target.
-struct Mover {
-    movers: Arc<Movers>,
+struct MigrateWorker {
+    migrate_workers: Arc<MigrateWorkers>,
     engine: &'static Engine,
     tls: &'static Tls,
     address: Address,
-    wire: Option<Wire>,
+    connection: Option<TargetConnection>,
 }
 
 /// A connection to a target, with its session state.
-struct Wire {
+struct TargetConnection {
     stream: BufReader<Stream>,
     login: Option<Login>,
     /// The selected database; `None` on a new, unauthenticated connection.
@@ -151,21 +151,21 @@ struct Wire {
     has_timed_out: bool,
 }
 
-impl Mover {
+impl MigrateWorker {
     fn run(mut self, rounds: &Receiver<Box<Round>>) {
         while let Some(mut round) = self.next(rounds) {
-            self.carry(&mut round);
+            self.run_round(&mut round);
             finish(self.engine, *round);
         }
     }
 
     /// Waits for the next round. `None` means that the thread is unregistered and must exit.
     fn next(&mut self, rounds: &Receiver<Box<Round>>) -> Option<Box<Round>> {
-        match rounds.recv_timeout(IDLE) {
+        match rounds.recv_timeout(IDLE_TIMEOUT) {
             Ok(round) => Some(round),
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
-                let mut queues = self.movers.queues();
+                let mut queues = self.migrate_workers.queues();
                 // A round may have arrived since the timeout. Senders hold this lock too.
                 let late = rounds.try_recv().ok();
                 if late.is_none() {
@@ -176,18 +176,19 @@ impl Mover {
         }
     }
 
-    fn carry(&mut self, round: &mut Round) {
-        let kept = self.wire.is_some();
+    fn run_round(&mut self, round: &mut Round) {
+        let kept = self.connection.is_some();
         let mut broken = self.attempt(round).err();
         let unanswered = round.answers.is_empty() && round.refused.is_none();
-        let is_closed = self.wire.as_ref().is_some_and(|wire| !wire.has_timed_out);
+        let is_closed =
+            self.connection.as_ref().is_some_and(|connection| !connection.has_timed_out);
         // The target may have closed the cached connection, so a new one gets one attempt.
         if broken.is_some() && kept && unanswered && is_closed {
-            self.wire = None;
+            self.connection = None;
             broken = self.attempt(round).err();
         }
         if broken.is_some() || round.refused.is_some() {
-            self.wire = None;
+            self.connection = None;
         }
         round.broken = broken;
     }
@@ -196,40 +197,42 @@ impl Mover {
     fn attempt(&mut self, round: &mut Round) -> Result<(), Broken> {
         let target = Arc::clone(&round.target);
         let is_tls = self.engine.runtime().0.settings.tls.cluster;
-        let is_reusable =
-            |wire: &Wire| wire.login == target.login && wire.stream.get_ref().is_tls() == is_tls;
-        if self.wire.as_ref().is_some_and(|wire| !is_reusable(wire)) {
-            self.wire = None;
+        let is_reusable = |connection: &TargetConnection| {
+            connection.login == target.login && connection.stream.get_ref().is_tls() == is_tls
+        };
+        if self.connection.as_ref().is_some_and(|connection| !is_reusable(connection)) {
+            self.connection = None;
         }
-        let wire = match self.wire.take() {
-            Some(wire) => self.wire.insert(wire),
+        let connection = match self.connection.take() {
+            Some(connection) => self.connection.insert(connection),
             None => {
                 let tls = is_tls.then_some(self.tls);
-                let wire = Wire::open(self.engine, tls, &target).map_err(|why| {
-                    log::verbose(&format!("MIGRATE to {}:{}: {why}", target.host, target.port));
-                    why.for_client()
-                })?;
-                self.wire.insert(wire)
+                let connection =
+                    TargetConnection::open(self.engine, tls, &target).map_err(|why| {
+                        log::verbose(&format!("MIGRATE to {}:{}: {why}", target.host, target.port));
+                        why.for_client()
+                    })?;
+                self.connection.insert(connection)
             }
         };
-        wire.wait_at_most(target.timeout)?;
+        connection.wait_at_most(target.timeout)?;
         let engine = self.engine;
         let client = round.client();
         let is_awaited =
             |silence| silence < target.timeout && engine.clients.by_id(client).is_some();
         // The target's password may have changed since the last round.
-        let (greeting, count) = round.greeting(wire.db != Some(target.db));
-        wire.send(&greeting)?;
+        let (greeting, count) = round.greeting(connection.db != Some(target.db));
+        connection.send(&greeting)?;
         for _ in 0..count {
-            if let Err(refused) = wire.read_reply(&is_awaited)? {
+            if let Err(refused) = connection.read_reply(&is_awaited)? {
                 round.refused = Some(refused.to_string());
                 return Ok(());
             }
         }
-        wire.db = Some(target.db);
-        wire.send(&round.commands())?;
+        connection.db = Some(target.db);
+        connection.send(&round.commands())?;
         for _ in 0..round.len() {
-            let answer = wire.read_reply(&is_awaited)?;
+            let answer = connection.read_reply(&is_awaited)?;
             round.answers.push(answer.map_err(|error| TargetError::parse(error.to_string())));
         }
         Ok(())
@@ -281,7 +284,7 @@ pub(super) fn dial(
     Err(failure)
 }
 
-impl Wire {
+impl TargetConnection {
     /// Connects to the target.
     fn open(engine: &Engine, tls: Option<&Tls>, target: &Target) -> Result<Self, DialError> {
         let stream = dial(engine, tls, &target.host, target.port, target.timeout)?;
@@ -289,13 +292,13 @@ impl Wire {
             stream: BufReader::new(stream),
             login: target.login.clone(),
             db: None,
-            read_timeout: LOOK,
+            read_timeout: POLL_INTERVAL,
             has_timed_out: false,
         })
     }
 
     fn wait_at_most(&mut self, timeout: Duration) -> Result<(), Broken> {
-        let reads = timeout.as_micros().div_ceil(LOOK.as_micros()).max(1);
+        let reads = timeout.as_micros().div_ceil(POLL_INTERVAL.as_micros()).max(1);
         self.read_timeout = Duration::from_micros(timeout.as_micros().div_ceil(reads) as u64);
 
         let stream = self.stream.get_ref().socket();

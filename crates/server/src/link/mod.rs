@@ -1,7 +1,7 @@
 //! Links to other servers, each driven by a thread of its own.
 //!
 //! - [`replica`]: to the primary that this server follows;
-//! - [`set_aside`]: keeps a copy of data that the primary may lack;
+//! - [`safety_copy`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`group`]: to the other nodes of a synchronous group;
 //! - [`migrate`]: to targets of MIGRATE;
@@ -17,7 +17,7 @@ pub(crate) mod node;
 mod pseudo_client;
 mod replica;
 pub(crate) mod role;
-mod set_aside;
+mod safety_copy;
 mod transfer;
 
 use std::io;
@@ -58,7 +58,7 @@ impl Services {
 /// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its
 /// discarded data.
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
-    set_aside::recall(engine);
+    safety_copy::report_existing(engine);
     group::configure(engine, services, &engine.runtime().0.settings);
     let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;

@@ -19,7 +19,7 @@ use crate::sockets::tls::Tls;
 /// Timeout for reaching the node.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Read timeout, after which control returns to the caller.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The reason that an exchange with another cluster node has failed.
 #[derive(Debug, thiserror::Error)]
@@ -130,8 +130,8 @@ impl NodeClient {
     /// Sends a command and waits for its reply. An error reply is returned as `Err`.
     pub(super) fn ask(&mut self, command: &[u8], patience: Duration) -> Result<Value, NodeError> {
         self.send(command, patience)?;
-        for _ in 0..patience.as_millis() / LOOK.as_millis() {
-            let Some(value) = self.receive(LOOK)? else { continue };
+        for _ in 0..patience.as_millis() / POLL_INTERVAL.as_millis() {
+            let Some(value) = self.receive(POLL_INTERVAL)? else { continue };
             if let Some(text) = value.error() {
                 return Err(NodeError::Refused(ReplyError::new(String::from_utf8_lossy(text))));
             }

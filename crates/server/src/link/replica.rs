@@ -6,7 +6,7 @@
 //! primary changes. Reads block for at most [`PATIENCE`], so timers and requests are checked
 //! several times a second.
 //!
-//! **Keeping up.** One read takes up to [`BLOCK`] bytes; all complete commands in it run as one
+//! **Keeping up.** One read takes up to [`READ_SIZE`] bytes; all complete commands in it run as one
 //! batch, sixteen at a time with their keys prefetched, on this thread and without a hand-over.
 //! Further data waits in the kernel's buffer. So the stream is applied at the pace of one event
 //! loop that is sent pipelined commands without replies, which is more than one core of a primary
@@ -44,13 +44,13 @@ use ochre_net::client::{Stream, is_silence};
 use ochre_os::net::{Socket, resolve};
 use ochre_os::thread;
 use ochre_rdb::LoadError;
-use ochre_replication::follower::{Ending, Follower, RETRY};
+use ochre_replication::follower::{Disconnect, Follower, RETRY};
 use ochre_replication::group::NodeId;
 use ochre_replication::lineage::{Lineage, Point};
-use ochre_replication::link::{Event, Failure, Introduction, Link, Progress, Received};
+use ochre_replication::link::{Event, Failure, Link, Progress, Received, ReplicaHandshake};
 
 use super::pseudo_client::pseudo_client;
-use super::set_aside::SetAside;
+use super::safety_copy::SafetyCopy;
 use super::{Services, transfer};
 use crate::persist::load::RdbError;
 use crate::process::{log, reason};
@@ -58,20 +58,20 @@ use crate::process::{log, reason};
 /// Read timeout, after which timers and requests are checked.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// Connect timeout.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connect timeout in a group. A new leader cannot serve until this thread is free to turn to it.
-const CONNECT_IN_GROUP: Duration = Duration::from_millis(500);
+const GROUP_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Polling interval while DEBUG SLEEP suspends the server.
-const HALT: Duration = Duration::from_millis(20);
+const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
 const PAUSED_MAX: usize = 64 << 20;
 /// Maximum bytes per socket read.
-const BLOCK: usize = 256 << 10;
+const READ_SIZE: usize = 256 << 10;
 /// Input buffer capacity retained between batches.
-const ROOM: usize = 1 << 20;
+const INPUT_CAPACITY: usize = 1 << 20;
 
 /// Resources of the link thread.
-pub(super) struct Wire {
+pub(super) struct LinkContext {
     pub(super) engine: &'static Engine,
     pub(super) services: Services,
     pub(super) bin: LazyFree,
@@ -79,7 +79,7 @@ pub(super) struct Wire {
 
 /// The reason that the link to the primary has ended.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum LinkError {
     #[error("the primary changed or the server is shutting down")]
     Obsolete,
     #[error("this node knows a later term of its group")]
@@ -120,28 +120,28 @@ pub(super) enum Broken {
     Failed(Failure),
 }
 
-impl From<io::Error> for Broken {
+impl From<io::Error> for LinkError {
     fn from(error: io::Error) -> Self {
-        Broken::Io(error)
+        LinkError::Io(error)
     }
 }
 
-impl From<Failure> for Broken {
+impl From<Failure> for LinkError {
     fn from(failure: Failure) -> Self {
-        Broken::Failed(failure)
+        LinkError::Failed(failure)
     }
 }
 
 /// State of the replica link thread across connections.
 pub(super) struct LinkThread {
-    wire: Wire,
+    context: LinkContext,
     /// The last role version handled.
     version: u64,
     /// Whether the data matches the log's end offset, allowing a partial resync; `None` if not yet
     /// determined.
     resumable: Option<bool>,
     follower: Follower,
-    set_aside: SetAside,
+    safety_copy: SafetyCopy,
     /// The time at which the link went down, in steady milliseconds.
     down_since_ms: i64,
 }
@@ -149,18 +149,18 @@ pub(super) struct LinkThread {
 impl LinkThread {
     pub(super) fn new(engine: &'static Engine, services: Services, bin: LazyFree) -> Self {
         Self {
-            wire: Wire { engine, services, bin },
+            context: LinkContext { engine, services, bin },
             version: 0,
             resumable: None,
             follower: Follower::new(false),
-            set_aside: SetAside::default(),
+            safety_copy: SafetyCopy::default(),
             down_since_ms: 0,
         }
     }
 
     /// Runs until the process ends.
     pub(super) fn run(mut self) {
-        let engine = self.wire.engine;
+        let engine = self.context.engine;
         let mut pause = RETRY;
         while !engine.stopping.load(Ordering::Relaxed) {
             let patience = std::mem::replace(&mut pause, RETRY);
@@ -179,38 +179,38 @@ impl LinkThread {
                 self.down_since_ms = self.now_ms();
             }
             if engine.primary_link.is_halted() {
-                pause = HALT;
+                pause = SUSPENDED_POLL_INTERVAL;
                 continue;
             }
             let began_ms = self.now_ms();
-            let Err(broken) = self.attempt(&primary);
-            pause = self.conclude(&broken, began_ms);
+            let Err(error) = self.replicate(&primary);
+            pause = self.handle_disconnect(&error, began_ms);
         }
     }
 
     fn now_ms(&self) -> i64 {
-        self.wire.services.clock.now().steady_ms
+        self.context.services.clock.now().steady_ms
     }
 
     /// Handles the end of a connection attempt, and returns the delay before the next one.
-    fn conclude(&mut self, broken: &Broken, began_ms: i64) -> Duration {
-        let engine = self.wire.engine;
+    fn handle_disconnect(&mut self, error: &LinkError, began_ms: i64) -> Duration {
+        let engine = self.context.engine;
         let now_ms = self.now_ms();
         let was_linked = engine.primary_link.is_linked();
-        let pause = self.follower.pause_after(match broken {
+        let pause = self.follower.pause_after(match error {
             // The next leader ends this pause.
-            Broken::Superseded => Ending::Failed,
-            _ if was_linked => Ending::Linked(Duration::from_millis(now_ms.abs_diff(began_ms))),
-            Broken::Unreachable(_) => Ending::Unreachable,
-            Broken::NoSnapshot(_) | Broken::Unreadable(_) => Ending::Unreadable,
-            _ => Ending::Failed,
+            LinkError::Superseded => Disconnect::Failed,
+            _ if was_linked => Disconnect::Linked(Duration::from_millis(now_ms.abs_diff(began_ms))),
+            LinkError::Unreachable(_) => Disconnect::Unreachable,
+            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => Disconnect::Unreadable,
+            _ => Disconnect::Failed,
         });
-        let holds_out = matches!(broken, Broken::Failed(Failure::NoHistory));
-        match broken {
-            Broken::Obsolete => {}
+        let keeps_data = matches!(error, LinkError::Failed(Failure::NoHistory));
+        match error {
+            LinkError::Obsolete => {}
             // The warning below is logged only for the first of these attempts.
-            _ if holds_out && engine.primary_link.view().holds_out => {}
-            _ if holds_out => {
+            _ if keeps_data && engine.primary_link.view().keeps_data => {}
+            _ if keeps_data => {
                 log::warning(&format!(
                     "The primary has restarted without data that this replica has. Keeping the data for up to \
                  {} seconds, so that a failover can save it.",
@@ -218,34 +218,36 @@ impl LinkThread {
                 ));
                 trace::emit(|| Trace::ReplicaKeepsData);
             }
-            Broken::NoSnapshot(_) | Broken::Unreadable(_) => {
+            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => {
                 log::warning(&format!(
-                    "MASTER sync: {broken}. Trying again in {} s.",
+                    "MASTER sync: {error}. Trying again in {} s.",
                     pause.as_secs()
                 ));
             }
-            _ if was_linked => log::warning(&format!("Connection with master lost: {broken}")),
-            _ => log::warning(&format!("MASTER sync: {broken}")),
+            _ if was_linked => log::warning(&format!("Connection with master lost: {error}")),
+            _ => log::warning(&format!("MASTER sync: {error}")),
         }
-        match broken {
+        match error {
             // The link broke before the target's earlier reply.
-            Broken::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
+            LinkError::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
             // The target has taken over, and is still a candidate.
-            Broken::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
-            Broken::NewId => engine.primary_link.hurry(),
-            Broken::Failed(Failure::Refused(why)) => failover::refused(engine, self.version, why),
+            LinkError::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
+            LinkError::NewId => engine.primary_link.hurry(),
+            LinkError::Failed(Failure::Refused(why)) => {
+                failover::refused(engine, self.version, why)
+            }
             _ => {}
         }
         // Electors pass over a replica whose link has long been down. One that is ahead is not stale.
-        if was_linked || holds_out {
+        if was_linked || keeps_data {
             self.down_since_ms = now_ms;
         }
         engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connect;
             view.incoming = None;
             view.down_since_ms = self.down_since_ms;
-            view.holds_out = holds_out;
-            if holds_out {
+            view.keeps_data = keeps_data;
+            if keeps_data {
                 view.freshness = Freshness::At(now_ms);
             }
         });
@@ -253,8 +255,8 @@ impl LinkThread {
     }
 
     /// Whether a failover could make this replica the primary, if it proves to be ahead.
-    fn would_hold_out(&self, settings: &Settings) -> bool {
-        let engine = self.wire.engine;
+    fn would_keep_data(&self, settings: &Settings) -> bool {
+        let engine = self.context.engine;
         let is_electable = if settings.cluster.enabled {
             !settings.cluster.no_failover
         } else {
@@ -270,7 +272,7 @@ impl LinkThread {
     /// Waits for the client writes in progress, then switches the replication log to the primary's
     /// stream. Returns false if the primary changed meanwhile.
     fn step_down(&mut self, version: u64) -> bool {
-        let engine = self.wire.engine;
+        let engine = self.context.engine;
         let Some(_batch) = engine.primary_link.begin_batch(version) else { return false };
         let _all = engine.shards.lock_all();
         if engine.log.follows() {
@@ -283,118 +285,132 @@ impl LinkThread {
         true
     }
 
-    fn attempt(&mut self, primary: &Primary) -> Result<Infallible, Broken> {
-        let wire = &self.wire;
+    fn replicate(&mut self, primary: &Primary) -> Result<Infallible, LinkError> {
+        let context = &self.context;
         let host = &primary.host;
         let port = primary.port;
         log::notice(&format!("Connecting to MASTER {host}:{port}"));
         trace::emit(|| Trace::ConnectingToPrimary { host: host.clone() });
-        wire.engine.primary_link.show(self.version, |view| {
+        context.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connecting;
             view.down_since_ms = self.down_since_ms;
         });
-        let source = wire.engine.runtime().0.settings.bind_source.clone();
-        let timeout = if wire.engine.group.is_on() { CONNECT_IN_GROUP } else { CONNECT };
+        let source = context.engine.runtime().0.settings.bind_source.clone();
+        let timeout =
+            if context.engine.group.is_on() { GROUP_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         let tcp = connect(primary, source.as_deref(), timeout)?;
-        let runtime = wire.engine.runtime().0;
+        let runtime = context.engine.runtime().0;
         let settings = &runtime.settings;
         tcp.set_nodelay(settings.repl_no_delay)?;
         tcp.set_read_timeout(Some(PATIENCE))?;
         let patience = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
         tcp.set_write_timeout(Some(Duration::from_millis(patience)))?;
         let stream = self.wrap_in_tls(&primary.host, tcp, settings)?;
-        let lineage = history::lineage(wire.engine);
-        let holds_out = self.would_hold_out(settings);
-        let group_status = group::with(wire.engine, |machine| machine.status());
+        let lineage = history::lineage(context.engine);
+        let keeps_data = self.would_keep_data(settings);
+        let group_status = group::with(context.engine, |machine| machine.status());
         // An ID that has ended must leave the disk before its data does.
-        wire.services.identity.store(wire.engine, wire.services.aof, 0)?;
-        let is_catching_up = group_status.is_some() && !wire.engine.primary_link.is_on();
+        context.services.identity.store(context.engine, context.services.aof, 0)?;
+        let is_catching_up = group_status.is_some() && !context.engine.primary_link.is_on();
         let resumable = self.resumable.get_or_insert(false);
         // Only a snapshot is sure to give a candidate a position.
         *resumable &=
             !is_catching_up || group_status.is_some_and(|status| status.position.is_known());
-        let resume = resumable.then(|| (lineage.current.id.clone(), wire.engine.log.end()));
+        let resume = resumable.then(|| (lineage.current.id.clone(), context.engine.log.end()));
         let replica = &settings.replica;
         let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
-        let who = Introduction {
-            port: wire.services.announced_port(settings),
+        let handshake = ReplicaHandshake {
+            port: context.services.announced_port(settings),
             ip: Some(replica.announce_ip.clone()).filter(|ip| !ip.is_empty()),
             user: given(&replica.user),
             password: given(&replica.password),
             version: ochre_config::VALKEY,
             timeout_ms: settings.repl_timeout_ms,
-            takes_over: wire.engine.failover.is_in_progress(),
+            takes_over: context.engine.failover.is_in_progress(),
             lineage: Some(lineage.clone()),
-            holds_out,
-            open_slots: wire.engine.cluster.open_slots(),
+            keeps_data,
+            open_slots: context.engine.cluster.open_slots(),
             group_status,
             is_catching_up,
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");
-        wire.engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
+        context.engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
         let mut out = Vec::new();
-        let now_ms = wire.services.clock.now().steady_ms;
-        let link = Link::connected(who, now_ms, &mut out);
-        let info = Arc::new(pseudo_client(wire.engine, &stream, now_ms / 1000));
-        let mut talk = Conversation {
-            wire,
+        let now_ms = context.services.clock.now().steady_ms;
+        let link = Link::connected(handshake, now_ms, &mut out);
+        let info = Arc::new(pseudo_client(context.engine, &stream, now_ms / 1000));
+        let mut connection = PrimaryConnection {
+            context,
             version: self.version,
             resumable,
             group_id: group_status.map(|status| status.id),
             term: None,
-            set_aside: &mut self.set_aside,
+            safety_copy: &mut self.safety_copy,
             stream,
             link,
             out,
             input: Vec::new(),
-            block: vec![0; BLOCK].into_boxed_slice(),
+            block: vec![0; READ_SIZE].into_boxed_slice(),
             info: Arc::clone(&info),
         };
-        let ended = talk.synchronise(&lineage).and_then(|()| talk.follow());
-        wire.engine.clients.remove(info.id);
+        let ended = connection.synchronize(&lineage).and_then(|()| connection.follow());
+        context.engine.clients.remove(info.id);
         ended
     }
 
     /// Wraps a connection in TLS if configured.
-    fn wrap_in_tls(&self, host: &str, tcp: Socket, settings: &Settings) -> Result<Stream, Broken> {
-        let engine = self.wire.engine;
-        let services = self.wire.services;
+    fn wrap_in_tls(
+        &self,
+        host: &str,
+        tcp: Socket,
+        settings: &Settings,
+    ) -> Result<Stream, LinkError> {
+        let engine = self.context.engine;
+        let services = self.context.services;
         if !settings.tls.replication {
             return Ok(Stream::new(tcp, None)?);
         }
         let connector = services.listening.tls.connector(host)?;
         let mut stream = Stream::new(tcp, Some(&connector))?;
         let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
-        let shaken = stream.shake_hands(|| {
+        let handshake = stream.shake_hands(|| {
             let is_stopping = engine.stopping.load(Ordering::Relaxed);
             if is_stopping || engine.primary_link.version() != self.version {
-                return Err(Broken::Obsolete);
+                return Err(LinkError::Obsolete);
             }
-            if services.clock.now().steady_ms > end_ms { Err(Broken::TlsTimeout) } else { Ok(()) }
+            if services.clock.now().steady_ms > end_ms {
+                Err(LinkError::TlsTimeout)
+            } else {
+                Ok(())
+            }
         });
-        match shaken {
+        match handshake {
             Ok(()) => Ok(stream),
-            Err(Broken::Io(error)) => Err(Broken::Tls(error)),
+            Err(LinkError::Io(error)) => Err(LinkError::Tls(error)),
             Err(other) => Err(other),
         }
     }
 }
 
-fn connect(primary: &Primary, source: Option<&str>, timeout: Duration) -> Result<Socket, Broken> {
-    let mut failure = Broken::NoAddress;
+fn connect(
+    primary: &Primary,
+    source: Option<&str>,
+    timeout: Duration,
+) -> Result<Socket, LinkError> {
+    let mut failure = LinkError::NoAddress;
     for address in resolve(&primary.host, primary.port)? {
         match Socket::connect(address, source, timeout) {
             Ok(stream) => return Ok(stream),
-            Err(error) => failure = Broken::Unreachable(error),
+            Err(error) => failure = LinkError::Unreachable(error),
         }
     }
     Err(failure)
 }
 
 /// One connection with the primary.
-pub(super) struct Conversation<'w> {
-    pub(super) wire: &'w Wire,
+pub(super) struct PrimaryConnection<'w> {
+    pub(super) context: &'w LinkContext,
     /// The role version that this connection belongs to.
     pub(super) version: u64,
     /// Whether a partial resync is possible.
@@ -403,7 +419,7 @@ pub(super) struct Conversation<'w> {
     group_id: Option<NodeId>,
     /// The term that the primary has granted, or 0 for none; `None` during the handshake.
     term: Option<u64>,
-    set_aside: &'w mut SetAside,
+    safety_copy: &'w mut SafetyCopy,
     stream: Stream,
     link: Link,
     /// Bytes to send.
@@ -414,41 +430,41 @@ pub(super) struct Conversation<'w> {
     info: Arc<ClientInfo>,
 }
 
-impl Conversation<'_> {
+impl PrimaryConnection<'_> {
     fn now_ms(&self) -> i64 {
-        self.wire.services.clock.now().steady_ms
+        self.context.services.clock.now().steady_ms
     }
 
     /// Fails if the link has been asked to close.
-    fn check(&self) -> Result<(), Broken> {
-        let engine = self.wire.engine;
+    fn check(&self) -> Result<(), LinkError> {
+        let engine = self.context.engine;
         let is_stopping = engine.stopping.load(Ordering::Relaxed);
         if is_stopping || engine.primary_link.version() != self.version {
-            return Err(Broken::Obsolete);
+            return Err(LinkError::Obsolete);
         }
         if self.info.is_killed.load(Ordering::Relaxed) {
-            return Err(Broken::Killed);
+            return Err(LinkError::Killed);
         }
         if self.group_id.is_none() && !engine.group.is_on() {
             return Ok(());
         }
         group::with(engine, |machine| {
             if machine.identity().map(|identity| identity.id) != self.group_id {
-                return Err(Broken::NewId);
+                return Err(LinkError::NewId);
             }
             if self.term.is_none_or(|term| machine.may_follow(term)) {
                 Ok(())
             } else {
-                Err(Broken::Superseded)
+                Err(LinkError::Superseded)
             }
         })
     }
 
     /// Fails unless the group's rules let this node take data from the primary.
-    fn accept_primary(&mut self) -> Result<(), Broken> {
+    fn accept_primary(&mut self) -> Result<(), LinkError> {
         let grant = self.link.grant();
         self.check()?;
-        if !group::with(self.wire.engine, |machine| machine.open_link(grant)) {
+        if !group::with(self.context.engine, |machine| machine.open_link(grant)) {
             return Err(Failure::NoLeader.into());
         }
         self.term = Some(grant.map_or(0, |grant| grant.term));
@@ -456,39 +472,39 @@ impl Conversation<'_> {
     }
 
     /// The offset that counts towards the group's majority, if the rules let this node give one.
-    fn held_offset(&self) -> Option<u64> {
-        let engine = self.wire.engine;
+    fn quorum_offset(&self) -> Option<u64> {
+        let engine = self.context.engine;
         let (id, term) = self.group_id.zip(self.term).filter(|_| self.link.is_streaming())?;
         let offset = engine.host.stored_offset(engine)?;
         group::with(engine, |machine| machine.acknowledge(id, term, offset)).then_some(offset)
     }
 
     fn progress(&self) -> Progress {
-        let engine = self.wire.engine;
+        let engine = self.context.engine;
         let end = engine.log.end();
         let divergence = engine.primary_link.divergence();
         let applied = divergence.as_ref().map_or(end, |first| first.offset.min(end));
-        let synced = self.wire.services.aof.synced().map(|synced| synced.min(applied));
-        Progress { applied, synced, has_diverged: divergence.is_some(), held: self.held_offset() }
+        let synced = self.context.services.aof.synced().map(|synced| synced.min(applied));
+        Progress { applied, synced, has_diverged: divergence.is_some(), held: self.quorum_offset() }
     }
 
     /// Keeps the link to the primary alive until the safety copy allows dropping the old data.
-    pub(super) fn await_copy(&mut self) -> Result<(), Broken> {
-        while !self.set_aside.await_end(PATIENCE) {
-            self.pulse()?;
+    pub(super) fn await_copy(&mut self) -> Result<(), LinkError> {
+        while !self.safety_copy.await_end(PATIENCE) {
+            self.tick()?;
         }
         Ok(())
     }
 
     /// Runs the link's periodic tasks.
-    pub(super) fn pulse(&mut self) -> Result<(), Broken> {
+    pub(super) fn tick(&mut self) -> Result<(), LinkError> {
         self.check()?;
         let now_ms = self.now_ms();
         self.link.tick(self.progress(), now_ms, &mut self.out)?;
         self.send()
     }
 
-    fn send(&mut self) -> Result<(), Broken> {
+    fn send(&mut self) -> Result<(), LinkError> {
         if !self.out.is_empty() {
             self.stream.write_all(&self.out)?;
             self.out.clear();
@@ -497,14 +513,14 @@ impl Conversation<'_> {
     }
 
     /// Waits briefly for input and returns the byte count.
-    fn read(&mut self) -> Result<usize, Broken> {
-        self.pulse()?;
+    fn read(&mut self) -> Result<usize, LinkError> {
+        self.tick()?;
         match self.stream.read(&mut self.block) {
-            Ok(0) => Err(Broken::Closed),
+            Ok(0) => Err(LinkError::Closed),
             Ok(bytes) => {
                 self.input.extend_from_slice(&self.block[..bytes]);
                 self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
-                self.wire.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+                self.context.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
                 Ok(bytes)
             }
             Err(error) if is_silence(&error) => Ok(0),
@@ -513,7 +529,7 @@ impl Conversation<'_> {
     }
 
     /// Parses buffered input, reading more until an event occurs.
-    fn next(&mut self) -> Result<(Event, usize), Broken> {
+    fn next(&mut self) -> Result<(Event, usize), LinkError> {
         loop {
             let now_ms = self.now_ms();
             let Received { consumed, event } =
@@ -527,15 +543,15 @@ impl Conversation<'_> {
     }
 
     /// Appends the next snapshot bytes to `into`. Returns true at the end of the snapshot.
-    pub(super) fn pull(&mut self, into: &mut Vec<u8>) -> Result<bool, Broken> {
+    pub(super) fn read_snapshot(&mut self, into: &mut Vec<u8>) -> Result<bool, LinkError> {
         let (event, consumed) = self.next()?;
         let Event::Payload { bytes, is_last } = event else {
-            return Err(Broken::PayloadMissing);
+            return Err(LinkError::PayloadMissing);
         };
         into.extend_from_slice(&self.input[..bytes]);
         self.input.drain(..consumed);
         let now_ms = self.now_ms();
-        self.wire.engine.primary_link.show(self.version, |view| {
+        self.context.engine.primary_link.show(self.version, |view| {
             view.last_io_ms = now_ms;
             if let Some(incoming) = &mut view.incoming {
                 incoming.read_bytes += bytes as u64;
@@ -547,16 +563,16 @@ impl Conversation<'_> {
     /// Publishes that an RDB transfer is in progress.
     pub(super) fn show_incoming(&self, incoming: Incoming) {
         let now_ms = self.now_ms();
-        self.wire.engine.primary_link.show(self.version, |view| {
+        self.context.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Sync;
             view.last_io_ms = now_ms;
             view.incoming = Some(incoming);
-            view.holds_out = false;
+            view.keeps_data = false;
         });
     }
 
     /// Runs the handshake and synchronization, up to the start of the command stream.
-    fn synchronise(&mut self, lineage: &Lineage) -> Result<(), Broken> {
+    fn synchronize(&mut self, lineage: &Lineage) -> Result<(), LinkError> {
         let mut announced = None;
         loop {
             let (event, consumed) = self.next()?;
@@ -566,19 +582,19 @@ impl Conversation<'_> {
             match event {
                 Event::FullSync { id, offset, relation } => {
                     self.accept_primary()?;
-                    let engine = self.wire.engine;
+                    let engine = self.context.engine;
                     failover::complete(engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
                     trace::emit(|| Trace::FullSyncStarted);
                     // Of a primary that has not compared the data, only the place is known.
                     let theirs = Lineage::at(id.clone(), Point::Logged(offset));
                     let relation = relation.unwrap_or_else(|| lineage.compare(&theirs));
-                    self.set_aside.begin(engine, lineage, relation);
+                    self.safety_copy.begin(engine, lineage, relation);
                     announced = Some((id, offset));
                 }
                 Event::PayloadBegins { total } => {
                     let Some((id, offset)) = announced.take() else {
-                        return Err(Broken::PayloadTooEarly);
+                        return Err(LinkError::PayloadTooEarly);
                     };
                     transfer::receive(self, id, offset, total)?;
                     let now_ms = self.now_ms();
@@ -587,7 +603,7 @@ impl Conversation<'_> {
                 }
                 Event::Continue { id } => {
                     self.accept_primary()?;
-                    failover::complete(self.wire.engine, self.version);
+                    failover::complete(self.context.engine, self.version);
                     self.rename(id)?;
                     log::notice(
                         "MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.",
@@ -595,17 +611,17 @@ impl Conversation<'_> {
                     return Ok(());
                 }
                 Event::Stream | Event::Payload { .. } => {
-                    return Err(Broken::DataTooEarly);
+                    return Err(LinkError::DataTooEarly);
                 }
             }
         }
     }
 
     /// Continues after a partial resync, adopting the new replication ID if given.
-    fn rename(&self, id: Option<String>) -> Result<(), Broken> {
+    fn rename(&self, id: Option<String>) -> Result<(), LinkError> {
         let Some(id) = id else { return Ok(()) };
-        let engine = self.wire.engine;
-        let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Obsolete)?;
+        let engine = self.context.engine;
+        let _batch = engine.primary_link.begin_batch(self.version).ok_or(LinkError::Obsolete)?;
         let _all = engine.shards.lock_all();
         log::notice(&format!("Master replication ID changed to {id}"));
         history::rename(engine, id);
@@ -613,22 +629,23 @@ impl Conversation<'_> {
     }
 
     /// Applies the replication stream until the link ends.
-    fn follow(&mut self) -> Result<Infallible, Broken> {
-        let wire = self.wire;
-        let (_, db) = wire.engine.log.begin_reader();
-        let mut applier = Applier::new(wire.engine, wire.bin.clone(), Arc::clone(&self.info), db);
+    fn follow(&mut self) -> Result<Infallible, LinkError> {
+        let context = self.context;
+        let (_, db) = context.engine.log.begin_reader();
+        let mut applier =
+            Applier::new(context.engine, context.bin.clone(), Arc::clone(&self.info), db);
         // Until now the link would look like a normal client, which sentinels kill.
-        wire.engine.clients.add(Arc::clone(&self.info), usize::MAX);
+        context.engine.clients.add(Arc::clone(&self.info), usize::MAX);
         let now_ms = self.now_ms();
-        wire.engine.primary_link.show(self.version, |view| {
+        context.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connected;
-            view.holds_out = false;
+            view.keeps_data = false;
             view.incoming = None;
             view.last_io_ms = now_ms;
-            view.received = wire.engine.log.end();
+            view.received = context.engine.log.end();
         });
         // Disconnected sub-replicas may now reconnect; event loops close those of an older epoch.
-        wire.engine.send_to_all(|| Message::Wake);
+        context.engine.send_to_all(|| Message::Wake);
         // The first acknowledgement comes only now. If it fails, the data must count as this
         // primary's all the same.
         self.send()?;
@@ -636,23 +653,23 @@ impl Conversation<'_> {
         let mut waits = false;
         loop {
             if fresh > 0 {
-                self.note(fresh)?;
+                self.record_input(fresh)?;
                 waits = true;
             }
             if waits && !self.is_paused() {
                 waits = self.apply(&mut applier)?;
             }
-            fresh = if waits { self.take_in()? } else { self.read()? };
+            fresh = if waits { self.read_while_paused()? } else { self.read()? };
         }
     }
 
     /// Accounts for newly received stream bytes.
-    fn note(&mut self, fresh: usize) -> Result<(), Broken> {
+    fn record_input(&mut self, fresh: usize) -> Result<(), LinkError> {
         // This only refreshes the timeout: in this phase all bytes belong to the stream.
         let from = self.input.len() - fresh;
         let now_ms = self.now_ms();
         self.link.receive(&self.input[from..], now_ms, &mut self.out)?;
-        self.wire.engine.primary_link.show(self.version, |view| {
+        self.context.engine.primary_link.show(self.version, |view| {
             view.last_io_ms = now_ms;
             view.received += fresh as u64;
         });
@@ -661,36 +678,36 @@ impl Conversation<'_> {
 
     /// Whether CLIENT PAUSE or DEBUG SLEEP suspends applying the stream.
     fn is_paused(&self) -> bool {
-        let engine = self.wire.engine;
+        let engine = self.context.engine;
         engine.pause(self.now_ms()) != Pause::Off || engine.primary_link.is_halted()
     }
 
     /// Buffers input while paused and returns the byte count. Reads nothing during DEBUG SLEEP.
-    fn take_in(&mut self) -> Result<usize, Broken> {
-        if self.wire.engine.primary_link.is_halted() || self.input.len() >= PAUSED_MAX {
+    fn read_while_paused(&mut self) -> Result<usize, LinkError> {
+        if self.context.engine.primary_link.is_halted() || self.input.len() >= PAUSED_MAX {
             self.check()?;
-            thread::sleep(HALT);
+            thread::sleep(SUSPENDED_POLL_INTERVAL);
             return Ok(0);
         }
         self.read()
     }
 
     /// Applies all complete commands in the input buffer. Returns true if a pause has stopped one.
-    fn apply(&mut self, applier: &mut Applier) -> Result<bool, Broken> {
-        let engine = self.wire.engine;
-        let now = self.wire.services.clock.now();
+    fn apply(&mut self, applier: &mut Applier) -> Result<bool, LinkError> {
+        let engine = self.context.engine;
+        let now = self.context.services.clock.now();
         let is_paused = {
-            let batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Obsolete)?;
+            let batch = engine.primary_link.begin_batch(self.version).ok_or(LinkError::Obsolete)?;
             let (done, is_paused) = applier.run(&batch, &mut self.input, now);
             self.input.drain(..done.consumed);
             if done.broken {
-                return Err(Broken::BadStream);
+                return Err(LinkError::BadStream);
             }
             self.input.reserve(done.wanted.saturating_sub(self.input.len()));
             is_paused
         };
         if self.input.is_empty() {
-            self.input.shrink_to(ROOM);
+            self.input.shrink_to(INPUT_CAPACITY);
         }
         engine.host.write_log(engine, &engine.runtime().0.settings);
         replication::wake_loops(engine, None);

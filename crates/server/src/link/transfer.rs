@@ -41,7 +41,7 @@ use ochre_keyspace::lock::ShardId;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 use ochre_replication::lineage::Point;
 
-use super::replica::{Broken, Conversation};
+use super::replica::{LinkError, PrimaryConnection};
 use crate::persist::aof::directory;
 use crate::persist::load::{
     self, Aside, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, load_functions,
@@ -59,13 +59,13 @@ const CHECKED: usize = 256 << 10;
 
 /// Receives and loads the announced RDB, which corresponds to replication ID `id` at `offset`.
 pub(super) fn receive(
-    talk: &mut Conversation<'_>,
+    connection: &mut PrimaryConnection<'_>,
     id: String,
     offset: u64,
     total: Option<u64>,
-) -> Result<(), Broken> {
-    let engine = talk.wire.engine;
-    talk.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
+) -> Result<(), LinkError> {
+    let engine = connection.context.engine;
+    connection.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
     let mode = engine.runtime().0.settings.replica.diskless_load;
     let is_in_group = engine.group.is_on();
     let is_direct = match mode {
@@ -81,15 +81,15 @@ pub(super) fn receive(
         let mut ready = Vec::new();
         let mut is_complete = false;
         while !is_complete && ready.len() < header_size(&ready) {
-            is_complete = talk.pull(&mut ready)?;
+            is_complete = connection.read_snapshot(&mut ready)?;
         }
         let origin = Origin::read(&ready[..]);
         let from = Payload::Link { ready, at: 0, is_complete };
         let position = origin.position_at(id, offset);
         if mode == DisklessLoad::Swap && (is_in_group || !is_empty(engine)) {
-            swap(talk, from, total, position)?;
+            swap(connection, from, total, position)?;
         } else {
-            replace(talk, from, total, position)?;
+            replace(connection, from, total, position)?;
         }
         adopt_open_slots(engine, origin);
         let settings = &engine.runtime().0.settings;
@@ -98,14 +98,14 @@ pub(super) fn receive(
         return Ok(());
     }
     let mut received = Received::create(&engine.runtime().0.settings.dir, total)?;
-    to_file(talk, &mut received)?;
+    to_file(connection, &mut received)?;
     let received = received.finish()?;
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
     let bytes = file.metadata()?.bytes;
-    replace(talk, Payload::File(file), Some(bytes), origin.position_at(id, offset))?;
+    replace(connection, Payload::File(file), Some(bytes), origin.position_at(id, offset))?;
     adopt_open_slots(engine, origin);
-    keep(talk, received);
+    keep(connection, received);
     Ok(())
 }
 
@@ -124,9 +124,9 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 
 /// Installs the received RDB as this server's own, so that a restart finds the new data. A failure
 /// is only logged, because the data is in memory for the next save.
-fn keep(talk: &Conversation<'_>, received: Replacement) {
-    let engine = talk.wire.engine;
-    let clock = &talk.wire.services.clock;
+fn keep(connection: &PrimaryConnection<'_>, received: Replacement) {
+    let engine = connection.context.engine;
+    let clock = &connection.context.services.clock;
     let settings = &engine.runtime().0.settings;
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
     if settings.rdb_del_sync_files && keeps_nothing {
@@ -136,7 +136,7 @@ fn keep(talk: &Conversation<'_>, received: Replacement) {
     // A running save holds the old data and must not overwrite this file.
     let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms / 1000);
     let dirty = engine.counters().dirty;
-    let is_logged = talk.wire.services.aof.is_on();
+    let is_logged = connection.context.services.aof.is_on();
     let kept = received
         .commit(&settings.dbfilename)
         // The AOF holds the old data until it is restarted.
@@ -158,24 +158,24 @@ pub(super) fn is_empty(engine: &Engine) -> bool {
     })
 }
 
-fn to_file(talk: &mut Conversation<'_>, file: &mut Received) -> Result<(), Broken> {
+fn to_file(connection: &mut PrimaryConnection<'_>, file: &mut Received) -> Result<(), LinkError> {
     let mut part = Vec::new();
     let mut is_complete = false;
     while !is_complete && part.len() < CHECKED {
-        is_complete = talk.pull(&mut part)?;
+        is_complete = connection.read_snapshot(&mut part)?;
     }
     check_start(&part)?;
     file.write_all(&part)?;
     while !is_complete {
         part.clear();
-        is_complete = talk.pull(&mut part)?;
+        is_complete = connection.read_snapshot(&mut part)?;
         file.write_all(&part)?;
     }
     Ok(())
 }
 
 /// Fails if these bytes cannot be the start of an RDB.
-fn check_start(start: &[u8]) -> Result<(), Broken> {
+fn check_start(start: &[u8]) -> Result<(), LinkError> {
     let parse = || {
         let mut reader = RdbReader::new(start, ReadOptions::default())?;
         while !matches!(reader.next_item()?, Item::End) {}
@@ -188,7 +188,7 @@ fn check_start(start: &[u8]) -> Result<(), Broken> {
             | LoadError::Compressed
             | LoadError::UnknownType(_)
             | LoadError::ValkeyType { .. }),
-        ) => Err(Broken::NoSnapshot(error)),
+        ) => Err(LinkError::NoSnapshot(error)),
         // The load reports any other error.
         _ => Ok(()),
     }
@@ -207,20 +207,21 @@ enum Payload {
 
 /// A reader of the RDB that keeps the link alive meanwhile.
 struct Source<'t, 'w> {
-    talk: &'t mut Conversation<'w>,
+    connection: &'t mut PrimaryConnection<'w>,
     from: Payload,
     /// The reason reading failed.
-    failure: Option<Broken>,
+    failure: Option<LinkError>,
 }
 
 impl Source<'_, '_> {
-    fn try_read(&mut self, into: &mut [u8]) -> Result<usize, Broken> {
-        match self.talk.pulse() {
+    fn try_read(&mut self, into: &mut [u8]) -> Result<usize, LinkError> {
+        match self.connection.tick() {
             // The old data is gone, so a snapshot that has arrived is loaded even if the primary
             // has died. The next read from the link reports its failure.
-            Ok(()) | Err(Broken::Io(_) | Broken::Killed) => {}
+            Ok(()) | Err(LinkError::Io(_) | LinkError::Killed) => {}
             Err(_)
-                if must_finish(self.talk.wire.engine) && matches!(self.from, Payload::File(_)) => {}
+                if must_finish(self.connection.context.engine)
+                    && matches!(self.from, Payload::File(_)) => {}
             Err(other) => return Err(other),
         }
         match &mut self.from {
@@ -229,7 +230,7 @@ impl Source<'_, '_> {
                 if *at == ready.len() && !*is_complete {
                     ready.clear();
                     *at = 0;
-                    *is_complete = self.talk.pull(ready)?;
+                    *is_complete = self.connection.read_snapshot(ready)?;
                 }
                 let bytes = (ready.len() - *at).min(into.len());
                 into[..bytes].copy_from_slice(&ready[*at..*at + bytes]);
@@ -240,11 +241,11 @@ impl Source<'_, '_> {
     }
 
     /// Discards the payload that remains after the end of the RDB.
-    fn drain(&mut self) -> Result<(), Broken> {
+    fn drain(&mut self) -> Result<(), LinkError> {
         if let Payload::Link { ready, is_complete, .. } = &mut self.from {
             while !*is_complete {
                 ready.clear();
-                *is_complete = self.talk.pull(ready)?;
+                *is_complete = self.connection.read_snapshot(ready)?;
             }
         }
         Ok(())
@@ -253,11 +254,11 @@ impl Source<'_, '_> {
 
 impl Read for Source<'_, '_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.try_read(into).map_err(|broken| {
+        self.try_read(into).map_err(|cause| {
             // The loader sees only an I/O error. The cause is kept, so that a lost link is not
             // taken for an unreadable snapshot.
-            let error = io::Error::other(broken.to_string());
-            self.failure = Some(broken);
+            let error = io::Error::other(cause.to_string());
+            self.failure = Some(cause);
             error
         })
     }
@@ -292,18 +293,18 @@ impl Drop for Replacing {
 
 /// Loads an RDB into temporary databases, then swaps them in.
 fn swap(
-    talk: &mut Conversation<'_>,
+    connection: &mut PrimaryConnection<'_>,
     from: Payload,
     size: Option<u64>,
     position: Position,
-) -> Result<(), Broken> {
-    talk.await_copy()?;
-    let engine = talk.wire.engine;
-    let services = talk.wire.services;
-    let bin = talk.wire.bin.clone();
+) -> Result<(), LinkError> {
+    connection.await_copy()?;
+    let engine = connection.context.engine;
+    let services = connection.context.services;
+    let bin = connection.context.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
-    let is_same = *talk.resumable && engine.history.id() == position.lineage.current.id;
+    let is_same = *connection.resumable && engine.history.id() == position.lineage.current.id;
     let loading = if is_same {
         engine.loading.begin_aside()
     } else {
@@ -313,27 +314,27 @@ fn swap(
     trace::emit(|| Trace::FullSyncLoading);
     let aside = Aside::new(engine.shards.count());
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
-    let mut source = Source { talk, from, failure: None };
+    let mut source = Source { connection, from, failure: None };
     let result = match load::load_into(engine, &mut source, &options, Some(&aside)) {
         Ok((counts, _)) => source.drain().map(|()| counts),
-        Err(why) => Err(source.failure.take().unwrap_or(Broken::Unreadable(why))),
+        Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
     };
     let definitions = std::mem::take(&mut *aside.definitions.lock());
     let (fresh, functions) = aside.into_parts();
     let counts = match result {
         Ok(counts) => counts,
-        Err(broken) => {
+        Err(error) => {
             log::notice("MASTER <-> REPLICA sync: Discarding temporary DB in background");
             for db in fresh.into_iter().flatten() {
                 bin.free_db(db);
             }
-            return Err(broken);
+            return Err(error);
         }
     };
-    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
-    let replacing = give_up_data(talk, &position)?;
+    let _batch = engine.primary_link.begin_batch(connection.version).ok_or(LinkError::Obsolete)?;
+    let replacing = discard_data(connection, &position)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
-    *talk.resumable = false;
+    *connection.resumable = false;
     apply::exchange(engine, &bin, lazy, now, fresh, position);
     load::load_definitions(engine, &definitions);
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
@@ -341,9 +342,9 @@ fn swap(
     drop(loading);
     if let Err(why) = loaded {
         apply::empty(engine, &bin, now, lazy);
-        return Err(Broken::Unreadable(why));
+        return Err(LinkError::Unreadable(why));
     }
-    *talk.resumable = true;
+    *connection.resumable = true;
     replacing.complete();
     show_counts(engine, counts);
     Ok(())
@@ -351,17 +352,20 @@ fn swap(
 
 /// Protects the files before the old data is dropped. Fails if the server is about to exit, or if
 /// its group needs more than the data at `position`.
-fn give_up_data(talk: &Conversation<'_>, position: &Position) -> Result<Replacing, Broken> {
-    let engine = talk.wire.engine;
+fn discard_data(
+    connection: &PrimaryConnection<'_>,
+    position: &Position,
+) -> Result<Replacing, LinkError> {
+    let engine = connection.context.engine;
     if engine.shutdown.is_final() {
-        return Err(Broken::Obsolete);
+        return Err(LinkError::Obsolete);
     }
     let offset = if let Point::Logged(offset) = position.lineage.current.end { offset } else { 0 };
     if !group::with(engine, |machine| machine.begin_load(position.membership.as_ref(), offset)) {
-        return Err(Broken::OlderSnapshot);
+        return Err(LinkError::OlderSnapshot);
     }
     engine.loading.set_incomplete(true);
-    talk.wire.services.aof.switch_off(engine);
+    connection.context.services.aof.switch_off(engine);
     Ok(Replacing { engine, is_complete: false })
 }
 
@@ -376,23 +380,24 @@ fn show_counts(engine: &Engine, counts: Counts) {
 
 /// Flushes the keyspace and loads an RDB in place.
 fn replace(
-    talk: &mut Conversation<'_>,
+    connection: &mut PrimaryConnection<'_>,
     from: Payload,
     size: Option<u64>,
     position: Position,
-) -> Result<(), Broken> {
-    talk.await_copy()?;
-    let engine = talk.wire.engine;
-    let services = talk.wire.services;
-    let bin = talk.wire.bin.clone();
+) -> Result<(), LinkError> {
+    connection.await_copy()?;
+    let engine = connection.context.engine;
+    let services = connection.context.services;
+    let bin = connection.context.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
     let replacing;
     let loading = {
         let _role = engine.failover.change_role();
-        let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Obsolete)?;
-        replacing = give_up_data(talk, &position)?;
-        *talk.resumable = false;
+        let _batch =
+            engine.primary_link.begin_batch(connection.version).ok_or(LinkError::Obsolete)?;
+        replacing = discard_data(connection, &position)?;
+        *connection.resumable = false;
         let loading = engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &bin, now, lazy);
@@ -401,15 +406,15 @@ fn replace(
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     trace::emit(|| Trace::FullSyncLoading);
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
-    let mut source = Source { talk, from, failure: None };
+    let mut source = Source { connection, from, failure: None };
     let result = match load::load_from(engine, &mut source, &options) {
         Ok((counts, _)) => source.drain().map(|()| counts),
-        Err(why) => Err(source.failure.take().unwrap_or(Broken::Unreadable(why))),
+        Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
     };
     let counts = result.inspect_err(|_| apply::empty(engine, &bin, now, lazy))?;
-    let batch = engine.primary_link.begin_batch(talk.version);
+    let batch = engine.primary_link.begin_batch(connection.version);
     if batch.is_none() && !must_finish(engine) {
-        return Err(Broken::Obsolete);
+        return Err(LinkError::Obsolete);
     }
     {
         let _all = engine.shards.lock_all();
@@ -417,7 +422,7 @@ fn replace(
         engine.loading.set_incomplete(false);
     }
     drop(loading);
-    *talk.resumable = true;
+    *connection.resumable = true;
     replacing.complete();
     show_counts(engine, counts);
     Ok(())

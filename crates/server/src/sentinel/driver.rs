@@ -27,7 +27,7 @@ use ochre_sentinel::config::LOG_LEVELS;
 use ochre_sentinel::{Level, LinkId, Output, Sentinel};
 
 use super::file;
-use super::link::{Link, News};
+use super::link::{Link, LinkEvent};
 use super::scripts::Scripts;
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
@@ -36,9 +36,9 @@ use crate::sockets::tls::Tls;
 const LEVELS: [LogLevel; 5] =
     [LogLevel::Debug, LogLevel::Verbose, LogLevel::Notice, LogLevel::Warning, LogLevel::Nothing];
 /// The subcommands of an operator that change the configuration file.
-const KEPT: [&str; 5] = ["set", "monitor", "remove", "reset", "flushconfig"];
+const PERSISTED_COMMANDS: [&str; 5] = ["set", "monitor", "remove", "reset", "flushconfig"];
 /// The subcommands that may cast a vote.
-const VOTES: [&str; 2] = ["is-master-down-by-addr", "is-primary-down-by-addr"];
+const VOTE_COMMANDS: [&str; 2] = ["is-master-down-by-addr", "is-primary-down-by-addr"];
 
 /// A running sentinel.
 pub(crate) struct Watcher(Mutex<Driver>);
@@ -152,13 +152,13 @@ impl sentinel::Sentinel for Watcher {
         let mut is_saved = driver.perform();
         // A repeated request changes nothing, but its reply tells of the vote that was not saved.
         let names_candidate =
-            is_one_of(&VOTES) && args.last().is_some_and(|candidate| *candidate != b"*");
+            is_one_of(&VOTE_COMMANDS) && args.last().is_some_and(|candidate| *candidate != b"*");
         if is_saved && names_candidate && driver.unsaved {
             driver.save();
             is_saved = !driver.unsaved;
         }
         // An unsaved vote could be cast twice, and an operator's changes must survive a restart.
-        if !is_saved && (is_one_of(&VOTES) || is_one_of(&KEPT)) {
+        if !is_saved && (is_one_of(&VOTE_COMMANDS) || is_one_of(&PERSISTED_COMMANDS)) {
             reply.truncate(start);
             reply.error("ERR Failed to save config file. Check server logs.");
         }
@@ -231,24 +231,24 @@ impl Driver {
 
     fn on_link(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let mut news = Vec::new();
-        let result = link.on_event(&mut news);
-        for one in news {
+        let mut link_events = Vec::new();
+        let result = link.on_event(&mut link_events);
+        for one in link_events {
             match one {
-                News::Opened(local) => {
+                LinkEvent::Opened(local) => {
                     self.strangers.remove(&id);
                     self.machine.connected(self.now(), id, &local);
                 }
-                News::Reply(value) => self.machine.reply(self.now(), id, &value),
+                LinkEvent::Reply(value) => self.machine.reply(self.now(), id, &value),
             }
             self.perform();
         }
         if let Err(error) = result {
-            self.lose(id, &error);
+            self.drop_link(id, &error);
         }
     }
 
-    fn lose(&mut self, id: LinkId, error: &io::Error) {
+    fn drop_link(&mut self, id: LinkId, error: &io::Error) {
         if let Some(link) = self.links.remove(&id) {
             let line = format!("Closing link to {}: {}", link.addr(), reason(error));
             // Log only once: the link is retried every second.
@@ -267,7 +267,7 @@ impl Driver {
         let overdue = |(id, link): (&LinkId, &Link)| link.is_overdue(now_ms).then_some(*id);
         let overdue: Vec<LinkId> = self.links.iter().filter_map(overdue).collect();
         for id in overdue {
-            self.lose(id, &io::Error::from(io::ErrorKind::TimedOut));
+            self.drop_link(id, &io::Error::from(io::ErrorKind::TimedOut));
         }
     }
 
@@ -291,14 +291,14 @@ impl Driver {
                     Output::Send { link, request } => {
                         let sent = self.links.get_mut(&link).map(|link| link.send(&request));
                         if let Some(Err(error)) = sent {
-                            self.lose(link, &error);
+                            self.drop_link(link, &error);
                         }
                     }
                     Output::Persist => {
                         self.save();
                         saved &= !self.unsaved;
                     }
-                    Output::Event { level, name, text } => self.tell(level, &name, &text),
+                    Output::Event { level, name, text } => self.report(level, &name, &text),
                     Output::Trace(event) => trace::emit(|| event),
                     Output::Run { job, argv } => match self.scripts.start(job, &argv) {
                         Ok(pid) => self.machine.script_started(job, pid),
@@ -342,7 +342,7 @@ impl Driver {
     }
 
     /// Logs an event, and publishes it.
-    fn tell(&self, level: Level, name: &str, text: &str) {
+    fn report(&self, level: Level, name: &str, text: &str) {
         let line = if name.is_empty() { text.to_owned() } else { format!("{name} {text}") };
         match level {
             Level::Debug => log::notice(&line),

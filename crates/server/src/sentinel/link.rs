@@ -22,7 +22,7 @@ const ELEMENTS_MAX: u64 = 1024;
 /// Maximum bytes that wait to be sent.
 const UNSENT_MAX: usize = 1 << 20;
 /// Maximum bytes per socket read.
-const BLOCK: usize = 16 << 10;
+const READ_SIZE: usize = 16 << 10;
 
 /// TLS handshake timeout, in milliseconds.
 pub(super) const HANDSHAKE_MS: i64 = 10_000;
@@ -37,7 +37,7 @@ enum Phase {
 
 /// An event produced by polling a link.
 #[derive(Debug, PartialEq)]
-pub(super) enum News {
+pub(super) enum LinkEvent {
     /// The link is open; holds the local address.
     Opened(String),
     /// A reply or a Pub/Sub message was received.
@@ -128,7 +128,7 @@ impl Link {
     }
 
     /// Advances the handshake. Returns true when it is complete.
-    fn shake(&mut self) -> io::Result<bool> {
+    fn advance_handshake(&mut self) -> io::Result<bool> {
         while !self.socket.handshake()? {
             // Bytes left in the socket trigger no further event.
             if !self.socket.may_hold_more(0, 1) {
@@ -139,7 +139,7 @@ impl Link {
     }
 
     /// Handles a readiness event. An error means that the connection is closed.
-    pub(super) fn on_event(&mut self, news: &mut Vec<News>) -> io::Result<()> {
+    pub(super) fn on_event(&mut self, link_events: &mut Vec<LinkEvent>) -> io::Result<()> {
         if self.phase == Phase::Connecting {
             let stream = self.socket.raw();
             if let Some(error) = stream.take_error()? {
@@ -154,20 +154,20 @@ impl Link {
             self.phase = Phase::Handshaking;
         }
         if self.phase == Phase::Handshaking {
-            if !self.shake()? {
+            if !self.advance_handshake()? {
                 return Ok(());
             }
             self.phase = Phase::Open;
             let local = self.socket.raw().local_addr().ok();
             let local = local.map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
-            news.push(News::Opened(local));
+            link_events.push(LinkEvent::Opened(local));
         }
         self.flush()?;
-        self.read(news)
+        self.read(link_events)
     }
 
-    fn read(&mut self, news: &mut Vec<News>) -> io::Result<()> {
-        let mut block = [0; BLOCK];
+    fn read(&mut self, link_events: &mut Vec<LinkEvent>) -> io::Result<()> {
+        let mut block = [0; READ_SIZE];
         let ended = loop {
             match self.socket.read(&mut block)? {
                 None if self.socket.may_hold_more(0, 1) => {}
@@ -183,7 +183,7 @@ impl Link {
             let (taken, value) = self.parser.next(&self.input).map_err(io::Error::other)?;
             self.input.drain(..taken);
             match value {
-                Some(value) => news.push(News::Reply(value)),
+                Some(value) => link_events.push(LinkEvent::Reply(value)),
                 None => break,
             }
         }

@@ -33,7 +33,7 @@ use ochre_os::thread;
 use ochre_resp::parse::Value;
 
 use crate::event_loop::{Shared, ThreadPool};
-use crate::link::migrate::Movers;
+use crate::link::migrate::MigrateWorkers;
 use crate::link::{Services, group};
 use crate::persist::aof::rewrite::After;
 use crate::persist::aof::{Aof, holds, undo};
@@ -62,7 +62,7 @@ pub(crate) struct Process {
     /// The thread pool of the event loops.
     pool: &'static ThreadPool,
     /// The threads and cached connections of MIGRATE.
-    movers: Arc<Movers>,
+    migrate_workers: Arc<MigrateWorkers>,
     /// Replicas that wait for a snapshot.
     syncs: Arc<Syncs>,
     /// The engine, once it is constructed.
@@ -161,7 +161,7 @@ impl Process {
             aof: &shared.aof,
             links: shared.link_services(),
             oom_score: &shared.oom_score,
-            movers: Arc::default(),
+            migrate_workers: Arc::default(),
             syncs: Arc::default(),
             engine: OnceLock::new(),
             fixed,
@@ -203,7 +203,7 @@ impl Process {
 
     /// Stops the idle worker threads.
     pub(crate) fn end(&self) {
-        self.movers.end();
+        self.migrate_workers.end();
     }
 
     /// Changes to the configured directory and returns the previous one.
@@ -606,7 +606,7 @@ impl Host for Process {
     }
 
     fn migrate(&self, engine: &'static Engine, round: Box<Round>) {
-        self.movers.send(engine, &self.listening.tls, round);
+        self.migrate_workers.send(engine, &self.listening.tls, round);
     }
 
     fn export_slots(&self, engine: &'static Engine, job: Arc<Move>) -> io::Result<()> {
@@ -627,7 +627,7 @@ impl Host for Process {
     }
 
     fn migrate_connections(&self) -> usize {
-        self.movers.count()
+        self.migrate_workers.count()
     }
 
     fn purge_memory(&self) {

@@ -52,7 +52,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
     if let Some(entry) =
         history.missing(own, theirs).filter(|it| journals.entries[*it].sent < primary.span.start)
     {
-        let text = format!("node {node} holds out, but lacks {}", journals.describe(entry));
+        let text = format!("node {node} keeps its data, but lacks {}", journals.describe(entry));
         verdict.broken("hold", time, text);
     }
     if history.suffers(node, &[Cause::Stopped, Cause::CutOff], before(time, seconds(1))) {
@@ -68,7 +68,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
         {
             let entry = journals.describe(id);
             let text =
-                format!("node {} confirms {entry} while node {node} holds out", primary.node);
+                format!("node {} confirms {entry} while node {node} keeps its data", primary.node);
             verdict.broken("hold", confirmed, text);
         }
     }

@@ -212,10 +212,10 @@ fn a_reset_node_is_alone_and_can_join_again() {
 #[test]
 fn packets_from_unknown_senders_change_nothing() {
     let mut net = Net::cluster(1);
-    let stranger = Machine::new(config(), None, 77, time(0)).unwrap();
+    let unidentified = Machine::new(config(), None, 77, time(0)).unwrap();
     let before = net.opinion(0);
     let victim = net.id(1);
-    let mut header = stranger.header(0);
+    let mut header = unidentified.header(0);
     header.config_epoch = 99;
     header.slots = (0..16_384).collect();
     let everything = header.slots.clone();

@@ -113,9 +113,10 @@ fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
         return Ok(());
     };
     // No cluster elects a successor for a primary without slots.
-    let holds_out = says.holds_out && (!engine.cluster.is_on() || engine.cluster.owns_slots());
-    says.relation = Some(restart::judge(engine, lineage, holds_out, now_ms));
-    if holds_out && says.relation == Some(Relation::Ahead) && restart::is_yielding(engine, now_ms) {
+    let keeps_data = says.keeps_data && (!engine.cluster.is_on() || engine.cluster.owns_slots());
+    says.relation = Some(restart::judge(engine, lineage, keeps_data, now_ms));
+    if keeps_data && says.relation == Some(Relation::Ahead) && restart::is_yielding(engine, now_ms)
+    {
         return Err(ReplyError::fixed(
             "NOHISTORY This server has restarted without the replica's data",
         ));
@@ -281,7 +282,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             says.psync2 |= is(value, "psync2");
             says.eof |= is(value, "eof");
             says.has_rdb_channel |= is(value, "rdb-channel-repl");
-            says.holds_out |= is(value, "holds-out");
+            says.keeps_data |= is(value, "keeps-data");
             says.is_catching_up |= is(value, "catch-up");
             if let Some(text) = value.strip_prefix(b"sync=") {
                 says.group_status = str::from_utf8(text).ok().and_then(Status::parse).map(Box::new);

@@ -35,14 +35,14 @@ const KEPT_FOR_S: i64 = 24 * 3600;
 /// The newest copy of the data before a full synchronization. It serves all attempts to replace
 /// the same data.
 #[derive(Debug, Default)]
-pub(super) struct SetAside {
+pub(super) struct SafetyCopy {
     /// The lineage of the copied data.
     copied: Option<Lineage>,
     /// Receives whether the copy has succeeded; `None` if no copy is being made.
     outcome: Option<Receiver<bool>>,
 }
 
-impl SetAside {
+impl SafetyCopy {
     /// Starts a safety copy of the data, if its lineage and its relation to the primary's data
     /// require one.
     pub(super) fn begin(&mut self, engine: &'static Engine, lineage: &Lineage, relation: Relation) {
@@ -134,7 +134,7 @@ fn make_room(settings: &Settings, bytes: u64, unix_s: i64) -> io::Result<PathBuf
 }
 
 /// Reports the newest safety copy of an earlier process again, so that a restart does not hide it.
-pub(super) fn recall(engine: &Engine) {
+pub(super) fn report_existing(engine: &Engine) {
     let settings = &engine.runtime().0.settings;
     let dated = |path: PathBuf| Some((disk::metadata(&path).ok()?.modified_s(), path));
     if let Some((unix_s, path)) = names(settings).into_iter().filter_map(dated).max() {
