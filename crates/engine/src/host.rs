@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ochre_acl::User;
-use ochre_base::clock::Now;
+use ochre_base::clock::{BootTime, Now};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
@@ -32,8 +32,8 @@ pub trait Host: Send + Sync {
     /// Reads the clocks. Commands use their event loop's cached time instead.
     fn now(&self) -> Now;
 
-    /// Milliseconds on a monotonic clock that goes on while the machine is suspended, for leases.
-    fn boot_ms(&self) -> i64;
+    /// Reads a monotonic clock that goes on while the machine is suspended, for leases.
+    fn boot_time(&self) -> BootTime;
 
     /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.

@@ -415,9 +415,9 @@ impl Worker {
 
     /// Tests the lease by a fresh reading of the clock.
     pub(crate) fn test_lease(&mut self, engine: &Engine) {
-        let now_ms = engine.host.boot_ms();
-        let until_ms = self.leader_term.as_ref().map(|it| it.lease_until_ms.load(Ordering::SeqCst));
-        self.has_lease = until_ms.is_some_and(|until_ms| now_ms < until_ms);
+        let now = engine.host.boot_time();
+        let until = self.leader_term.as_ref().map(|it| it.lease_until.load(Ordering::SeqCst));
+        self.has_lease = until.is_some_and(|until| now < until);
     }
 
     /// Whether this server is in a group that it does not lead, so that it must not change data.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::BootTime;
 use ochre_cluster::output::PubSub;
 use ochre_replication::group::{Facts, Machine, NodeId};
 
@@ -29,15 +29,15 @@ enum Wake {
 pub fn with<R>(engine: &Engine, work: impl FnOnce(&mut Machine) -> R) -> R {
     let mut machine = engine.group.machine.lock();
     let version = machine.version();
-    let now_ms = engine.host.boot_ms();
+    let now = engine.host.boot_time();
     machine.observe(Facts {
-        now_ms,
+        now,
         role_version: engine.primary_link.version(),
         is_primary: !engine.primary_link.is_on(),
         offset: engine.log.end(),
     });
     let result = work(&mut machine);
-    let wake = update_leader_term(engine, &machine, now_ms);
+    let wake = update_leader_term(engine, &machine, now);
     let has_changed = machine.version() != version;
     let lines = machine.take_log();
     drop(machine);
@@ -54,19 +54,19 @@ pub fn with<R>(engine: &Engine, work: impl FnOnce(&mut Machine) -> R) -> R {
     result
 }
 
-fn update_leader_term(engine: &Engine, machine: &Machine, now_ms: Millis) -> Wake {
+fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake {
     let leader_term = engine.group.leader_term.lock();
     let Some(leader_term) = leader_term.as_ref().filter(|it| !it.is_over()) else {
         return Wake::Nobody;
     };
     let Some(leadership) = machine.leadership().filter(|it| it.term == leader_term.term) else {
-        leader_term.lease_until_ms.store(Millis::MIN, SeqCst);
+        leader_term.lease_until.store(BootTime::LONG_AGO, SeqCst);
         leader_term.is_over.store(true, SeqCst);
         return Wake::All;
     };
     let old_offset = leader_term.commit_offset.fetch_max(leadership.commit_offset, SeqCst);
-    let old_lease_ms = leader_term.lease_until_ms.swap(leadership.lease_until_ms, SeqCst);
-    if old_lease_ms <= now_ms && now_ms < leadership.lease_until_ms {
+    let old_lease = leader_term.lease_until.swap(leadership.lease_until, SeqCst);
+    if old_lease <= now && now < leadership.lease_until {
         Wake::All
     } else if old_offset < leadership.commit_offset {
         Wake::Holders

@@ -59,9 +59,9 @@ pub fn switch_off(engine: &Engine) {
 /// Waits until the group's thread has acted on `min-sync-replicas 0`, unless a slow command delays it.
 pub(crate) fn await_switch_off(engine: &Engine) {
     const PATIENCE_MS: i64 = 2000;
-    let deadline_ms = engine.host.boot_ms() + PATIENCE_MS;
+    let deadline = engine.host.boot_time() + PATIENCE_MS;
     engine.group.changed.notify_all();
-    while engine.group.is_on() && engine.host.boot_ms() < deadline_ms {
+    while engine.group.is_on() && engine.host.boot_time() < deadline {
         engine.host.sleep(0.001);
     }
 }

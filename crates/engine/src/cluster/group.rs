@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::clock::BootTime;
 use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::{NodeId, Order, SlotSet, View};
@@ -83,8 +84,8 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
         }
     });
     plant!(GrantEarly, return true);
-    let deadline_ms = engine.host.boot_ms() + engine.runtime().0.settings.sync_timeout_ms;
-    while commit_point.outcome() == Outcome::Waiting && engine.host.boot_ms() < deadline_ms {
+    let deadline = engine.host.boot_time() + engine.runtime().0.settings.sync_timeout_ms;
+    while commit_point.outcome() == Outcome::Waiting && engine.host.boot_time() < deadline {
         engine.host.sleep(POLL_S);
     }
     commit_point.outcome() == Outcome::Committed
@@ -131,9 +132,9 @@ pub struct SlotKeeper {
     /// The term and the slots for which the keys of other slots were last looked for.
     swept: Option<(u64, SlotSet)>,
     /// The earliest time for another claim on the bus.
-    next_claim_ms: i64,
+    next_claim_at: BootTime,
     /// The time for the next log line about an open move, while one gets no answer.
-    reminder_ms: Option<i64>,
+    remind_at: Option<BootTime>,
 }
 
 impl SlotKeeper {
@@ -192,12 +193,12 @@ impl SlotKeeper {
     /// Tells the operator of a move whose other end has long given no answer.
     fn remind(&mut self, engine: &Engine, unanswered: Option<&OpenMove>) {
         let Some(OpenMove { name, partner, shard, .. }) = unanswered else {
-            self.reminder_ms = None;
+            self.remind_at = None;
             return;
         };
-        let now_ms = engine.host.boot_ms();
-        if now_ms >= *self.reminder_ms.get_or_insert(now_ms + REMINDER_MS) {
-            self.reminder_ms = None;
+        let now = engine.host.boot_time();
+        if now >= *self.remind_at.get_or_insert(now + REMINDER_MS) {
+            self.remind_at = None;
             engine.host.log(&format!(
                 "Slot migration {name} still waits for the group {} in shard {shard}. It ends by \
                  itself when that group has a leader. If all nodes of that shard run and none has \
@@ -218,13 +219,13 @@ impl SlotKeeper {
             return false;
         }
         let lost: SlotSet = slots.served().iter().filter(|slot| !view.is_mine(*slot)).collect();
-        let now_ms = engine.host.boot_ms();
+        let now = engine.host.boot_time();
         // A running import claims its slots itself.
-        if now_ms >= self.next_claim_ms
+        if now >= self.next_claim_at
             && lost.iter().any(|slot| !engine.cluster.imports_slot(slot))
             && let Some(handle) = engine.cluster.handle()
         {
-            self.next_claim_ms = now_ms + 1000;
+            self.next_claim_at = now + 1000;
             let count = lost.len();
             engine.host.log(&format!(
                 "Claiming {count} slot(s) again, because this group has their keys."

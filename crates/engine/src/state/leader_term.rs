@@ -11,9 +11,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Release, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{AtomicBootTime, BootTime, Millis};
 use ochre_base::slot::SLOTS;
 use ochre_cluster::SlotSet;
 use ochre_keyspace::log::ReplicationLog;
@@ -29,8 +29,8 @@ pub struct LeaderTerm {
     pub(crate) term: u64,
     /// A majority has the log up to this offset.
     pub(crate) commit_offset: AtomicU64,
-    /// The end of the lease, on the clock of `Host::boot_ms`.
-    pub(crate) lease_until_ms: AtomicI64,
+    /// The end of the lease.
+    pub(crate) lease_until: AtomicBootTime,
     /// The commit offset will not rise any more.
     pub(crate) is_over: AtomicBool,
     /// The end of the log before it has begun to take another server's stream.
@@ -44,7 +44,7 @@ impl LeaderTerm {
         Self {
             term,
             commit_offset: 0.into(),
-            lease_until_ms: Millis::MIN.into(),
+            lease_until: AtomicBootTime::new(BootTime::LONG_AGO),
             is_over: false.into(),
             last_offset: OPEN.into(),
             served: (0..if is_in_cluster { SLOTS } else { 0 }).map(|_| false.into()).collect(),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ochre_acl::User;
-use ochre_base::clock::Now;
+use ochre_base::clock::{BootTime, Now};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
@@ -121,8 +121,8 @@ impl Host for NoProcess {
         crate::host::AofFacts::default()
     }
 
-    fn boot_ms(&self) -> i64 {
-        self.now().steady_ms
+    fn boot_time(&self) -> BootTime {
+        BootTime::from_millis(self.now().steady_ms)
     }
 
     fn stored_offset(&self, engine: &Engine) -> Option<u64> {

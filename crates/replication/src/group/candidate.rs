@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{BootTime, Millis};
 use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 
@@ -24,7 +24,7 @@ const PAUSE_MS: Millis = 50;
 pub(super) struct Candidate {
     /// The claimed term; 0 during the pause before the claim.
     pub(super) term: u64,
-    begins_ms: Millis,
+    starts_at: BootTime,
     /// The position of each node at its vote.
     pub(super) votes: BTreeMap<NodeId, Position>,
     /// The node that the candidate copies from.
@@ -42,9 +42,9 @@ impl Machine {
     /// Begins a new claim after a random pause of one to two times `pause_ms`. A copy goes on.
     pub(super) fn become_candidate(&mut self, pause_ms: Millis) {
         let pause_ms = pause_ms + self.rng.below(pause_ms as u64 + 1) as Millis;
-        let begins_ms = self.facts.now_ms + pause_ms;
+        let starts_at = self.facts.now + pause_ms;
         let source = self.catch_up_source().cloned();
-        self.role = Role::Candidate(Candidate { begins_ms, source, ..Candidate::default() });
+        self.role = Role::Candidate(Candidate { starts_at, source, ..Candidate::default() });
         self.version += 1;
     }
 
@@ -60,7 +60,7 @@ impl Machine {
         let may_claim =
             self.membership.as_ref().is_some_and(|it| it.has(self.me.id) || self.is_followed);
         let Role::Candidate(candidate) = &mut self.role else { return };
-        if candidate.term == 0 && self.facts.now_ms >= candidate.begins_ms && may_claim {
+        if candidate.term == 0 && self.facts.now >= candidate.starts_at && may_claim {
             candidate.term = term;
             self.version += 1;
             self.log.push(format!("This primary starts an election for term {term}."));
@@ -112,7 +112,7 @@ impl Machine {
             return candidate.source.clone();
         }
         // A node that neither votes nor follows has a leader, and needs no other.
-        let willing = self.peers.iter().filter(|(_, it)| self.is_recent(it.followed_ms));
+        let willing = self.peers.iter().filter(|(_, it)| self.is_recent(it.followed_at));
         let offers = willing.filter_map(|(address, peer)| Some((self.offer_of(peer)?, address)));
         offers.max().map(|(_, address)| address.clone())
     }
@@ -122,12 +122,12 @@ impl Machine {
         let status = peer.status.filter(|status| !self.is_foreign(status))?;
         // Data without a membership may be newer than the peer's group, if that group has ended.
         let may_replace = self.membership.is_some() || peer.has_our_writes;
-        let is_useful = self.is_recent(peer.answered_ms) && !self.has_reached(status.position);
+        let is_useful = self.is_recent(peer.answered_at) && !self.has_reached(status.position);
         (may_replace && is_useful && status.id != self.me.id).then_some(status.position)
     }
 
-    pub(super) fn is_recent(&self, time_ms: Millis) -> bool {
-        self.facts.now_ms - time_ms < SILENT_MS
+    pub(super) fn is_recent(&self, time: BootTime) -> bool {
+        self.facts.now - time < SILENT_MS
     }
 
     fn has_reached(&self, position: Position) -> bool {
@@ -181,7 +181,7 @@ impl Machine {
                 && membership.members.iter().all(|member| member.address != replica.address);
             // The ID of a handshake may have ended since, and a group of such IDs could never serve.
             let is_confirmed = self.peers.get(&replica.address).is_some_and(|peer| {
-                self.is_recent(peer.answered_ms)
+                self.is_recent(peer.answered_at)
                     && peer.status.is_some_and(|status| status.id == replica.status.id)
             });
             // No write runs now, but messages move the end of the log all the time.

@@ -31,7 +31,7 @@ impl Machine {
         self.raise_term(position.term);
         self.is_running = true;
         // The previous process may have extended a lease just before it ended.
-        self.voter.grant_lease(None, self.facts.now_ms);
+        self.voter.grant_lease(None, self.facts.now);
         self.take_role();
         if self.is_active() {
             let id = self.me.id;

@@ -5,13 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{BootTime, Millis};
 use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 
-use super::{
-    Address, LEASE_MS, LONG_AGO, Machine, Member, Membership, NodeId, Response, Role, Status,
-};
+use super::{Address, LEASE_MS, Machine, Member, Membership, NodeId, Response, Role, Status};
 
 /// A replica counts as caught up if it has all that was committed about this long ago.
 const LAG_MS: Millis = 1000;
@@ -24,24 +22,24 @@ pub(super) struct Leader {
     first_offset: u64,
     membership_offset: u64,
     /// The time of the newest membership.
-    membership_ms: Millis,
+    membership_at: BootTime,
     commit_offset: u64,
-    lease_until_ms: Millis,
+    lease_until: BootTime,
     /// The offset that a new member must have, and the time at which it was taken.
-    entry_offset: u64,
-    entry_ms: Millis,
+    promotion_offset: u64,
+    promotion_offset_at: BootTime,
     /// The highest offset that each member has acknowledged in this term.
     pub(super) match_offsets: BTreeMap<NodeId, u64>,
     /// The sending time of the last heartbeat that each node has said yes to.
-    heartbeats: BTreeMap<NodeId, Millis>,
+    heartbeats: BTreeMap<NodeId, BootTime>,
     /// The last time at which each member has had the whole log, or has acknowledged more of it.
-    progress: BTreeMap<NodeId, Millis>,
+    progress: BTreeMap<NodeId, BootTime>,
 }
 
 impl Leader {
-    /// Whether a member has been behind, without any progress, since before `since_ms`.
-    fn is_stalled(&self, id: NodeId, since_ms: Millis) -> bool {
-        self.progress.get(&id).is_some_and(|at_ms| *at_ms < since_ms)
+    /// Whether a member has been behind, without any progress, since before `since`.
+    fn is_stalled(&self, id: NodeId, since: BootTime) -> bool {
+        self.progress.get(&id).is_some_and(|at| *at < since)
     }
 }
 
@@ -52,8 +50,8 @@ pub struct Leadership {
     pub term: u64,
     /// Every later leader has the log up to this offset.
     pub commit_offset: u64,
-    /// No later leader exists before this time, on the clock of [`super::Facts::now_ms`].
-    pub lease_until_ms: Millis,
+    /// No later leader exists before this time.
+    pub lease_until: BootTime,
 }
 
 /// A connected replica that could be a member.
@@ -79,13 +77,13 @@ impl Machine {
     /// Takes note that the present [`Machine::proposal`] is in the log, and ends at `offset`. A leader
     /// may also append its own membership with other slots.
     pub fn appended(&mut self, membership: Membership, offset: u64) {
-        let now_ms = self.facts.now_ms;
+        let now = self.facts.now;
         let term = membership.term;
         self.facts.offset = offset;
         if let Role::Leader(leader) = &mut self.role {
             debug_assert_eq!(leader.term, term);
             leader.membership_offset = offset;
-            leader.membership_ms = now_ms;
+            leader.membership_at = now;
             leader.match_offsets.retain(|id, _| membership.has(*id));
             leader.progress.retain(|id, _| membership.has(*id));
         } else {
@@ -96,11 +94,11 @@ impl Machine {
                 term,
                 first_offset: offset,
                 membership_offset: offset,
-                membership_ms: now_ms,
+                membership_at: now,
                 commit_offset: 0,
-                lease_until_ms: LONG_AGO,
-                entry_offset: offset,
-                entry_ms: now_ms,
+                lease_until: BootTime::LONG_AGO,
+                promotion_offset: offset,
+                promotion_offset_at: now,
                 match_offsets: BTreeMap::new(),
                 heartbeats: BTreeMap::new(),
                 progress: BTreeMap::new(),
@@ -136,10 +134,10 @@ impl Machine {
 
     /// The state of this node's term; `None` unless it leads.
     pub fn leadership(&self) -> Option<Leadership> {
-        let Role::Leader(Leader { term, commit_offset, lease_until_ms, .. }) = self.role else {
+        let Role::Leader(Leader { term, commit_offset, lease_until, .. }) = self.role else {
             return None;
         };
-        Some(Leadership { term, commit_offset, lease_until_ms })
+        Some(Leadership { term, commit_offset, lease_until })
     }
 
     /// The newest membership, if this node leads and a majority has it.
@@ -150,7 +148,7 @@ impl Machine {
 
     /// Whether this node leads, and knows that no other node does.
     pub fn has_lease(&self) -> bool {
-        self.leadership().is_some_and(|it| self.facts.now_ms < it.lease_until_ms)
+        self.leadership().is_some_and(|it| self.facts.now < it.lease_until)
     }
 
     /// Counts an offset that the leader itself has stored during `term`.
@@ -172,18 +170,18 @@ impl Machine {
         let known = leader.match_offsets.entry(id).or_default();
         if offset > *known {
             *known = offset;
-            leader.progress.insert(id, self.facts.now_ms);
+            leader.progress.insert(id, self.facts.now);
             self.count_majority();
         }
     }
 
-    pub(super) fn record_heartbeat(&mut self, term: u64, sent_ms: Millis, response: Response) {
+    pub(super) fn record_heartbeat(&mut self, term: u64, sent_at: BootTime, response: Response) {
         let Role::Leader(leader) = &mut self.role else { return };
         if response.is_granted && term == leader.term {
-            let newest = leader.heartbeats.entry(response.status.id).or_insert(sent_ms);
-            *newest = sent_ms.max(*newest);
+            let newest = leader.heartbeats.entry(response.status.id).or_insert(sent_at);
+            *newest = sent_at.max(*newest);
             let kept_ms = self.config.patience_ms();
-            leader.heartbeats.retain(|_, at_ms| sent_ms - *at_ms <= kept_ms);
+            leader.heartbeats.retain(|_, at| sent_at - *at <= kept_ms);
             self.count_majority();
         }
         self.raise_term(response.status.current_term);
@@ -194,11 +192,11 @@ impl Machine {
         let (Role::Leader(leader), Some(membership)) = (&mut self.role, &self.membership) else {
             return;
         };
-        let now_ms = self.facts.now_ms;
+        let now = self.facts.now;
         for Member { id, .. } in &membership.members {
-            let at_ms = leader.progress.entry(*id).or_insert(now_ms);
+            let at = leader.progress.entry(*id).or_insert(now);
             if leader.match_offsets.get(id) >= Some(&self.facts.offset) {
-                *at_ms = now_ms;
+                *at = now;
             }
         }
         let offset =
@@ -211,26 +209,28 @@ impl Machine {
         if leader.commit_offset == 0 {
             return;
         }
-        if now_ms - leader.entry_ms >= LAG_MS {
-            leader.entry_offset = leader.commit_offset;
-            leader.entry_ms = now_ms;
+        if now - leader.promotion_offset_at >= LAG_MS {
+            leader.promotion_offset = leader.commit_offset;
+            leader.promotion_offset_at = now;
         }
-        let heartbeat_ms =
+        let granted_at =
             membership.quorum_value(|member| match leader.heartbeats.get(&member.id) {
                 // Further writes could only end with an unknown outcome.
-                _ if leader.is_stalled(member.id, now_ms - self.config.patience_ms()) => LONG_AGO,
-                _ if member.id == self.me.id => now_ms,
-                Some(sent_ms) => *sent_ms,
-                None => LONG_AGO,
+                _ if leader.is_stalled(member.id, now - self.config.patience_ms()) => {
+                    BootTime::LONG_AGO
+                }
+                _ if member.id == self.me.id => now,
+                Some(sent_at) => *sent_at,
+                None => BootTime::LONG_AGO,
             });
-        leader.lease_until_ms = heartbeat_ms + LEASE_MS;
-        plant!(NoLease, leader.lease_until_ms = Millis::MAX);
+        leader.lease_until = granted_at + LEASE_MS;
+        plant!(NoLease, leader.lease_until = BootTime::FAR_FUTURE);
     }
 
     /// Whether a node is the leader, or has said yes to one of its heartbeats within `span_ms`.
     pub(super) fn supports(&self, leader: &Leader, id: NodeId, span_ms: Millis) -> bool {
         id == self.me.id
-            || leader.heartbeats.get(&id).is_some_and(|at| self.facts.now_ms - at < span_ms)
+            || leader.heartbeats.get(&id).is_some_and(|at| self.facts.now - *at < span_ms)
     }
 
     /// Whether a member's address answers with another ID.
@@ -247,7 +247,7 @@ impl Machine {
                 .get(&member.id)
                 .is_some_and(|it| *it >= leader.membership_offset)
             && !self.is_replaced(member)
-            && !leader.is_stalled(member.id, self.facts.now_ms - self.config.patience_ms())
+            && !leader.is_stalled(member.id, self.facts.now - self.config.patience_ms())
     }
 
     /// Whether this node leads a group that has all its members.
@@ -284,7 +284,7 @@ impl Machine {
         let mut live = Vec::new();
         for replica in replicas.iter().filter(is_reachable) {
             live.push(Member { id: self.me.id, address: replica.primary_address.clone() });
-            if self.is_fit(replica, leader.entry_offset) {
+            if self.is_fit(replica, leader.promotion_offset) {
                 live.push(replica.member());
             }
         }
@@ -312,10 +312,10 @@ impl Machine {
 
     fn is_gone(&self, leader: &Leader, member: &Member) -> bool {
         let patience_ms = self.config.patience_ms();
-        let is_silent = self.facts.now_ms - leader.membership_ms >= patience_ms
+        let is_silent = self.facts.now - leader.membership_at >= patience_ms
             && !self.supports(leader, member.id, patience_ms);
-        let is_stalled = member.id != self.me.id
-            && leader.is_stalled(member.id, self.facts.now_ms - patience_ms);
+        let is_stalled =
+            member.id != self.me.id && leader.is_stalled(member.id, self.facts.now - patience_ms);
         is_silent || is_stalled || self.is_replaced(member)
     }
 }

@@ -38,7 +38,7 @@ mod voter;
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{BootTime, Millis};
 use ochre_base::rng::Rng;
 
 use self::candidate::Candidate;
@@ -56,8 +56,6 @@ use self::voter::Voter;
 pub const WITHHOLD_VOTES_MS: Millis = 1000;
 /// The length of a lease. It ends before the voters' bonds even if the leader's clock is 10 % slow.
 const LEASE_MS: Millis = 900;
-/// A time before all readings of the clock.
-const LONG_AGO: Millis = Millis::MIN / 2;
 
 /// The directives of synchronous replication.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -83,8 +81,8 @@ impl Config {
 /// The state of the server around the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Facts {
-    /// Milliseconds on a monotonic clock that goes on while the machine is suspended.
-    pub now_ms: Millis,
+    /// The present time.
+    pub now: BootTime,
     /// The server has no primary of its own.
     pub is_primary: bool,
     /// A number that changes whenever the server's role or primary does.
@@ -120,9 +118,9 @@ pub struct Machine {
     voter: Voter,
     peers: BTreeMap<Address, Peer>,
     /// The time at which this primary was promoted, or last had a lease.
-    served_ms: Millis,
+    served_at: BootTime,
     /// The time at which this primary was promoted, or last reached a majority.
-    reached_ms: Millis,
+    reached_quorum_at: BootTime,
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
     log: Vec<String>,
@@ -144,8 +142,8 @@ impl Machine {
             is_followed: false,
             voter: Voter::default(),
             peers: BTreeMap::new(),
-            served_ms: 0,
-            reached_ms: 0,
+            served_at: BootTime::default(),
+            reached_quorum_at: BootTime::default(),
             version: 0,
             log: Vec::new(),
         }
@@ -160,7 +158,7 @@ impl Machine {
         }
         self.take_role();
         if self.has_lease() {
-            self.served_ms = facts.now_ms;
+            self.served_at = facts.now;
         }
     }
 
@@ -169,8 +167,8 @@ impl Machine {
         let should_lead = self.facts.is_primary && self.is_active();
         let is_follower = matches!(self.role, Role::Follower);
         if should_lead && is_follower {
-            self.served_ms = self.facts.now_ms;
-            self.reached_ms = self.facts.now_ms;
+            self.served_at = self.facts.now;
+            self.reached_quorum_at = self.facts.now;
             self.become_candidate(0);
         } else if !should_lead && !is_follower {
             self.role = Role::Follower;

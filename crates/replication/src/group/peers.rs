@@ -1,11 +1,11 @@
 //! The nodes that a primary sends vote requests and heartbeats to: the addresses in its membership, and those of the
 //! nodes that want to be its replicas. The latter find a group whose addresses have changed.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{BootTime, Millis};
 
 use super::{
-    Address, ConnectedReplica, Grant, LONG_AGO, Machine, Request, RequestKind, Response, Role,
-    Status, WITHHOLD_VOTES_MS,
+    Address, ConnectedReplica, Grant, Machine, Request, RequestKind, Response, Role, Status,
+    WITHHOLD_VOTES_MS,
 };
 
 /// The silence after which a node counts as unreachable.
@@ -21,16 +21,21 @@ pub(super) struct Peer {
     /// The node's newest status; `None` until it has sent one.
     pub(super) status: Option<Status>,
     /// The time of the last answer to a vote request or a heartbeat.
-    pub(super) answered_ms: Millis,
+    pub(super) answered_at: BootTime,
     /// The time at which the node has last shown that it is a replica of this one.
-    pub(super) followed_ms: Millis,
+    pub(super) followed_at: BootTime,
     /// See [`Handshake::has_our_writes`].
     pub(super) has_our_writes: bool,
 }
 
 impl Default for Peer {
     fn default() -> Self {
-        Self { status: None, answered_ms: LONG_AGO, followed_ms: LONG_AGO, has_our_writes: false }
+        Self {
+            status: None,
+            answered_at: BootTime::LONG_AGO,
+            followed_at: BootTime::LONG_AGO,
+            has_our_writes: false,
+        }
     }
 }
 
@@ -86,7 +91,7 @@ impl Machine {
         self.is_followed |= is_member || handshake.status.position > self.position();
         let peer = self.peers.entry(handshake.address.clone()).or_default();
         peer.status = Some(handshake.status);
-        peer.followed_ms = self.facts.now_ms;
+        peer.followed_at = self.facts.now;
         peer.has_our_writes = handshake.has_our_writes;
         self.version += 1;
         if matches!(self.role, Role::Leader(_)) {
@@ -108,30 +113,30 @@ impl Machine {
         if matches!(self.role, Role::Follower) {
             return;
         }
-        let now_ms = self.facts.now_ms;
+        let now = self.facts.now;
         let members = self.membership.iter().flat_map(|membership| &membership.members);
         let others = members.filter(|member| member.id != self.me.id);
         let mut needed = Vec::from_iter(others.map(|member| member.address.clone()));
         needed.extend(self.catch_up_source().cloned());
         // A connection may outlast a long silence, and then no handshake announces the replica again.
         needed.extend(replicas.iter().take(PEERS_MAX).map(|it| it.address.clone()));
-        self.peers.retain(|at, peer| needed.contains(at) || now_ms - peer.followed_ms < FORGET_MS);
+        self.peers.retain(|at, peer| needed.contains(at) || now - peer.followed_at < FORGET_MS);
         for address in needed {
             self.peers.entry(address).or_default();
         }
-        let reached_ms = match &self.membership {
-            _ if self.has_lease() || self.catch_up_source().is_some() => now_ms,
+        let reached_quorum_at = match &self.membership {
+            _ if self.has_lease() || self.catch_up_source().is_some() => now,
             Some(membership) => {
                 membership.quorum_value(|member| match self.peers.get(&member.address) {
-                    _ if member.id == self.me.id => now_ms,
-                    Some(peer) => peer.answered_ms,
-                    None => LONG_AGO,
+                    _ if member.id == self.me.id => now,
+                    Some(peer) => peer.answered_at,
+                    None => BootTime::LONG_AGO,
                 })
             }
             // Data without a membership may be newer than any group, so no failover should replace it.
-            None => now_ms,
+            None => now,
         };
-        self.reached_ms = self.reached_ms.max(reached_ms);
+        self.reached_quorum_at = self.reached_quorum_at.max(reached_quorum_at);
     }
 
     /// Whether no majority has answered this primary for `sync-timeout`. It should then look down,
@@ -139,7 +144,7 @@ impl Machine {
     pub fn is_cut_off(&self) -> bool {
         let patience_ms = self.config.timeout_ms.max(SILENT_MS);
         !matches!(self.role, Role::Follower)
-            && self.facts.now_ms - self.reached_ms.max(self.served_ms) > patience_ms
+            && self.facts.now - self.reached_quorum_at.max(self.served_at) > patience_ms
     }
 
     /// The addresses to send requests to.
@@ -149,7 +154,7 @@ impl Machine {
 
     /// Whether this primary has just been promoted or lost its lease, so that it should ask often.
     pub fn is_eager(&self) -> bool {
-        let is_recent = self.facts.now_ms - self.served_ms < 2 * WITHHOLD_VOTES_MS;
+        let is_recent = self.facts.now - self.served_at < 2 * WITHHOLD_VOTES_MS;
         !matches!(self.role, Role::Follower) && !self.has_lease() && is_recent
     }
 
@@ -166,32 +171,32 @@ impl Machine {
         Some(Request { sender: self.status()?, term, kind })
     }
 
-    /// Takes the answer of the node at `address`. `sent_ms` is the time before the request left.
+    /// Takes the answer of the node at `address`. `sent_at` is the time before the request left.
     pub fn handle_response(
         &mut self,
         address: &Address,
         request: &Request,
-        sent_ms: Millis,
+        sent_at: BootTime,
         response: Response,
     ) {
         let Some(peer) = self.peers.get_mut(address) else { return };
-        let now_ms = self.facts.now_ms;
+        let now = self.facts.now;
         let is_same_node = peer.status.is_some_and(|status| status.id == response.status.id);
-        if !is_same_node || now_ms - peer.answered_ms > SILENT_MS {
+        if !is_same_node || now - peer.answered_at > SILENT_MS {
             self.version += 1;
         }
         peer.has_our_writes &= is_same_node;
         peer.status = Some(response.status);
-        peer.answered_ms = now_ms;
+        peer.answered_at = now;
         if response.is_granted {
-            peer.followed_ms = now_ms;
+            peer.followed_at = now;
         }
         if self.is_foreign(&response.status) || request.sender.id != self.me.id {
             return;
         }
         match request.kind {
             RequestKind::Vote { .. } => self.record_vote(request.term, response),
-            RequestKind::Heartbeat { .. } => self.record_heartbeat(request.term, sent_ms, response),
+            RequestKind::Heartbeat { .. } => self.record_heartbeat(request.term, sent_at, response),
         }
     }
 }

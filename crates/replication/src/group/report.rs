@@ -92,7 +92,7 @@ impl Machine {
 
     fn state_of(&self, member: &Member) -> MemberState {
         let peer = self.peers.get(&member.address);
-        let answers = peer.is_some_and(|it| self.facts.now_ms - it.answered_ms < LEASE_MS);
+        let answers = peer.is_some_and(|it| self.facts.now - it.answered_at < LEASE_MS);
         match &self.role {
             Role::Leader(it) if member.id == self.me.id && !self.is_up(it, member) => {
                 MemberState::Syncing
@@ -124,7 +124,7 @@ impl Machine {
 
     /// The reason why this primary refuses commands on data; `None` while they run or wait.
     pub fn refusal(&self) -> Option<String> {
-        let is_late = self.facts.now_ms - self.served_ms >= self.config.timeout_ms;
+        let is_late = self.facts.now - self.served_at >= self.config.timeout_ms;
         if matches!(self.role, Role::Follower) || self.has_lease() || !is_late {
             return None;
         }

@@ -41,8 +41,8 @@ struct Node {
 }
 
 enum Body {
-    Request { request: Request, sent_ms: Millis },
-    Response { request: Request, sent_ms: Millis, response: Response },
+    Request { request: Request, sent_at: BootTime },
+    Response { request: Request, sent_at: BootTime, response: Response },
     Acknowledgement { link: Link, offset: u64 },
 }
 
@@ -130,7 +130,7 @@ impl World {
     fn machine(&mut self, at: usize) -> &mut Machine {
         let node = &mut self.nodes[at];
         node.machine.observe(Facts {
-            now_ms: self.now_ms * node.speed / 100,
+            now: BootTime::from_millis(self.now_ms * node.speed / 100),
             is_primary: node.primary.is_none(),
             role_version: node.role_version,
             offset: node.log.len() as u64,
@@ -184,10 +184,10 @@ impl World {
         }
         let machine = self.machine(at);
         machine.record_own_ack(machine.me.current_term, machine.facts.offset);
-        let sent_ms = machine.facts.now_ms;
+        let sent_at = machine.facts.now;
         let Some(request) = machine.request(address(at)) else { return Ok(()) };
         for to in Vec::from_iter(machine.peers().map(|it| usize::from(it.port))) {
-            self.send(at, to, Body::Request { request: request.clone(), sent_ms });
+            self.send(at, to, Body::Request { request: request.clone(), sent_at });
         }
         Ok(())
     }
@@ -271,12 +271,12 @@ impl World {
     fn deliver(&mut self, Message { from, to, body }: Message) {
         let machine = self.machine(to);
         match body {
-            Body::Request { request, sent_ms } => {
+            Body::Request { request, sent_at } => {
                 let response = machine.handle_request(&request).unwrap();
-                self.send(to, from, Body::Response { request, sent_ms, response });
+                self.send(to, from, Body::Response { request, sent_at, response });
             }
-            Body::Response { request, sent_ms, response } => {
-                machine.handle_response(&address(from), &request, sent_ms, response);
+            Body::Response { request, sent_at, response } => {
+                machine.handle_response(&address(from), &request, sent_at, response);
             }
             Body::Acknowledgement { link, offset } => {
                 machine.record_ack(link.status.id, link.term, offset);

@@ -5,7 +5,7 @@
 //! nothing is acknowledged in a lower term afterwards. So it covers all that the node has
 //! acknowledged.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::BootTime;
 use ochre_base::plant;
 
 use super::{
@@ -20,7 +20,7 @@ pub(super) struct Voter {
     pub(super) voted_for: Option<NodeId>,
     /// The node whose lease may rest on this one; `None` if that is unknown.
     lease_holder: Option<NodeId>,
-    withhold_until_ms: Millis,
+    withhold_until: BootTime,
     /// The node whose heartbeats get a yes: the primary of this replica, or a newer candidate.
     supported: Option<NodeId>,
     /// The term of the newest link to the present primary.
@@ -34,9 +34,9 @@ pub(super) struct Voter {
 }
 
 impl Voter {
-    pub(super) fn grant_lease(&mut self, to: Option<NodeId>, now_ms: Millis) {
+    pub(super) fn grant_lease(&mut self, to: Option<NodeId>, now: BootTime) {
         self.lease_holder = to;
-        self.withhold_until_ms = now_ms + WITHHOLD_VOTES_MS;
+        self.withhold_until = now + WITHHOLD_VOTES_MS;
     }
 
     /// Prepares for the terms of another group, which begin at 1 again.
@@ -89,7 +89,7 @@ impl Machine {
         plant!(VoteTwice, is_repeated = true);
         if term == self.me.current_term && is_repeated {
             if is_catching_up && self.voter.lease_holder == Some(to) {
-                self.voter.grant_lease(Some(to), self.facts.now_ms);
+                self.voter.grant_lease(Some(to), self.facts.now);
             }
             return true;
         }
@@ -100,7 +100,7 @@ impl Machine {
         self.raise_term(term);
         self.voter.voted_for = Some(to);
         self.voter.supported = Some(to);
-        self.voter.grant_lease(Some(to), self.facts.now_ms);
+        self.voter.grant_lease(Some(to), self.facts.now);
         if matches!(self.role, Role::Candidate(_)) {
             self.become_candidate(WITHHOLD_VOTES_MS);
         }
@@ -112,7 +112,7 @@ impl Machine {
     /// up their leases for the term in question.
     pub(super) fn withholds_vote(&self, has_yielded: impl Fn(NodeId) -> bool) -> bool {
         plant!(VoteInLease, return false);
-        self.facts.now_ms < self.voter.withhold_until_ms
+        self.facts.now < self.voter.withhold_until
             && !self.voter.lease_holder.is_some_and(has_yielded)
     }
 
@@ -141,7 +141,7 @@ impl Machine {
             return false;
         }
         self.voter.is_group_complete = is_complete;
-        self.voter.grant_lease(Some(leader), self.facts.now_ms);
+        self.voter.grant_lease(Some(leader), self.facts.now);
         true
     }
 

@@ -271,7 +271,7 @@ impl PeerLink {
         };
         let local = client.client.stream().socket().local_addr().map_err(NodeError::Socket)?;
         let address = own_address(engine, self.services, &local.ip().to_string());
-        let sent_ms = engine.host.boot_ms();
+        let sent_at = engine.host.boot_time();
         let Some(request) = group::with(engine, |machine| machine.request(address)) else {
             return Ok(());
         };
@@ -282,7 +282,7 @@ impl PeerLink {
         let response =
             response.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
         group::with(engine, |machine| {
-            machine.handle_response(&self.address, &request, sent_ms, response)
+            machine.handle_response(&self.address, &request, sent_at, response)
         });
         self.client = Some(client);
         Ok(())

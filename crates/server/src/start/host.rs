@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ochre_acl::User;
-use ochre_base::clock::Now;
+use ochre_base::clock::{BootTime, Now};
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
@@ -567,8 +567,8 @@ impl Host for Process {
         self.aof.facts(engine)
     }
 
-    fn boot_ms(&self) -> i64 {
-        self.clock.boot_ms()
+    fn boot_time(&self) -> BootTime {
+        BootTime::from_millis(self.clock.boot_ms())
     }
 
     fn stored_offset(&self, engine: &Engine) -> Option<u64> {

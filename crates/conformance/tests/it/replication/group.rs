@@ -275,7 +275,7 @@ fn a_member_takes_no_data_from_a_primary_outside_its_group() {
 }
 
 #[test]
-fn a_replica_of_redis_follows_a_group_through_its_rosters() {
+fn a_replica_of_redis_follows_a_group_through_its_membership_changes() {
     let mut nodes = group(&[]);
     let redis = Server::start(&Program::Redis7, &NO_PASSWORD);
     follow(&mut redis.client(), &nodes[0].server);
