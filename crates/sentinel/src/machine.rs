@@ -90,6 +90,8 @@ pub(crate) struct Core {
     /// The links to other sentinels by run id.
     shared: BTreeMap<String, LinkId>,
     next_link: LinkId,
+    /// The current epoch at the previous check of the invariants.
+    checked_epoch: u64,
     pub(crate) scripts: Scripts,
     pub(crate) simulated: Simulated,
     pub(crate) tilt_since: Option<Millis>,
@@ -437,6 +439,7 @@ impl Sentinel {
             links: BTreeMap::new(),
             shared: BTreeMap::new(),
             next_link: 0,
+            checked_epoch: 0,
             scripts: Scripts::default(),
             simulated: Simulated::default(),
             tilt_since: None,
@@ -456,7 +459,25 @@ impl Sentinel {
 
     /// Takes the pending outputs, in order.
     pub fn outputs(&mut self) -> Vec<Output> {
+        self.check_invariants();
         std::mem::take(&mut self.core.out)
+    }
+
+    /// Panics if a step has broken a safety invariant. Runs before any output of that step leaves, also
+    /// in a release build. No message and no file can break one: both raise the current epoch first.
+    fn check_invariants(&mut self) {
+        let epoch = self.core.current_epoch;
+        assert!(epoch >= self.core.checked_epoch, "the current epoch never falls");
+        self.core.checked_epoch = epoch;
+
+        // Each vote and each new failover is persisted, and that visits all primaries anyway.
+        if !self.core.out.contains(&Output::Persist) {
+            return;
+        }
+        for primary in self.primaries.values() {
+            assert!(primary.leader_epoch <= epoch, "no vote is in a future epoch");
+            assert!(primary.failover.epoch <= epoch, "no failover is in a future epoch");
+        }
     }
 
     /// Mutable access to the timing parameters, for use before startup.

@@ -10,7 +10,7 @@
 //! - `setslot`, `acquire`: slots that move;
 //! - `commands`: CLUSTER subcommands that modify state; `publish`: the view and the file.
 //!
-//! Invariants, checked by the simulator:
+//! Invariants, checked by the simulator, and in part by `invariants` after each input:
 //! - a new epoch and a vote are on disk before a message announces them: `Machine::send` puts the
 //!   `Persist` first;
 //! - a slot has one owner at most, and only a primary owns slots;
@@ -28,6 +28,7 @@ mod failure;
 mod faults;
 mod gossip;
 mod heartbeat;
+mod invariants;
 mod join;
 mod links;
 mod manual;
@@ -248,6 +249,7 @@ impl Machine {
             Input::Tick | Input::Command { .. } => Unsaved::Facts,
             _ => Unsaved::Epoch,
         };
+        let before = self.voting_state();
         match input {
             Input::Tick => self.tick(),
             Input::Facts(facts) => {
@@ -273,6 +275,8 @@ impl Machine {
             // Resume after the new map is published: a write admitted by the old map would be lost.
             self.out.push(Output::ResumeWrites);
         }
+
+        self.check_invariants(&before);
         std::mem::take(&mut self.out)
     }
 

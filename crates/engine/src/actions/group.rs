@@ -37,6 +37,8 @@ pub fn with<R>(engine: &Engine, work: impl FnOnce(&mut Machine) -> R) -> R {
         offset: engine.log.end(),
     });
     let result = work(&mut machine);
+    machine.check_invariants();
+
     let wake = update_leader_term(engine, &machine, now);
     let has_changed = machine.version() != version;
     let lines = machine.take_log();

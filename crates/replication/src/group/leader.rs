@@ -19,11 +19,11 @@ const LAG_MS: Millis = 1000;
 pub(super) struct Leader {
     pub(super) term: u64,
     /// The offsets after the term's first membership, and after its newest one.
-    first_offset: u64,
+    pub(super) first_offset: u64,
     membership_offset: u64,
     /// The time of the newest membership.
     membership_at: BootTime,
-    commit_offset: u64,
+    pub(super) commit_offset: u64,
     lease_until: BootTime,
     /// The offset that a new member must have, and the time at which it was taken.
     promotion_offset: u64,

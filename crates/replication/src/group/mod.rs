@@ -26,6 +26,7 @@
 
 mod candidate;
 mod data;
+mod invariants;
 mod leader;
 mod membership;
 mod message;
@@ -124,6 +125,7 @@ pub struct Machine {
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
     log: Vec<String>,
+    checked: Option<invariants::Checked>,
 }
 
 impl Machine {
@@ -146,6 +148,7 @@ impl Machine {
             reached_quorum_at: BootTime::default(),
             version: 0,
             log: Vec::new(),
+            checked: None,
         }
     }
 

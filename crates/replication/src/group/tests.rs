@@ -349,6 +349,7 @@ impl World {
     }
 
     fn check(&mut self, at: usize) -> Verdict {
+        self.machine(at).check_invariants();
         let me = self.machine(at).me;
         let Node { machine, log, .. } = &self.nodes[at];
         let earlier = self.votes.insert(me.id, me.current_term);
