@@ -72,7 +72,7 @@ pub struct Worker {
     pub role_version: u64,
     /// The rules of synchronous replication apply to this worker's clients.
     pub(crate) is_in_group: bool,
-    /// The leader term in which this server leads its group, if it does.
+    /// The term in which this server leads its group, if it does.
     pub(crate) leader_term: Option<Arc<LeaderTerm>>,
     /// The lease of `leader_term` has held since the current batch arrived.
     pub(crate) has_lease: bool,

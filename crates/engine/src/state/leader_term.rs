@@ -166,7 +166,7 @@ impl HeldOutput {
         self.parts.back().is_some_and(|part| part.commit_point.outcome() == Outcome::Unknown)
     }
 
-    /// Sets a commit point for the new ones of the `pending` bytes of output, and releases the parts that are committed.
+    /// Gives the new ones of the `pending` bytes a commit point, and releases the committed parts.
     /// Returns the state of the rest. A part that has waited for `timeout_ms` is `Unknown`.
     pub fn release(
         &mut self,

@@ -1,7 +1,7 @@
-//! A primary's way to the lead: by a claim, or by bootstrap a group (rules 8, 10, 11 and 17).
+//! The candidate: elections, catching up, and the bootstrap of a new group (rules 8, 10, 11 and 17).
 //!
-//! A vote counts once the candidate has at least the position that came with it. The candidate
-//! votes for itself last, so a node that is cut off raises no term.
+//! A vote counts once the candidate has at least the voter's position. Each committed write is on a
+//! quorum, and two quorums share a node. So the winner has all committed writes.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +16,18 @@ use super::{
     Response, Role,
 };
 
-/// The shortest pause after another node has outbid a claim.
-const PAUSE_MS: Millis = 50;
+/// The shortest back-off after a lost election.
+const BACKOFF_MS: Millis = 50;
 
 /// The state of a primary that does not lead.
 #[derive(Debug, Default)]
 pub(super) struct Candidate {
-    /// The claimed term; 0 during the pause before the claim.
+    /// The term of the election; 0 until it starts. It becomes the current term only with the win.
     pub(super) term: u64,
     starts_at: BootTime,
     /// The position of each node at its vote.
     pub(super) votes: BTreeMap<NodeId, Position>,
-    /// The node that the candidate copies from.
+    /// The node that the candidate catches up from.
     source: Option<Address>,
 }
 
@@ -39,39 +39,59 @@ impl Candidate {
 }
 
 impl Machine {
-    /// Begins a new claim after a random pause of one to two times `pause_ms`. A copy goes on.
-    pub(super) fn become_candidate(&mut self, pause_ms: Millis) {
-        let pause_ms = pause_ms + self.rng.below(pause_ms as u64 + 1) as Millis;
-        let starts_at = self.facts.now + pause_ms;
+    /// Schedules a new election after a random one to two times `backoff_ms`. A catch-up goes on.
+    pub(super) fn become_candidate(&mut self, backoff_ms: Millis) {
+        let backoff_ms = backoff_ms + self.rng.below(backoff_ms as u64 + 1) as Millis;
+        let starts_at = self.facts.now + backoff_ms;
         let source = self.catch_up_source().cloned();
         self.role = Role::Candidate(Candidate { starts_at, source, ..Candidate::default() });
         self.version += 1;
     }
 
+    /// Starts or restarts the election, and decides where to catch up from.
     pub(super) fn tick_election(&mut self) {
         let Role::Candidate(candidate) = &self.role else { return };
-        if (1..=self.me.current_term).contains(&candidate.term) {
-            self.become_candidate(PAUSE_MS);
+
+        // This node has entered the election's term in another way, so it cannot vote for itself.
+        let has_started = candidate.term != 0;
+        if has_started && candidate.term <= self.me.current_term {
+            self.become_candidate(BACKOFF_MS);
             return;
         }
+
         let source = self.choose_source(candidate);
+        if !has_started && self.facts.now >= candidate.starts_at && self.is_eligible() {
+            self.start_election();
+        }
+        self.set_source(source);
+    }
+
+    /// Whether this node may start an election. A server that was started on a backup has a membership
+    /// too, but must leave the live group alone.
+    fn is_eligible(&self) -> bool {
+        self.membership.as_ref().is_some_and(|it| it.has(self.me.id) || self.is_known_to_group)
+    }
+
+    fn start_election(&mut self) {
         let term = self.next_term();
-        // A server that was started on a backup has the membership too, and must leave the group alone.
-        let may_claim =
-            self.membership.as_ref().is_some_and(|it| it.has(self.me.id) || self.is_followed);
         let Role::Candidate(candidate) = &mut self.role else { return };
-        if candidate.term == 0 && self.facts.now >= candidate.starts_at && may_claim {
-            candidate.term = term;
-            self.version += 1;
-            self.log.push(format!("This primary starts an election for term {term}."));
+
+        candidate.term = term;
+        self.version += 1;
+        self.log_lines.push(format!("This primary starts an election for term {term}."));
+    }
+
+    fn set_source(&mut self, source: Option<Address>) {
+        let Role::Candidate(candidate) = &mut self.role else { return };
+        if candidate.source == source {
+            return;
         }
-        if candidate.source != source {
-            if let Some(source) = &source {
-                self.log.push(format!("This primary catches up from {source}."));
-                trace::emit(|| Trace::CatchingUp);
-            }
-            candidate.source = source;
+
+        if let Some(source) = &source {
+            self.log_lines.push(format!("This primary catches up from {source}."));
+            trace::emit(|| Trace::CatchingUp);
         }
+        candidate.source = source;
     }
 
     /// A term above all that this node has heard of.
@@ -79,83 +99,108 @@ impl Machine {
         self.statuses().map(|status| status.current_term).fold(self.me.current_term, u64::max) + 1
     }
 
+    /// Handles the response to a vote request for `term`.
     pub(super) fn record_vote(&mut self, term: u64, response: Response) {
         let Role::Candidate(candidate) = &mut self.role else { return };
-        let status = response.status;
         if term == 0 || term != candidate.term {
             return;
         }
+
+        let voter = response.status;
         if response.is_granted && candidate.votes.len() < VOTERS_MAX {
-            // A repeated vote covers the node's acknowledgements as well as the first one.
-            let before = candidate.votes.insert(status.id, status.position);
-            self.version += u64::from(before.is_none());
-        } else if status.current_term >= term {
-            self.become_candidate(PAUSE_MS);
+            // A repeated vote covers the voter's acknowledgements as well as the first one.
+            let is_new = candidate.votes.insert(voter.id, voter.position).is_none();
+            if is_new {
+                self.version += 1;
+            }
+        } else if voter.current_term >= term {
+            // The voter has used this term up. The next election takes a higher one.
+            self.become_candidate(BACKOFF_MS);
         }
     }
 
-    /// The node from which this primary should copy data now, if any.
+    /// The node from which this primary should catch up now, if any.
     pub fn catch_up_source(&self) -> Option<&Address> {
         if let Role::Candidate(candidate) = &self.role { candidate.source.as_ref() } else { None }
     }
 
+    /// Chooses the peer to catch up from; `None` if none is needed or available.
     fn choose_source(&self, candidate: &Candidate) -> Option<Address> {
+        // The old data is gone, so this transfer must finish.
         if self.is_loading {
             return candidate.source.clone();
         }
+
         if self.membership.as_ref().is_some_and(|membership| self.has_quorum(candidate, membership))
         {
             return None;
         }
+
+        // A change of the source would begin the transfer again.
         let current = candidate.source.as_ref().and_then(|address| self.peers.get(address));
-        if current.is_some_and(|peer| self.offer_of(peer).is_some()) {
+        if current.is_some_and(|peer| self.newer_position_of(peer).is_some()) {
             return candidate.source.clone();
         }
+
         // A node that neither votes nor follows has a leader, and needs no other.
         let willing = self.peers.iter().filter(|(_, it)| self.is_recent(it.followed_at));
-        let offers = willing.filter_map(|(address, peer)| Some((self.offer_of(peer)?, address)));
+        let offers =
+            willing.filter_map(|(address, peer)| Some((self.newer_position_of(peer)?, address)));
         offers.max().map(|(_, address)| address.clone())
     }
 
     /// The position of a reachable peer, if this node lacks it and may copy it.
-    fn offer_of(&self, peer: &Peer) -> Option<Position> {
-        let status = peer.status.filter(|status| !self.is_foreign(status))?;
+    fn newer_position_of(&self, peer: &Peer) -> Option<Position> {
+        let status = peer.status?;
+        if status.id == self.me.id || self.is_foreign(&status) || !self.is_recent(peer.answered_at)
+        {
+            return None;
+        }
+
         // Data without a membership may be newer than the peer's group, if that group has ended.
         let may_replace = self.membership.is_some() || peer.has_our_writes;
-        let is_useful = self.is_recent(peer.answered_at) && !self.has_reached(status.position);
-        (may_replace && is_useful && status.id != self.me.id).then_some(status.position)
+        (may_replace && !self.has_reached(status.position)).then_some(status.position)
     }
 
     pub(super) fn is_recent(&self, time: BootTime) -> bool {
         self.facts.now - time < SILENT_MS
     }
 
+    /// Whether this node's log is at least as up to date as `position`: by term, then by offset.
     fn has_reached(&self, position: Position) -> bool {
         plant!(ByOffset, return self.position().offset >= position.offset);
         plant!(NoCatchUp, return self.position().is_known() || !position.is_known());
         self.position() >= position
     }
 
-    /// Whether a majority has voted the claim, and this node has their data.
+    /// Whether a quorum has voted for this node, and this node has their data.
     fn has_quorum(&self, candidate: &Candidate, membership: &Membership) -> bool {
         let counts = |member: &Member| {
             member.id == self.me.id
                 || candidate.votes.get(&member.id).is_some_and(|it| self.has_reached(*it))
         };
-        self.position().is_known() && membership.quorum_value(counts)
+        self.position().is_known() && membership.has_quorum(counts)
     }
 
-    /// The first membership of the claimed term, if the claim is won.
+    /// The first entry of the new term, if the election is won. It changes no member, and serves as
+    /// Raft's no-op entry.
     pub(super) fn winning_membership(
         &self,
         candidate: &Candidate,
         membership: &Membership,
     ) -> Option<Membership> {
-        let may_vote = candidate.term > self.me.current_term
-            && !self.withholds_vote(|id| candidate.votes.contains_key(&id));
-        let has_won =
-            may_vote && candidate.source.is_none() && self.has_quorum(candidate, membership);
-        has_won.then(|| Membership { term: candidate.term, ..membership.clone() })
+        // The candidate's own vote obeys the same rules as any other.
+        let has_voted = |id| candidate.votes.contains_key(&id);
+        if candidate.term <= self.me.current_term || self.withholds_vote(has_voted) {
+            return None;
+        }
+
+        // A catch-up may still bring another membership, and only the newest one defines the quorum.
+        if candidate.source.is_some() || !self.has_quorum(candidate, membership) {
+            return None;
+        }
+
+        Some(Membership { term: candidate.term, ..membership.clone() })
     }
 
     /// The first membership of a new group, if enough replicas have loaded the data.
@@ -168,13 +213,15 @@ impl Machine {
         if knows_group || self.is_loading || candidate.source.is_some() {
             return None;
         }
-        let bootstrap = Member { id: self.me.id, address: all.first()?.primary_address.clone() };
+
+        let me = Member { id: self.me.id, address: all.first()?.primary_address.clone() };
         let mut membership = Membership {
             group: self.me.id,
             term: self.next_term(),
-            members: vec![bootstrap],
+            members: vec![me],
             slots: Default::default(),
         };
+
         // A restarted replica may still have its old connection, which comes first.
         for replica in all.iter().rev() {
             let is_new = !membership.has(replica.status.id)
@@ -184,12 +231,14 @@ impl Machine {
                 self.is_recent(peer.answered_at)
                     && peer.status.is_some_and(|status| status.id == replica.status.id)
             });
+
             // No write runs now, but messages move the end of the log all the time.
-            if is_new && is_confirmed && self.is_fit(replica, 0) {
+            if is_new && is_confirmed && self.is_promotable(replica, 0) {
                 membership.members.push(replica.member());
                 membership.term = membership.term.max(replica.status.current_term + 1);
             }
         }
+
         membership.members.truncate(self.config.members());
         (membership.members.len() == self.config.members()).then_some(membership)
     }

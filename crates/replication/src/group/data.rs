@@ -1,7 +1,7 @@
 //! A node's ID, and the changes of its data (rules 13 to 15).
 //!
 //! Under one ID the position never goes down. So whatever may lose data ends the ID, and the group
-//! treats the node as a newcomer.
+//! treats the node as a learner.
 
 use ochre_base::plant;
 use ochre_base::rng::Rng;
@@ -25,18 +25,22 @@ impl Machine {
     /// process, if the node may keep it.
     pub fn start(&mut self, stored: Option<Identity>) {
         debug_assert!(stored.is_none_or(|stored| self.may_keep(&stored)));
+
         let position = self.position();
         self.me = stored.unwrap_or(self.me);
         plant!(ForgetVote, self.me.current_term = 0);
         self.raise_term(position.term);
         self.is_running = true;
+
         // The previous process may have extended a lease just before it ended.
         self.voter.grant_lease(None, self.facts.now);
-        self.take_role();
+        self.update_role();
+
         if self.is_active() {
             let id = self.me.id;
             let age = if stored.is_some() { "its old" } else { "the new" };
-            self.log.push(format!("This node starts at position {position}, with {age} ID {id}."));
+            self.log_lines
+                .push(format!("This node starts at position {position}, with {age} ID {id}."));
             trace::emit(|| Trace::GroupNodeStarted {
                 has_position: position.is_known(),
                 keeps_id: stored.is_some(),
@@ -48,7 +52,7 @@ impl Machine {
     pub fn retire(&mut self) -> Option<Identity> {
         let identity = self.identity();
         self.is_running = false;
-        self.take_role();
+        self.update_role();
         identity
     }
 
@@ -86,6 +90,7 @@ impl Machine {
         let had_membership = self.membership.is_some();
         self.membership = membership;
         self.version += 1;
+
         match &self.membership {
             Some(membership) => self.raise_term(membership.term),
             None if had_membership => self.renew_id(),
@@ -96,10 +101,15 @@ impl Machine {
     /// Decides whether a complete snapshot with this membership and offset may replace the data. If so,
     /// the node does not vote until [`Machine::end_load`].
     pub fn begin_load(&mut self, membership: Option<&Membership>, offset: u64) -> bool {
+        // A primary takes data only to catch up.
         if !matches!(self.role, Role::Follower) && self.catch_up_source().is_none() {
             return false;
         }
-        if let Some(ours) = self.membership.as_ref().filter(|_| self.config.replicas > 0) {
+
+        // An older snapshot may lack writes that this node has acknowledged.
+        if self.config.replicas > 0
+            && let Some(ours) = &self.membership
+        {
             let Some(theirs) = membership.filter(|it| it.group == ours.group) else { return false };
             let mut is_older = theirs.position(offset) < self.position();
             plant!(OlderSnapshot, is_older = false);
@@ -107,6 +117,7 @@ impl Machine {
                 return false;
             }
         }
+
         self.is_loading = true;
         true
     }
@@ -126,24 +137,27 @@ impl Machine {
         if self.is_loading {
             return;
         }
+
         if let Some(membership) = &mut self.membership {
             membership.term = 0;
         }
         self.renew_id();
     }
 
-    /// Ends the node's ID, and with it the node's membership.
+    /// Ends the node's ID, and with it the node's place among the members.
     pub fn renew_id(&mut self) {
         self.step_down("it takes a new ID");
         self.me = new_identity(&mut self.rng);
         self.me.current_term = self.position().term;
         self.voter.forget_terms();
         self.version += 1;
+
+        // The votes so far were for the old ID.
         if matches!(self.role, Role::Candidate(_)) {
             self.become_candidate(0);
         }
         if self.is_active() {
-            self.log.push(format!("This node takes the new ID {}.", self.me.id));
+            self.log_lines.push(format!("This node takes the new ID {}.", self.me.id));
             trace::emit(|| Trace::IdRenewed);
         }
     }

@@ -1,7 +1,7 @@
-//! The leader's work: the commit offset, the lease, and changes of the members (rules 1, 5 and 16).
+//! The leader: the commit offset, the lease, and membership changes (rules 1, 5 and 16).
 //!
-//! A membership differs from the one before by at most one member, and waits until that one is committed. So
-//! the majorities of two memberships that may both be in force always share a node.
+//! Members change one at a time, and each change waits until the one before is committed. So the quorums
+//! of two memberships that may both be in force always share a node.
 
 use std::collections::BTreeMap;
 
@@ -18,32 +18,92 @@ const LAG_MS: Millis = 1000;
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) term: u64,
-    /// The offsets after the term's first membership, and after its newest one.
+    /// The end of the term's first entry.
     pub(super) first_offset: u64,
+    /// The end of the newest membership entry.
     membership_offset: u64,
     /// The time of the newest membership.
     membership_at: BootTime,
+    /// Raft's commit index; 0 until the term's first entry is committed.
     pub(super) commit_offset: u64,
     lease_until: BootTime,
-    /// The offset that a new member must have, and the time at which it was taken.
+    /// The offset that a learner needs to become a member, and the time at which it was taken.
     promotion_offset: u64,
     promotion_offset_at: BootTime,
-    /// The highest offset that each member has acknowledged in this term.
+    /// Raft's match index: the highest offset that each member has acknowledged in this term.
     pub(super) match_offsets: BTreeMap<NodeId, u64>,
-    /// The sending time of the last heartbeat that each node has said yes to.
+    /// The sending time of the last heartbeat that each node has accepted.
     heartbeats: BTreeMap<NodeId, BootTime>,
     /// The last time at which each member has had the whole log, or has acknowledged more of it.
     progress: BTreeMap<NodeId, BootTime>,
 }
 
 impl Leader {
+    fn new(term: u64, first_offset: u64, now: BootTime) -> Self {
+        Self {
+            term,
+            first_offset,
+            membership_offset: first_offset,
+            membership_at: now,
+            commit_offset: 0,
+            lease_until: BootTime::LONG_AGO,
+            promotion_offset: first_offset,
+            promotion_offset_at: now,
+            match_offsets: BTreeMap::new(),
+            heartbeats: BTreeMap::new(),
+            progress: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the newest membership is not committed yet.
+    fn has_pending_change(&self) -> bool {
+        self.commit_offset < self.membership_offset
+    }
+
+    /// Raises the commit offset to the highest offset that a quorum has acknowledged.
+    fn advance_commit_offset(&mut self, membership: &Membership) {
+        let match_offset =
+            |member: &Member| self.match_offsets.get(&member.id).copied().unwrap_or(0);
+        let offset = membership.quorum_value(match_offset);
+
+        // Entries of earlier terms are committed only with one of this term (Ongaro, 3.6.2). Without it,
+        // a node with a term in between could still win and overwrite them.
+        if offset >= self.first_offset && offset > self.commit_offset {
+            self.commit_offset = offset;
+        }
+    }
+
+    /// Lets the lease run from the newest heartbeat that a quorum has accepted. The time of sending
+    /// counts, because each voter has begun to withhold its vote after it.
+    fn renew_lease(
+        &mut self,
+        membership: &Membership,
+        me: NodeId,
+        now: BootTime,
+        stall_ms: Millis,
+    ) {
+        let granted_at = membership.quorum_value(|member| {
+            if self.is_stalled(member.id, now - stall_ms) {
+                // Without a quorum that makes progress, writes could only end with an unknown outcome.
+                BootTime::LONG_AGO
+            } else if member.id == me {
+                now
+            } else {
+                self.heartbeats.get(&member.id).copied().unwrap_or(BootTime::LONG_AGO)
+            }
+        });
+
+        self.lease_until = granted_at + LEASE_MS;
+        plant!(NoLease, self.lease_until = BootTime::FAR_FUTURE);
+    }
+
     /// Whether a member has been behind, without any progress, since before `since`.
     fn is_stalled(&self, id: NodeId, since: BootTime) -> bool {
         self.progress.get(&id).is_some_and(|at| *at < since)
     }
 }
 
-/// What a leader may tell its clients.
+/// The limits within which a leader may answer its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader's term.
@@ -54,7 +114,7 @@ pub struct Leadership {
     pub lease_until: BootTime,
 }
 
-/// A connected replica that could be a member.
+/// A replica of this primary: a member, or a learner that could become one.
 #[derive(Debug, Clone)]
 pub struct ConnectedReplica {
     /// The status in the replica's handshake.
@@ -80,6 +140,7 @@ impl Machine {
         let now = self.facts.now;
         let term = membership.term;
         self.facts.offset = offset;
+
         if let Role::Leader(leader) = &mut self.role {
             debug_assert_eq!(leader.term, term);
             leader.membership_offset = offset;
@@ -87,27 +148,28 @@ impl Machine {
             leader.match_offsets.retain(|id, _| membership.has(*id));
             leader.progress.retain(|id, _| membership.has(*id));
         } else {
+            // The candidate has won. Raising the term is its vote for itself.
             debug_assert!(term > self.me.current_term);
             self.raise_term(term);
-            self.is_followed = true;
-            self.role = Role::Leader(Leader {
-                term,
-                first_offset: offset,
-                membership_offset: offset,
-                membership_at: now,
-                commit_offset: 0,
-                lease_until: BootTime::LONG_AGO,
-                promotion_offset: offset,
-                promotion_offset_at: now,
-                match_offsets: BTreeMap::new(),
-                heartbeats: BTreeMap::new(),
-                progress: BTreeMap::new(),
-            });
+            self.is_known_to_group = true;
+            self.role = Role::Leader(Leader::new(term, offset, now));
         }
+
+        // A membership is in force as soon as it is in the log.
+        self.log_change(&membership);
+        self.membership = Some(membership);
+        self.version += 1;
+        self.update_commit_and_lease();
+    }
+
+    fn log_change(&mut self, membership: &Membership) {
+        let term = membership.term;
         if self.membership.is_none() {
-            self.log.push(format!("This primary bootstraps a group named {}.", membership.group));
+            self.log_lines
+                .push(format!("This primary bootstraps a group named {}.", membership.group));
             trace::emit(|| Trace::GroupCreated);
         }
+
         if self
             .membership
             .as_ref()
@@ -116,18 +178,16 @@ impl Machine {
             let members =
                 membership.members.iter().map(|it| format!("{} at {}", it.id, it.address));
             let members = Vec::from_iter(members).join(", ");
-            self.log.push(format!("This primary leads term {term}. The members are {members}."));
+            self.log_lines
+                .push(format!("This primary leads term {term}. The members are {members}."));
             trace::emit(|| Trace::Leading { term });
         }
-        self.membership = Some(membership);
-        self.version += 1;
-        self.count_majority();
     }
 
     /// Makes a leader a candidate again. `reason` is for the log.
     pub fn step_down(&mut self, reason: &str) {
         if let Role::Leader(Leader { term, .. }) = self.role {
-            self.log.push(format!("This node stops leading term {term}, because {reason}."));
+            self.log_lines.push(format!("This node stops leading term {term}, because {reason}."));
             self.become_candidate(0);
         }
     }
@@ -140,10 +200,10 @@ impl Machine {
         Some(Leadership { term, commit_offset, lease_until })
     }
 
-    /// The newest membership, if this node leads and a majority has it.
+    /// The newest membership, if this node leads and has committed it.
     pub fn committed_membership(&self) -> Option<&Membership> {
         let Role::Leader(leader) = &self.role else { return None };
-        self.membership.as_ref().filter(|_| leader.commit_offset >= leader.membership_offset)
+        if leader.has_pending_change() { None } else { self.membership.as_ref() }
     }
 
     /// Whether this node leads, and knows that no other node does.
@@ -164,70 +224,75 @@ impl Machine {
         let (Role::Leader(leader), Some(membership)) = (&mut self.role, &self.membership) else {
             return;
         };
+
+        // Acknowledgements of another term are about another log. Those of learners do not count.
         if term != leader.term || offset > self.facts.offset || !membership.has(id) {
             return;
         }
-        let known = leader.match_offsets.entry(id).or_default();
-        if offset > *known {
-            *known = offset;
+
+        let match_offset = leader.match_offsets.entry(id).or_default();
+        if offset > *match_offset {
+            *match_offset = offset;
             leader.progress.insert(id, self.facts.now);
-            self.count_majority();
+            self.update_commit_and_lease();
         }
     }
 
+    /// Handles the response to a heartbeat of `term`.
     pub(super) fn record_heartbeat(&mut self, term: u64, sent_at: BootTime, response: Response) {
         let Role::Leader(leader) = &mut self.role else { return };
+
         if response.is_granted && term == leader.term {
             let newest = leader.heartbeats.entry(response.status.id).or_insert(sent_at);
             *newest = sent_at.max(*newest);
+
+            // IDs that have ended must not pile up.
             let kept_ms = self.config.patience_ms();
             leader.heartbeats.retain(|_, at| sent_at - *at <= kept_ms);
-            self.count_majority();
+            self.update_commit_and_lease();
         }
+
+        // A higher term in the response makes this leader step down.
         self.raise_term(response.status.current_term);
     }
 
-    /// Computes the commit offset and the lease.
-    fn count_majority(&mut self) {
+    /// Recomputes the commit offset and the lease.
+    fn update_commit_and_lease(&mut self) {
         let (Role::Leader(leader), Some(membership)) = (&mut self.role, &self.membership) else {
             return;
         };
         let now = self.facts.now;
+
+        // A member that has the whole log is not stalled, even if it acknowledges nothing new.
         for Member { id, .. } in &membership.members {
-            let at = leader.progress.entry(*id).or_insert(now);
-            if leader.match_offsets.get(id) >= Some(&self.facts.offset) {
-                *at = now;
+            let progress_at = leader.progress.entry(*id).or_insert(now);
+            if leader.match_offsets.get(id).is_some_and(|offset| *offset >= self.facts.offset) {
+                *progress_at = now;
             }
         }
-        let offset =
-            membership.quorum_value(|it| leader.match_offsets.get(&it.id).copied().unwrap_or(0));
-        // Without this term's membership, a node of a term in between could still outrank those members.
-        if offset >= leader.first_offset && offset > leader.commit_offset {
-            self.version += u64::from(leader.commit_offset < leader.membership_offset);
-            leader.commit_offset = offset;
+
+        let old_commit_offset = leader.commit_offset;
+        let had_pending_change = leader.has_pending_change();
+        leader.advance_commit_offset(membership);
+        if had_pending_change && leader.commit_offset > old_commit_offset {
+            // The next membership change may be possible now.
+            self.version += 1;
         }
+
+        // A leader serves nothing before its first entry is committed (Ongaro, 6.4).
         if leader.commit_offset == 0 {
             return;
         }
+        leader.renew_lease(membership, self.me.id, now, self.config.patience_ms());
+
+        // A learner's target moves in steps, so that it can be reached under constant writes.
         if now - leader.promotion_offset_at >= LAG_MS {
             leader.promotion_offset = leader.commit_offset;
             leader.promotion_offset_at = now;
         }
-        let granted_at =
-            membership.quorum_value(|member| match leader.heartbeats.get(&member.id) {
-                // Further writes could only end with an unknown outcome.
-                _ if leader.is_stalled(member.id, now - self.config.patience_ms()) => {
-                    BootTime::LONG_AGO
-                }
-                _ if member.id == self.me.id => now,
-                Some(sent_at) => *sent_at,
-                None => BootTime::LONG_AGO,
-            });
-        leader.lease_until = granted_at + LEASE_MS;
-        plant!(NoLease, leader.lease_until = BootTime::FAR_FUTURE);
     }
 
-    /// Whether a node is the leader, or has said yes to one of its heartbeats within `span_ms`.
+    /// Whether a node is the leader, or has accepted one of its heartbeats within `span_ms`.
     pub(super) fn supports(&self, leader: &Leader, id: NodeId, span_ms: Millis) -> bool {
         id == self.me.id
             || leader.heartbeats.get(&id).is_some_and(|at| self.facts.now - *at < span_ms)
@@ -259,7 +324,8 @@ impl Machine {
             >= self.config.members()
     }
 
-    pub(super) fn is_fit(&self, replica: &ConnectedReplica, offset: u64) -> bool {
+    /// Whether a replica has the same `min-sync-replicas`, and the log up to `offset`.
+    pub(super) fn is_promotable(&self, replica: &ConnectedReplica, offset: u64) -> bool {
         replica.status.replicas == self.config.replicas && replica.offset >= offset
     }
 
@@ -270,24 +336,15 @@ impl Machine {
         membership: &Membership,
         replicas: &[ConnectedReplica],
     ) -> Option<Membership> {
-        let mut is_pending = leader.commit_offset < leader.membership_offset;
+        let mut is_pending = leader.has_pending_change();
         plant!(ChangeEarly, is_pending = false);
         plant!(FirstUncommitted, is_pending &= leader.membership_offset > leader.first_offset);
         if is_pending {
             return None;
         }
-        // An answer to a heartbeat proves that a replica's address works.
-        let is_reachable = |replica: &&ConnectedReplica| {
-            self.supports(leader, replica.status.id, LEASE_MS)
-                && !self.is_replaced(&replica.member())
-        };
-        let mut live = Vec::new();
-        for replica in replicas.iter().filter(is_reachable) {
-            live.push(Member { id: self.me.id, address: replica.primary_address.clone() });
-            if self.is_fit(replica, leader.promotion_offset) {
-                live.push(replica.member());
-            }
-        }
+
+        // New addresses come first. They change no quorum.
+        let live = self.live_nodes(leader, replicas);
         let mut next = membership.clone();
         for member in next.members.iter_mut().filter(|member| !live.contains(member)) {
             if let Some(moved) = live.iter().find(|it| it.id == member.id) {
@@ -297,20 +354,45 @@ impl Machine {
         if next != *membership {
             return Some(next);
         }
-        let newcomer = live.into_iter().find(|it| !membership.has(it.id))?;
+
+        // A learner that has caught up fills a free place.
+        let learner = live.into_iter().find(|it| !membership.has(it.id))?;
         if membership.members.len() < self.config.members() {
-            next.members.push(newcomer);
+            next.members.push(learner);
             return Some(next);
         }
-        let gone = membership.members.iter().position(|member| self.is_gone(leader, member))?;
-        next.members.remove(gone);
-        plant!(SwapAtOnce, next.members.push(newcomer));
+
+        // Otherwise a failed member makes room for it, if those that remain can commit that change.
+        let failed =
+            membership.members.iter().position(|member| self.has_failed(leader, member))?;
+        next.members.remove(failed);
+        plant!(SwapAtOnce, next.members.push(learner));
         let answers =
-            |it: &Member| self.supports(leader, it.id, LEASE_MS) && !self.is_gone(leader, it);
-        next.quorum_value(answers).then_some(next)
+            |it: &Member| self.supports(leader, it.id, LEASE_MS) && !self.has_failed(leader, it);
+        next.has_quorum(answers).then_some(next)
     }
 
-    fn is_gone(&self, leader: &Leader, member: &Member) -> bool {
+    /// The nodes that could be members now, at their present addresses. The leader is listed with each
+    /// address at which a replica reaches it.
+    fn live_nodes(&self, leader: &Leader, replicas: &[ConnectedReplica]) -> Vec<Member> {
+        let mut live = Vec::new();
+        for replica in replicas {
+            // An accepted heartbeat proves that the replica's address works.
+            let member = replica.member();
+            if !self.supports(leader, member.id, LEASE_MS) || self.is_replaced(&member) {
+                continue;
+            }
+
+            live.push(Member { id: self.me.id, address: replica.primary_address.clone() });
+            if self.is_promotable(replica, leader.promotion_offset) {
+                live.push(member);
+            }
+        }
+        live
+    }
+
+    /// Whether a member is silent, is stalled, or has lost its ID.
+    fn has_failed(&self, leader: &Leader, member: &Member) -> bool {
         let patience_ms = self.config.patience_ms();
         let is_silent = self.facts.now - leader.membership_at >= patience_ms
             && !self.supports(leader, member.id, patience_ms);

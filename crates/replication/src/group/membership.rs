@@ -92,7 +92,7 @@ pub(super) fn parse_term(text: &str) -> Option<u64> {
     text.parse().ok().filter(|term| *term < u64::MAX / 2)
 }
 
-/// A node that counts towards a majority.
+/// A node that counts towards a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// Only votes and acknowledgements under this ID count.
@@ -121,6 +121,7 @@ impl Membership {
         let mut words = text.strip_prefix(MARK)?.split_ascii_whitespace();
         let group = NodeId::parse(words.next()?)?;
         let term = parse_term(words.next()?)?;
+
         let mut members = Vec::new();
         let mut slots = Slots::default();
         for word in words {
@@ -131,6 +132,7 @@ impl Membership {
             let (id, address) = word.split_once('@')?;
             members.push(Member { id: NodeId::parse(id)?, address: Address::parse(address)? });
         }
+
         (1..=MEMBERS_MAX).contains(&members.len()).then_some(Self {
             group,
             term,
@@ -149,7 +151,12 @@ impl Membership {
         if self.term == 0 { Position::default() } else { Position { term: self.term, offset } }
     }
 
-    /// The highest value that a majority of the members has reached.
+    /// Whether `agrees` holds for a quorum: more than half of the members.
+    pub(super) fn has_quorum(&self, agrees: impl Fn(&Member) -> bool) -> bool {
+        2 * self.members.iter().filter(|member| agrees(member)).count() > self.members.len()
+    }
+
+    /// The highest value that a quorum of the members has reached.
     pub(super) fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(&Member) -> T) -> T {
         let mut values = Vec::from_iter(self.members.iter().map(value));
         values.sort_unstable();

@@ -5,7 +5,7 @@
 //! -> REPLCONF HEARTBEAT request       +yes status, or +no status
 //! -> REPLCONF capa sync=status        a replica's handshake; a candidate adds `capa is_catching_up`
 //! -> PSYNC ...                        +CONTINUE or +FULLRESYNC, ending in `sync=grant`; or -NOLEADER
-//! -> REPLCONF ACK n capa holds=m      the offset that counts towards a majority
+//! -> REPLCONF ACK n capa holds=m      the offset that counts towards a quorum
 //! ```
 //!
 //! A reader ignores further fields, so that a later version can add some.
@@ -100,6 +100,7 @@ impl Request {
         let term = parse_term(words.next()?)?;
         let flag = words.next()?.parse().ok()?;
         let last = words.next()?;
+
         let kind = if is_vote {
             let voters = last.split_terminator(',').take(VOTERS_MAX).map(NodeId::parse);
             RequestKind::Vote { is_catching_up: flag, voters: voters.collect::<Option<_>>()? }
@@ -123,7 +124,7 @@ impl fmt::Display for Request {
     }
 }
 
-/// The reply to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Response {
     /// The node grants its vote, or extends the lease.

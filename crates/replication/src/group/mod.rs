@@ -1,26 +1,40 @@
-//! Synchronous replication: one node's part in a group, as a state machine without I/O.
+//! Synchronous replication: Raft on the replication stream, as one node's state machine without I/O.
 //!
-//! Sentinel, the cluster or an operator chooses the primary. That node serves only after a majority
-//! has voted for follow it, and it has copied their data. `docs/internals/sync.md` has the
-//! numbered rules, and `model/sync.pml` checks their core.
+//! The log is the replication stream, and a byte offset stands for Raft's index. PSYNC and REPLCONF ACK
+//! do the work of AppendEntries. Only a [`Membership`] entry carries a term, which holds for all bytes
+//! up to the next one. A [`Position`] is Raft's pair of last log term and last log index.
 //!
 //! ```text
-//! replica ── is promoted ──> candidate ── has a majority, and its data ──> leader
-//!                               ^───────────── hears of a higher term ──────┘
+//! follower ── is promoted ──> candidate ── has a quorum's votes and data ──> leader
+//!                                 ^───────────── sees a higher term ───────────┘
 //! ```
 //!
-//! - `data`: the node's ID, and the changes of its data;
-//! - `voter`: its votes, its answers to heartbeats, and its acknowledgements;
-//! - `peers`: the nodes that a primary talks to;
-//! - `candidate`: taking over, and bootstrap;
-//! - `leader`: the commit offset, the lease, and changes of the members;
-//! - `slots`: the hash slots in a membership;
-//! - `report`: the state for operators.
+//! **An election.** The candidate picks a term (`tick_election`), and asks for votes
+//! ([`Machine::request`]). A voter answers with its position (`handle_vote_request`). The candidate
+//! collects the votes (`record_vote`), and catches up if it is behind. With a quorum, it proposes its
+//! first entry (`winning_membership`). The caller stores the term and appends that entry, and the node
+//! leads ([`Machine::appended`]).
 //!
-//! Invariants: a term has one leader. Under one ID, neither the voted term nor the position goes
+//! **A commit.** The leader runs a write, and holds the reply back. A follower stores the write, and
+//! acknowledges it ([`Machine::acknowledge`]). The leader records that ([`Machine::record_ack`]), and
+//! raises the commit offset to what a quorum has (`advance_commit_offset`). The caller then sends the
+//! replies up to [`Leadership::commit_offset`].
+//!
+//! **Differences from Raft.**
+//! - There is no election timer. Sentinel, the cluster or an operator promotes and demotes a server. So
+//!   a leader that steps down is a candidate until it is demoted.
+//! - A voter does not refuse a candidate that is behind. The vote counts once the candidate has caught up.
+//! - A candidate raises its term and votes for itself last. As with pre-vote, an isolated node raises no term.
+//! - Entries are applied before they are committed. A full synchronization replaces a conflicting log.
+//! - A node needs no disk. One that may have lost a vote or data takes a new ID, and rejoins as a learner.
+//! - Heartbeats have a connection of their own, and carry no entries. They renew the leader's lease.
+//!
+//! **Invariants.** A term has one leader. Under one ID, neither the current term nor the position goes
 //! down. Time only limits leases and decides when to try again, so no write depends on a clock.
 //!
-//! The caller passes fresh [`Facts`] to [`Machine::observe`] before every other call.
+//! The caller passes fresh [`Facts`] to [`Machine::observe`] before each step, and calls
+//! [`Machine::check_invariants`] after it. `docs/internals/sync.md` has the numbered rules, and
+//! `model/sync.pml` checks their core.
 //!
 //! Source: D. Ongaro, "Consensus: Bridging Theory and Practice", 2014, chapters 3, 4 and 6.4.
 
@@ -53,9 +67,9 @@ pub use self::report::{MemberState, Summary};
 pub use self::slots::{OpenMove, Party, Slots};
 use self::voter::Voter;
 
-/// The time after a yes, a vote or its start in which a node votes for nobody else.
+/// The time for which a node votes for no other candidate after a heartbeat, a vote or its start.
 pub const WITHHOLD_VOTES_MS: Millis = 1000;
-/// The length of a lease. It ends before the voters' bonds even if the leader's clock is 10 % slow.
+/// The length of a lease. It ends before [`WITHHOLD_VOTES_MS`], even if the leader's clock is 10 % slow.
 const LEASE_MS: Millis = 900;
 
 /// The directives of synchronous replication.
@@ -115,7 +129,7 @@ pub struct Machine {
     is_loading: bool,
     role: Role,
     /// A node of the live group has followed this process, or has asked to.
-    is_followed: bool,
+    is_known_to_group: bool,
     voter: Voter,
     peers: BTreeMap<Address, Peer>,
     /// The time at which this primary was promoted, or last had a lease.
@@ -124,7 +138,8 @@ pub struct Machine {
     reached_quorum_at: BootTime,
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
-    log: Vec<String>,
+    /// Lines for the server's log file.
+    log_lines: Vec<String>,
     checked: Option<invariants::Checked>,
 }
 
@@ -141,13 +156,13 @@ impl Machine {
             is_running: false,
             is_loading: false,
             role: Role::Follower,
-            is_followed: false,
+            is_known_to_group: false,
             voter: Voter::default(),
             peers: BTreeMap::new(),
             served_at: BootTime::default(),
             reached_quorum_at: BootTime::default(),
             version: 0,
-            log: Vec::new(),
+            log_lines: Vec::new(),
             checked: None,
         }
     }
@@ -159,14 +174,15 @@ impl Machine {
             self.voter.forget_primary();
             self.step_down("its role has changed");
         }
-        self.take_role();
+
+        self.update_role();
         if self.has_lease() {
             self.served_at = facts.now;
         }
     }
 
     /// Makes a new primary a candidate, and any other server a follower.
-    fn take_role(&mut self) {
+    fn update_role(&mut self) {
         let should_lead = self.facts.is_primary && self.is_active();
         let is_follower = matches!(self.role, Role::Follower);
         if should_lead && is_follower {
@@ -176,7 +192,6 @@ impl Machine {
         } else if !should_lead && !is_follower {
             self.role = Role::Follower;
             self.peers.clear();
-
             self.version += 1;
         }
     }
@@ -188,7 +203,7 @@ impl Machine {
             // Without the rules, the node may have taken data from anywhere.
             self.lose_position();
         }
-        self.take_role();
+        self.update_role();
     }
 
     /// Does the periodic work. Call it every 100 ms, and whenever [`Machine::version`] changes.
@@ -220,22 +235,21 @@ impl Machine {
 
     /// Takes the lines for the server's log.
     pub fn take_log(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.log)
+        std::mem::take(&mut self.log_lines)
     }
 
+    /// Whether this node takes part in synchronous replication.
     fn is_active(&self) -> bool {
         self.is_running && self.config.replicas > 0
     }
 
     /// Whether this node and another one have memberships of different groups.
     fn is_foreign(&self, status: &Status) -> bool {
-        self.membership
-            .as_ref()
-            .zip(status.group)
-            .is_some_and(|(ours, theirs)| ours.group != theirs)
+        let (Some(ours), Some(theirs)) = (&self.membership, status.group) else { return false };
+        ours.group != theirs
     }
 
-    /// Ends this node's part in all terms below `term`.
+    /// Adopts `term` if it is higher than the current one. A leader then steps down.
     fn raise_term(&mut self, term: u64) {
         if term > self.me.current_term {
             self.me.current_term = term;

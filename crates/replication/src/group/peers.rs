@@ -1,5 +1,5 @@
-//! The nodes that a primary sends vote requests and heartbeats to: the addresses in its membership, and those of the
-//! nodes that want to be its replicas. The latter find a group whose addresses have changed.
+//! The nodes that a primary sends vote requests and heartbeats to: the addresses in its membership, and
+//! those of the nodes that want to be its replicas. The latter find a group whose addresses have changed.
 
 use ochre_base::clock::{BootTime, Millis};
 
@@ -62,23 +62,29 @@ impl Machine {
         if self.config.replicas == 0 {
             return Ok(None);
         }
+
         let id = self.identity().ok_or(NoLeader)?.id;
         let grant = |term| Ok(handshake.map(|_| Grant { id, term }));
+
         if let Some(handshake) = handshake {
             if self.is_foreign(&handshake.status) {
                 return Err(NoLeader);
             }
             if handshake.is_catching_up {
+                // Any node may help a candidate. In term 0, no acknowledgement counts.
                 return if self.position().is_known() { grant(0) } else { Err(NoLeader) };
             }
             self.record_handshake(handshake);
         }
+
+        // Only the leader may replace the data of a node that is in a group.
+        let is_in_group = handshake.is_some_and(|it| it.status.group.is_some());
         match &self.role {
             Role::Leader(leader) => grant(leader.term),
-            _ if handshake.is_some_and(|it| it.status.group.is_some()) => Err(NoLeader),
-            Role::Candidate(_) if self.knows_group() => Err(NoLeader),
-            Role::Candidate(_) => grant(0),
-            Role::Follower => Ok(None),
+            // The replicas need the data before a bootstrap.
+            Role::Candidate(_) if !is_in_group && !self.knows_group() => grant(0),
+            Role::Follower if !is_in_group => Ok(None),
+            Role::Candidate(_) | Role::Follower => Err(NoLeader),
         }
     }
 
@@ -87,13 +93,18 @@ impl Machine {
         if !self.facts.is_primary || !has_room {
             return;
         }
+
         let is_member = self.membership.as_ref().is_some_and(|it| it.has(handshake.status.id));
-        self.is_followed |= is_member || handshake.status.position > self.position();
+        if is_member || handshake.status.position > self.position() {
+            self.is_known_to_group = true;
+        }
+
         let peer = self.peers.entry(handshake.address.clone()).or_default();
         peer.status = Some(handshake.status);
         peer.followed_at = self.facts.now;
         peer.has_our_writes = handshake.has_our_writes;
         self.version += 1;
+
         if matches!(self.role, Role::Leader(_)) {
             self.raise_term(handshake.status.current_term);
         }
@@ -109,10 +120,12 @@ impl Machine {
         self.peers.values().filter_map(|peer| peer.status).filter(|it| !self.is_foreign(it))
     }
 
+    /// Adds the peers that are needed, and forgets those that are not.
     pub(super) fn tick_peers(&mut self, replicas: &[ConnectedReplica]) {
         if matches!(self.role, Role::Follower) {
             return;
         }
+
         let now = self.facts.now;
         let members = self.membership.iter().flat_map(|membership| &membership.members);
         let others = members.filter(|member| member.id != self.me.id);
@@ -120,27 +133,34 @@ impl Machine {
         needed.extend(self.catch_up_source().cloned());
         // A connection may outlast a long silence, and then no handshake announces the replica again.
         needed.extend(replicas.iter().take(PEERS_MAX).map(|it| it.address.clone()));
+
         self.peers.retain(|at, peer| needed.contains(at) || now - peer.followed_at < FORGET_MS);
         for address in needed {
             self.peers.entry(address).or_default();
         }
-        let reached_quorum_at = match &self.membership {
-            _ if self.has_lease() || self.catch_up_source().is_some() => now,
-            Some(membership) => {
-                membership.quorum_value(|member| match self.peers.get(&member.address) {
-                    _ if member.id == self.me.id => now,
-                    Some(peer) => peer.answered_at,
-                    None => BootTime::LONG_AGO,
-                })
+
+        self.reached_quorum_at = self.reached_quorum_at.max(self.last_quorum_contact());
+    }
+
+    /// The time since which a quorum has answered; the present time if no failover is wanted.
+    fn last_quorum_contact(&self) -> BootTime {
+        let now = self.facts.now;
+        // Data without a membership may be newer than any group, so no failover should replace it.
+        let Some(membership) = &self.membership else { return now };
+        if self.has_lease() || self.catch_up_source().is_some() {
+            return now;
+        }
+
+        membership.quorum_value(|member| {
+            if member.id == self.me.id {
+                return now;
             }
-            // Data without a membership may be newer than any group, so no failover should replace it.
-            None => now,
-        };
-        self.reached_quorum_at = self.reached_quorum_at.max(reached_quorum_at);
+            self.peers.get(&member.address).map_or(BootTime::LONG_AGO, |peer| peer.answered_at)
+        })
     }
 
     /// Whether no majority has answered this primary for `sync-timeout`. It should then look down,
-    /// so that the electors choose another one (rule 20).
+    /// so that the sentinels or the cluster choose another one (rule 20).
     pub fn is_cut_off(&self) -> bool {
         let patience_ms = self.config.timeout_ms.max(SILENT_MS);
         !matches!(self.role, Role::Follower)
@@ -181,19 +201,25 @@ impl Machine {
     ) {
         let Some(peer) = self.peers.get_mut(address) else { return };
         let now = self.facts.now;
+
         let is_same_node = peer.status.is_some_and(|status| status.id == response.status.id);
         if !is_same_node || now - peer.answered_at > SILENT_MS {
             self.version += 1;
         }
-        peer.has_our_writes &= is_same_node;
+        if !is_same_node {
+            peer.has_our_writes = false;
+        }
         peer.status = Some(response.status);
         peer.answered_at = now;
         if response.is_granted {
             peer.followed_at = now;
         }
+
+        // A response counts only within the group, and for the ID that has asked.
         if self.is_foreign(&response.status) || request.sender.id != self.me.id {
             return;
         }
+
         match request.kind {
             RequestKind::Vote { .. } => self.record_vote(request.term, response),
             RequestKind::Heartbeat { .. } => self.record_heartbeat(request.term, sent_at, response),

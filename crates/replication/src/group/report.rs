@@ -53,9 +53,26 @@ pub struct Summary {
 impl Machine {
     /// Describes the node and its group.
     pub fn summary(&self) -> Summary {
-        let state = match &self.role {
-            _ if self.config.replicas == 0 => "off",
-            _ if !self.is_running => "loading",
+        let members = self.membership.iter().flat_map(|membership| &membership.members);
+        Summary {
+            state: self.state_name(),
+            status: self.status(),
+            leadership: self.leadership(),
+            refusal: self.refusal(),
+            missing: self.missing(),
+            members: members.map(|it| (it.clone(), self.state_of(it))).collect(),
+        }
+    }
+
+    fn state_name(&self) -> &'static str {
+        if self.config.replicas == 0 {
+            return "off";
+        }
+        if !self.is_running {
+            return "loading";
+        }
+
+        match &self.role {
             Role::Leader(_) if self.has_lease() => "leader",
             Role::Leader(_) => "no-quorum",
             Role::Candidate(_) if self.catch_up_source().is_some() => "catching-up",
@@ -63,15 +80,6 @@ impl Machine {
             Role::Candidate(_) => "bootstrapping",
             Role::Follower if self.is_member() => "follower",
             Role::Follower => "learner",
-        };
-        let members = self.membership.iter().flat_map(|membership| &membership.members);
-        Summary {
-            state,
-            status: self.status(),
-            leadership: self.leadership(),
-            refusal: self.refusal(),
-            missing: self.missing(),
-            members: members.map(|it| (it.clone(), self.state_of(it))).collect(),
         }
     }
 
@@ -91,28 +99,40 @@ impl Machine {
     }
 
     fn state_of(&self, member: &Member) -> MemberState {
+        if member.id == self.me.id {
+            return match &self.role {
+                Role::Leader(leader) if !self.is_up(leader, member) => MemberState::Syncing,
+                _ => MemberState::Up,
+            };
+        }
+        if matches!(self.role, Role::Follower) {
+            return MemberState::Unknown;
+        }
+
+        if self.is_replaced(member) {
+            return MemberState::Lost;
+        }
         let peer = self.peers.get(&member.address);
-        let answers = peer.is_some_and(|it| self.facts.now - it.answered_at < LEASE_MS);
+        if peer.is_none_or(|it| self.facts.now - it.answered_at >= LEASE_MS) {
+            return MemberState::Silent;
+        }
+
         match &self.role {
-            Role::Leader(it) if member.id == self.me.id && !self.is_up(it, member) => {
-                MemberState::Syncing
-            }
-            _ if member.id == self.me.id => MemberState::Up,
-            Role::Follower => MemberState::Unknown,
-            _ if self.is_replaced(member) => MemberState::Lost,
-            _ if !answers => MemberState::Silent,
             Role::Leader(it) if self.is_up(it, member) => MemberState::Up,
             Role::Leader(it) if self.supports(it, member.id, LEASE_MS) => MemberState::Syncing,
             Role::Candidate(it) if it.votes.contains_key(&member.id) => MemberState::Up,
-            Role::Leader(_) | Role::Candidate(_) => MemberState::Refusing,
+            _ => MemberState::Refusing,
         }
     }
 
     /// Whether the node counts towards the majority again, or is not needed. A rolling restart may
     /// then go on with the next node.
     pub fn is_ready(&self) -> bool {
+        if self.config.replicas == 0 {
+            return true;
+        }
+
         match self.role {
-            _ if self.config.replicas == 0 => true,
             Role::Leader(_) => self.has_lease() && (self.is_member() || self.is_complete()),
             Role::Candidate(_) => false,
             // The primary has no group yet, as during a rolling change of the directive.
@@ -128,19 +148,23 @@ impl Machine {
         if matches!(self.role, Role::Follower) || self.has_lease() || !is_late {
             return None;
         }
+
         if let Some(source) = self.catch_up_source() {
             return Some(format!("This primary is catching up from {source}."));
         }
+
         if let Some(membership) = &self.membership {
             let missing = self.missing();
             let missing = if missing.is_empty() { "none" } else { &missing };
-            let is_lost = !membership.quorum_value(|member| !self.is_replaced(member));
+            let is_lost = !membership.has_quorum(|member| !self.is_replaced(member));
             let advice =
                 if is_lost { "Run ochre-cli --restart-group." } else { "Bring them back." };
             return Some(format!(
                 "No majority follows this primary. Missing members: {missing}. {advice}"
             ));
         }
+
+        // There is no group yet. The reply says what prevents the bootstrap.
         let in_group =
             self.peers.iter().find(|(_, it)| it.status.and_then(|it| it.group).is_some());
         let replicas = self.config.replicas;

@@ -1,11 +1,11 @@
 //! The hash slots of a group in a cluster, which are part of its membership (rule 22).
 //!
 //! ```text
-//! source                                 target
-//! writes "leaving"; when that is committed ─> writes "taken", only in the term in which the import began
+//! source                                   target
+//! commits "leaving"                     ─> writes "taken", only in the term in which the import began
 //! asks whether the target has the move <─> yes, or no for good
 //! gives the slots up, or serves them again
-//! no longer has the move               <─ asks, and then forgets "taken"
+//! no longer has the move               <─  asks, and then forgets "taken"
 //! ```
 //!
 //! Invariant: at most one group's committed membership serves a slot.
@@ -106,6 +106,7 @@ impl Slots {
         if !new.slots.iter().all(fits) {
             return;
         }
+
         for slot in new.slots.iter() {
             self.owned.insert(slot);
             self.given.remove(slot);
@@ -120,10 +121,13 @@ impl Slots {
             // The source may ask again.
             return;
         }
+
         let settled = self.moves.remove(at);
-        for slot in settled.slots.iter().filter(|_| partner_has_it) {
-            self.owned.remove(slot);
-            self.given.insert(slot);
+        if partner_has_it {
+            for slot in settled.slots.iter() {
+                self.owned.remove(slot);
+                self.given.insert(slot);
+            }
         }
     }
 

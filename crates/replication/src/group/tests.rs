@@ -384,18 +384,18 @@ impl World {
         let newest = self.nodes.iter().map(|it| &it.machine).max_by_key(|it| it.position());
         let is_alive = |member: &Member| self.nodes.iter().any(|it| it.machine.me.id == member.id);
         let has_quorum =
-            newest.and_then(Machine::membership).is_some_and(|it| it.quorum_value(is_alive));
+            newest.and_then(Machine::membership).is_some_and(|it| it.has_quorum(is_alive));
         require(!has_quorum, "a majority does not recover")
     }
 
     fn run(&mut self) -> Verdict {
         let calm = 10 + self.below(100);
         for _ in 0..STEPS {
-            let lines = self.nodes.iter().map(|it| it.machine.log.len()).sum::<usize>();
+            let lines = self.nodes.iter().map(|it| it.machine.log_lines.len()).sum::<usize>();
             self.step()?;
             // A vote or a membership is the best moment for a fault.
             let is_eventful =
-                self.nodes.iter().map(|it| it.machine.log.len()).sum::<usize>() > lines;
+                self.nodes.iter().map(|it| it.machine.log_lines.len()).sum::<usize>() > lines;
             if !self.committed.is_empty() && self.below(if is_eventful { 3 } else { calm }) == 0 {
                 let at = self.below(self.nodes.len());
                 self.strike(at);

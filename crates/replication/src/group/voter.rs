@@ -1,9 +1,7 @@
-//! What a node gives to a primary: votes, answers to heartbeats, and acknowledgements (rules 2, 5, 9,
-//! 12 and 13).
+//! The follower: votes, responses to heartbeats, and acknowledgements (rules 2, 5, 9, 12 and 13).
 //!
-//! A vote does not wait for the stream to stop. It names the end of the log at that moment, and
-//! nothing is acknowledged in a lower term afterwards. So it covers all that the node has
-//! acknowledged.
+//! A vote does not wait for the stream to stop. It names the end of the log at that moment, and nothing
+//! is acknowledged in a lower term afterwards. So it covers all that the node has acknowledged.
 
 use ochre_base::clock::BootTime;
 use ochre_base::plant;
@@ -13,15 +11,15 @@ use super::{
     WITHHOLD_VOTES_MS,
 };
 
-/// The state behind a node's answers, apart from its voted term.
+/// The state behind a node's answers, apart from its current term.
 #[derive(Debug, Default)]
 pub(super) struct Voter {
-    /// The candidate that has the vote for the highest term, if this process has given it.
+    /// The candidate that has the vote in the current term, if this process has given it.
     pub(super) voted_for: Option<NodeId>,
     /// The node whose lease may rest on this one; `None` if that is unknown.
     lease_holder: Option<NodeId>,
     withhold_until: BootTime,
-    /// The node whose heartbeats get a yes: the primary of this replica, or a newer candidate.
+    /// The node whose heartbeats are accepted: the primary of this replica, or a newer candidate.
     supported: Option<NodeId>,
     /// The term of the newest link to the present primary.
     pub(super) link_term: u64,
@@ -34,6 +32,7 @@ pub(super) struct Voter {
 }
 
 impl Voter {
+    /// Withholds the vote from all other nodes, for longer than a lease that begins now.
     pub(super) fn grant_lease(&mut self, to: Option<NodeId>, now: BootTime) {
         self.lease_holder = to;
         self.withhold_until = now + WITHHOLD_VOTES_MS;
@@ -46,7 +45,7 @@ impl Voter {
         self.heartbeat_term = 0;
     }
 
-    /// Stops supporting the old primary, so that an elector can end the lease of a live leader.
+    /// Stops supporting the old primary, so that a failover can end the lease of a live leader.
     pub(super) fn forget_primary(&mut self) {
         self.supported = None;
         self.link_term = 0;
@@ -56,66 +55,88 @@ impl Voter {
 }
 
 impl Machine {
-    /// Answers a vote request or a heartbeat; `None` if this node takes no part. The caller stores the identity
-    /// before it sends a yes to a claim.
+    /// Handles a vote request or a heartbeat; `None` if this node takes no part. The caller stores the
+    /// [`Machine::identity`] before it sends a granted vote.
     pub fn handle_request(&mut self, request: &Request) -> Option<Response> {
-        let sender = request.sender.id;
+        let status = self.status()?;
+        let sender = &request.sender;
+        if sender.id == status.id || sender.group.is_none() || self.is_foreign(sender) {
+            return Some(Response { is_granted: false, status });
+        }
+
         let is_granted = match &request.kind {
-            _ if sender == self.identity()?.id || self.is_foreign(&request.sender) => false,
-            _ if request.sender.group.is_none() => false,
             RequestKind::Vote { is_catching_up, voters } => {
-                self.handle_vote_request(sender, request.term, *is_catching_up, voters)
+                self.handle_vote_request(sender.id, request.term, *is_catching_up, voters)
             }
             RequestKind::Heartbeat { is_complete, address } => {
-                self.handle_heartbeat(sender, request.term, *is_complete, address)
+                self.handle_heartbeat(sender.id, request.term, *is_complete, address)
             }
         };
         Some(Response { is_granted, status: self.status()? })
     }
 
+    /// Raft's RequestVote. Returns whether the vote is granted. The candidate compares the logs.
     fn handle_vote_request(
         &mut self,
-        to: NodeId,
+        candidate: NodeId,
         term: u64,
         is_catching_up: bool,
         voters: &[NodeId],
     ) -> bool {
+        // During a load, the position would hide writes that this node has acknowledged.
         let mut lacks_data = self.is_loading;
         plant!(VoteEmpty, lacks_data = false);
         if lacks_data {
             return false;
         }
-        let mut is_repeated = self.voter.voted_for == Some(to);
+
+        // A term has one vote, but its candidate may ask for it again.
+        let mut is_repeated = self.voter.voted_for == Some(candidate);
         plant!(VoteTwice, is_repeated = true);
         if term == self.me.current_term && is_repeated {
-            if is_catching_up && self.voter.lease_holder == Some(to) {
-                self.voter.grant_lease(Some(to), self.facts.now);
+            // A rival should not interrupt a long catch-up.
+            if is_catching_up && self.voter.lease_holder == Some(candidate) {
+                self.voter.grant_lease(Some(candidate), self.facts.now);
             }
             return true;
         }
-        let withholds_vote = self.withholds_vote(|id| id == to || voters.contains(&id));
-        if term <= self.me.current_term || withholds_vote || self.has_lease() {
+        if term <= self.me.current_term {
             return false;
         }
-        self.raise_term(term);
-        self.voter.voted_for = Some(to);
-        self.voter.supported = Some(to);
-        self.voter.grant_lease(Some(to), self.facts.now);
-        if matches!(self.role, Role::Candidate(_)) {
-            self.become_candidate(WITHHOLD_VOTES_MS);
+
+        // No new leader may arise while the old one serves reads on its lease. An old leader that is the
+        // candidate, or has voted for it, has stepped down.
+        let has_stepped_down = |id| id == candidate || voters.contains(&id);
+        if self.has_lease() || self.withholds_vote(has_stepped_down) {
+            return false;
         }
-        self.log.push(format!("This node votes for node {to} in term {term}."));
+
+        self.grant_vote(candidate, term);
         true
     }
 
-    /// Whether a lease may still rest on this node. `has_yielded` tells the nodes that have given
-    /// up their leases for the term in question.
-    pub(super) fn withholds_vote(&self, has_yielded: impl Fn(NodeId) -> bool) -> bool {
-        plant!(VoteInLease, return false);
-        self.facts.now < self.voter.withhold_until
-            && !self.voter.lease_holder.is_some_and(has_yielded)
+    fn grant_vote(&mut self, candidate: NodeId, term: u64) {
+        self.raise_term(term);
+        self.voter.voted_for = Some(candidate);
+        self.voter.supported = Some(candidate);
+        self.voter.grant_lease(Some(candidate), self.facts.now);
+        self.log_lines.push(format!("This node votes for node {candidate} in term {term}."));
+
+        // A candidate that votes for its rival gives that node time to win.
+        if matches!(self.role, Role::Candidate(_)) {
+            self.become_candidate(WITHHOLD_VOTES_MS);
+        }
     }
 
+    /// Whether a lease may still rest on this node. `has_stepped_down` tells the nodes that have given
+    /// up their leases for the term in question.
+    pub(super) fn withholds_vote(&self, has_stepped_down: impl Fn(NodeId) -> bool) -> bool {
+        plant!(VoteInLease, return false);
+        self.facts.now < self.voter.withhold_until
+            && !self.voter.lease_holder.is_some_and(has_stepped_down)
+    }
+
+    /// Returns whether this node extends the leader's lease.
     fn handle_heartbeat(
         &mut self,
         leader: NodeId,
@@ -126,10 +147,13 @@ impl Machine {
         if term < self.me.current_term {
             return false;
         }
+
         self.raise_term(term);
         if self.facts.is_primary {
             return false;
         }
+
+        // The first heartbeat of a new leader tells this replica where to connect.
         if term != self.voter.heartbeat_term
             && term > self.voter.link_term.max(self.position().term)
         {
@@ -137,9 +161,12 @@ impl Machine {
             self.voter.new_leader = Some(address.clone());
             self.version += 1;
         }
+
+        // A replica that was pointed at another primary lets this lease run out.
         if self.voter.supported != Some(leader) {
             return false;
         }
+
         self.voter.is_group_complete = is_complete;
         self.voter.grant_lease(Some(leader), self.facts.now);
         true
@@ -153,12 +180,14 @@ impl Machine {
     /// Decides whether this node may take data from a server that has accepted its PSYNC.
     pub fn open_link(&mut self, grant: Option<Grant>) -> bool {
         let Some(grant) = grant else {
+            // That server leads no group, so it must not replace a group's data.
             return self.config.replicas == 0
                 || (self.membership.is_none() && !self.facts.is_primary);
         };
         if !self.may_follow(grant.term) {
             return false;
         }
+
         self.raise_term(grant.term);
         self.voter.supported = Some(grant.id);
         self.voter.link_term = grant.term;
@@ -166,23 +195,27 @@ impl Machine {
         true
     }
 
-    /// Whether a link that was granted for `term` may go on. A candidate's copy has no term.
+    /// Whether a link that was granted for `term` may go on. A candidate's catch-up has no term.
     pub fn may_follow(&self, term: u64) -> bool {
         plant!(AckAfterVote, return true);
-        let is_free =
+        let is_exempt =
             self.config.replicas == 0 || self.membership.is_none() || self.facts.is_primary;
-        is_free || term >= self.me.current_term
+        is_exempt || term >= self.me.current_term
     }
 
     /// Decides whether the node may acknowledge `offset`, on a link that it has opened as `id` in
     /// `term`. If so, the node must keep that offset for as long as it keeps the ID.
     pub fn acknowledge(&mut self, id: NodeId, term: u64, offset: u64) -> bool {
+        // After a vote in a higher term, the old leader must commit nothing more.
         let mut is_current = term >= self.me.current_term;
         plant!(AckAfterVote, is_current = true);
-        let has_term = term > 0 && self.position().term == term;
-        if !self.is_active() || id != self.me.id || !is_current || !has_term {
+
+        // An offset counts only if the log has the leader's first entry.
+        let has_first_entry = term > 0 && self.position().term == term;
+        if !self.is_active() || id != self.me.id || !is_current || !has_first_entry {
             return false;
         }
+
         debug_assert!(offset <= self.facts.offset, "only data in the log is acknowledged");
         self.me.acknowledged = self.me.acknowledged.max(Position { term, offset });
         true
