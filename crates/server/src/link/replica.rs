@@ -169,6 +169,8 @@ impl LinkThread {
                 self.version = version;
                 continue;
             };
+
+            // The server has a new primary, so the back-off begins again.
             if version != self.version {
                 let is_from_start = self.resumable.is_none() && engine.log.follows();
                 if !self.step_down(version) {
@@ -178,10 +180,12 @@ impl LinkThread {
                 self.follower = Follower::new(is_from_start);
                 self.down_since_ms = self.now_ms();
             }
+
             if engine.primary_link.is_halted() {
                 pause = SUSPENDED_POLL_INTERVAL;
                 continue;
             }
+
             let began_ms = self.now_ms();
             let Err(error) = self.replicate(&primary);
             pause = self.handle_disconnect(&error, began_ms);
@@ -197,6 +201,7 @@ impl LinkThread {
         let engine = self.context.engine;
         let now_ms = self.now_ms();
         let was_linked = engine.primary_link.is_linked();
+
         let pause = self.follower.pause_after(match error {
             // The next leader ends this pause.
             LinkError::Superseded => Disconnect::Failed,
@@ -205,28 +210,10 @@ impl LinkThread {
             LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => Disconnect::Unreadable,
             _ => Disconnect::Failed,
         });
-        let keeps_data = matches!(error, LinkError::Failed(Failure::NoHistory));
-        match error {
-            LinkError::Obsolete => {}
-            // The warning below is logged only for the first of these attempts.
-            _ if keeps_data && engine.primary_link.view().keeps_data => {}
-            _ if keeps_data => {
-                log::warning(&format!(
-                    "The primary has restarted without data that this replica has. Keeping the data for up to \
-                 {} seconds, so that a failover can save it.",
-                    restart::YIELD_MS / 1000
-                ));
-                trace::emit(|| Trace::ReplicaKeepsData);
-            }
-            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => {
-                log::warning(&format!(
-                    "MASTER sync: {error}. Trying again in {} s.",
-                    pause.as_secs()
-                ));
-            }
-            _ if was_linked => log::warning(&format!("Connection with master lost: {error}")),
-            _ => log::warning(&format!("MASTER sync: {error}")),
-        }
+
+        self.log_disconnect(error, was_linked, pause);
+
+        // Some errors settle a running FAILOVER, or call for a new attempt at once.
         match error {
             // The link broke before the target's earlier reply.
             LinkError::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
@@ -238,7 +225,9 @@ impl LinkThread {
             }
             _ => {}
         }
-        // Electors pass over a replica whose link has long been down. One that is ahead is not stale.
+
+        // A failover skips a replica whose link has long been down. One that is ahead is not stale.
+        let keeps_data = matches!(error, LinkError::Failed(Failure::NoHistory));
         if was_linked || keeps_data {
             self.down_since_ms = now_ms;
         }
@@ -252,6 +241,32 @@ impl LinkThread {
             }
         });
         pause
+    }
+
+    fn log_disconnect(&self, error: &LinkError, was_linked: bool, pause: Duration) {
+        match error {
+            LinkError::Obsolete => {}
+            LinkError::Failed(Failure::NoHistory) => {
+                // Only the first of these attempts is logged.
+                if self.context.engine.primary_link.view().keeps_data {
+                    return;
+                }
+                log::warning(&format!(
+                    "The primary has restarted without data that this replica has. Keeping the data \
+                     for up to {} seconds, so that a failover can save it.",
+                    restart::YIELD_MS / 1000
+                ));
+                trace::emit(|| Trace::ReplicaKeepsData);
+            }
+            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => {
+                let seconds = pause.as_secs();
+                log::warning(&format!("MASTER sync: {error}. Trying again in {seconds} s."));
+            }
+            _ => {
+                let prefix = if was_linked { "Connection with master lost" } else { "MASTER sync" };
+                log::warning(&format!("{prefix}: {error}"));
+            }
+        }
     }
 
     /// Whether a failover could make this replica the primary, if it proves to be ahead.
@@ -275,6 +290,7 @@ impl LinkThread {
         let engine = self.context.engine;
         let Some(_batch) = engine.primary_link.begin_batch(version) else { return false };
         let _all = engine.shards.lock_all();
+
         if engine.log.follows() {
             // The data came from another primary, or from the file loaded at startup.
             self.resumable.get_or_insert(true);
@@ -285,66 +301,98 @@ impl LinkThread {
         true
     }
 
+    /// Connects to the primary, synchronizes, and applies its stream until the link fails.
     fn replicate(&mut self, primary: &Primary) -> Result<Infallible, LinkError> {
-        let context = &self.context;
-        let host = &primary.host;
-        let port = primary.port;
+        let engine = self.context.engine;
+        let Primary { host, port } = primary;
         log::notice(&format!("Connecting to MASTER {host}:{port}"));
         trace::emit(|| Trace::ConnectingToPrimary { host: host.clone() });
-        context.engine.primary_link.show(self.version, |view| {
+        engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connecting;
             view.down_since_ms = self.down_since_ms;
         });
-        let source = context.engine.runtime().0.settings.bind_source.clone();
-        let timeout =
-            if context.engine.group.is_on() { GROUP_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-        let tcp = connect(primary, source.as_deref(), timeout)?;
-        let runtime = context.engine.runtime().0;
+
+        let source = engine.runtime().0.settings.bind_source.clone();
+        let connect_timeout =
+            if engine.group.is_on() { GROUP_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
+        let tcp = connect(primary, source.as_deref(), connect_timeout)?;
+
+        // Connecting can take seconds, so the settings are read again.
+        let runtime = engine.runtime().0;
         let settings = &runtime.settings;
-        tcp.set_nodelay(settings.repl_no_delay)?;
-        tcp.set_read_timeout(Some(PATIENCE))?;
-        let patience = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
-        tcp.set_write_timeout(Some(Duration::from_millis(patience)))?;
-        let stream = self.wrap_in_tls(&primary.host, tcp, settings)?;
-        let lineage = history::lineage(context.engine);
+        configure_socket(&tcp, settings)?;
+        let stream = self.wrap_in_tls(host, tcp, settings)?;
+
+        let lineage = history::lineage(engine);
+        let handshake = self.prepare_handshake(settings, &lineage)?;
+        log::notice("MASTER <-> REPLICA sync started");
+        engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
+
+        // The connection is listed as a client while it follows, and must leave the list on any error.
+        let mut connection = self.start_handshake(stream, handshake);
+        let ended = connection.synchronize(&lineage).and_then(|()| connection.follow());
+        engine.clients.remove(connection.info.id);
+        ended
+    }
+
+    /// Decides whether to ask for a partial resync, and describes this replica for its primary.
+    fn prepare_handshake(
+        &mut self,
+        settings: &Settings,
+        lineage: &Lineage,
+    ) -> Result<ReplicaHandshake, LinkError> {
+        let LinkContext { engine, services, .. } = self.context;
         let keeps_data = self.would_keep_data(settings);
-        let group_status = group::with(context.engine, |machine| machine.status());
+        let group_status = group::with(engine, |machine| machine.status());
+
         // An ID that has ended must leave the disk before its data does.
-        context.services.identity.store(context.engine, context.services.aof, 0)?;
-        let is_catching_up = group_status.is_some() && !context.engine.primary_link.is_on();
-        let resumable = self.resumable.get_or_insert(false);
+        services.identity.store(engine, services.aof, 0)?;
+
         // Only a snapshot is sure to give a candidate a position.
-        *resumable &=
-            !is_catching_up || group_status.is_some_and(|status| status.position.is_known());
-        let resume = resumable.then(|| (lineage.current.id.clone(), context.engine.log.end()));
+        let is_catching_up = group_status.is_some() && !engine.primary_link.is_on();
+        let has_position = group_status.is_some_and(|status| status.position.is_known());
+        if is_catching_up && !has_position {
+            self.resumable = Some(false);
+        }
+        let is_resumable = self.resumable == Some(true);
+        let resume = is_resumable.then(|| (lineage.current.id.clone(), engine.log.end()));
+
         let replica = &settings.replica;
-        let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
-        let handshake = ReplicaHandshake {
-            port: context.services.announced_port(settings),
+        let non_empty = |text: &[u8]| (!text.is_empty()).then(|| text.to_vec());
+        Ok(ReplicaHandshake {
+            port: services.announced_port(settings),
             ip: Some(replica.announce_ip.clone()).filter(|ip| !ip.is_empty()),
-            user: given(&replica.user),
-            password: given(&replica.password),
+            user: non_empty(&replica.user),
+            password: non_empty(&replica.password),
             version: ochre_config::VALKEY,
             timeout_ms: settings.repl_timeout_ms,
-            takes_over: context.engine.failover.is_in_progress(),
+            takes_over: engine.failover.is_in_progress(),
             lineage: Some(lineage.clone()),
             keeps_data,
-            open_slots: context.engine.cluster.open_slots(),
+            open_slots: engine.cluster.open_slots(),
             group_status,
             is_catching_up,
             resume,
-        };
-        log::notice("MASTER <-> REPLICA sync started");
-        context.engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
+        })
+    }
+
+    /// Creates the connection's state, with the first request of the handshake in its output.
+    fn start_handshake(
+        &mut self,
+        stream: Stream,
+        handshake: ReplicaHandshake,
+    ) -> PrimaryConnection<'_> {
+        let now_ms = self.now_ms();
+        let group_id = handshake.group_status.map(|status| status.id);
         let mut out = Vec::new();
-        let now_ms = context.services.clock.now().steady_ms;
         let link = Link::connected(handshake, now_ms, &mut out);
-        let info = Arc::new(pseudo_client(context.engine, &stream, now_ms / 1000));
-        let mut connection = PrimaryConnection {
-            context,
+        let info = Arc::new(pseudo_client(self.context.engine, &stream, now_ms / 1000));
+
+        PrimaryConnection {
+            context: &self.context,
             version: self.version,
-            resumable,
-            group_id: group_status.map(|status| status.id),
+            resumable: self.resumable.get_or_insert(false),
+            group_id,
             term: None,
             safety_copy: &mut self.safety_copy,
             stream,
@@ -352,11 +400,8 @@ impl LinkThread {
             out,
             input: Vec::new(),
             block: vec![0; READ_SIZE].into_boxed_slice(),
-            info: Arc::clone(&info),
-        };
-        let ended = connection.synchronize(&lineage).and_then(|()| connection.follow());
-        context.engine.clients.remove(info.id);
-        ended
+            info,
+        }
     }
 
     /// Wraps a connection in TLS if configured.
@@ -371,8 +416,11 @@ impl LinkThread {
         if !settings.tls.replication {
             return Ok(Stream::new(tcp, None)?);
         }
+
         let connector = services.listening.tls.connector(host)?;
         let mut stream = Stream::new(tcp, Some(&connector))?;
+
+        // The callback runs whenever a read times out, and may end the handshake.
         let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
         let handshake = stream.shake_hands(|| {
             let is_stopping = engine.stopping.load(Ordering::Relaxed);
@@ -385,6 +433,7 @@ impl LinkThread {
                 Ok(())
             }
         });
+
         match handshake {
             Ok(()) => Ok(stream),
             Err(LinkError::Io(error)) => Err(LinkError::Tls(error)),
@@ -406,6 +455,13 @@ fn connect(
         }
     }
     Err(failure)
+}
+
+fn configure_socket(tcp: &Socket, settings: &Settings) -> io::Result<()> {
+    let write_timeout_ms = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
+    tcp.set_nodelay(settings.repl_no_delay)?;
+    tcp.set_read_timeout(Some(PATIENCE))?;
+    tcp.set_write_timeout(Some(Duration::from_millis(write_timeout_ms)))
 }
 
 /// One connection with the primary.
@@ -445,6 +501,8 @@ impl PrimaryConnection<'_> {
         if self.info.is_killed.load(Ordering::Relaxed) {
             return Err(LinkError::Killed);
         }
+
+        // In a group, a link is valid for one ID and one term.
         if self.group_id.is_none() && !engine.group.is_on() {
             return Ok(());
         }
@@ -467,14 +525,20 @@ impl PrimaryConnection<'_> {
         if !group::with(self.context.engine, |machine| machine.open_link(grant)) {
             return Err(Failure::NoLeader.into());
         }
+
         self.term = Some(grant.map_or(0, |grant| grant.term));
         Ok(())
     }
 
-    /// The offset that counts towards the group's majority, if the rules let this node give one.
+    /// The offset that counts towards the group's quorum, if the rules let this node give one.
     fn quorum_offset(&self) -> Option<u64> {
+        if !self.link.is_streaming() {
+            return None;
+        }
+
         let engine = self.context.engine;
-        let (id, term) = self.group_id.zip(self.term).filter(|_| self.link.is_streaming())?;
+        let id = self.group_id?;
+        let term = self.term?;
         let offset = engine.host.stored_offset(engine)?;
         group::with(engine, |machine| machine.acknowledge(id, term, offset)).then_some(offset)
     }
@@ -482,6 +546,8 @@ impl PrimaryConnection<'_> {
     fn progress(&self) -> Progress {
         let engine = self.context.engine;
         let end = engine.log.end();
+
+        // A replica acknowledges nothing after a write that it has failed to apply.
         let divergence = engine.primary_link.divergence();
         let applied = divergence.as_ref().map_or(end, |first| first.offset.min(end));
         let synced = self.context.services.aof.synced().map(|synced| synced.min(applied));
@@ -548,8 +614,10 @@ impl PrimaryConnection<'_> {
         let Event::Payload { bytes, is_last } = event else {
             return Err(LinkError::PayloadMissing);
         };
+
         into.extend_from_slice(&self.input[..bytes]);
         self.input.drain(..consumed);
+
         let now_ms = self.now_ms();
         self.context.engine.primary_link.show(self.version, |view| {
             view.last_io_ms = now_ms;
@@ -576,9 +644,12 @@ impl PrimaryConnection<'_> {
         let mut announced = None;
         loop {
             let (event, consumed) = self.next()?;
+
+            // Data stays in the buffer for its reader. A reply of the handshake is done with.
             if !matches!(event, Event::Stream | Event::Payload { .. }) {
                 self.input.drain(..consumed);
             }
+
             match event {
                 Event::FullSync { id, offset, relation } => {
                     self.accept_primary()?;
@@ -586,6 +657,7 @@ impl PrimaryConnection<'_> {
                     failover::complete(engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
                     trace::emit(|| Trace::FullSyncStarted);
+
                     // Of a primary that has not compared the data, only the place is known.
                     let theirs = Lineage::at(id.clone(), Point::Logged(offset));
                     let relation = relation.unwrap_or_else(|| lineage.compare(&theirs));
@@ -634,6 +706,7 @@ impl PrimaryConnection<'_> {
         let (_, db) = context.engine.log.begin_reader();
         let mut applier =
             Applier::new(context.engine, context.bin.clone(), Arc::clone(&self.info), db);
+
         // Until now the link would look like a normal client, which sentinels kill.
         context.engine.clients.add(Arc::clone(&self.info), usize::MAX);
         let now_ms = self.now_ms();
@@ -644,34 +717,38 @@ impl PrimaryConnection<'_> {
             view.last_io_ms = now_ms;
             view.received = context.engine.log.end();
         });
+
         // Disconnected sub-replicas may now reconnect; event loops close those of an older epoch.
         context.engine.send_to_all(|| Message::Wake);
+
         // The first acknowledgement comes only now. If it fails, the data must count as this
         // primary's all the same.
         self.send()?;
-        let mut fresh = self.input.len();
-        let mut waits = false;
+
+        // During a pause, input is buffered and not applied.
+        let mut new_bytes = self.input.len();
+        let mut has_unapplied = false;
         loop {
-            if fresh > 0 {
-                self.record_input(fresh)?;
-                waits = true;
+            if new_bytes > 0 {
+                self.record_input(new_bytes)?;
+                has_unapplied = true;
             }
-            if waits && !self.is_paused() {
-                waits = self.apply(&mut applier)?;
+            if has_unapplied && !self.is_paused() {
+                has_unapplied = self.apply(&mut applier)?;
             }
-            fresh = if waits { self.read_while_paused()? } else { self.read()? };
+            new_bytes = if has_unapplied { self.read_while_paused()? } else { self.read()? };
         }
     }
 
     /// Accounts for newly received stream bytes.
-    fn record_input(&mut self, fresh: usize) -> Result<(), LinkError> {
+    fn record_input(&mut self, new_bytes: usize) -> Result<(), LinkError> {
         // This only refreshes the timeout: in this phase all bytes belong to the stream.
-        let from = self.input.len() - fresh;
+        let from = self.input.len() - new_bytes;
         let now_ms = self.now_ms();
         self.link.receive(&self.input[from..], now_ms, &mut self.out)?;
         self.context.engine.primary_link.show(self.version, |view| {
             view.last_io_ms = now_ms;
-            view.received += fresh as u64;
+            view.received += new_bytes as u64;
         });
         Ok(())
     }
@@ -696,6 +773,7 @@ impl PrimaryConnection<'_> {
     fn apply(&mut self, applier: &mut Applier) -> Result<bool, LinkError> {
         let engine = self.context.engine;
         let now = self.context.services.clock.now();
+
         let is_paused = {
             let batch = engine.primary_link.begin_batch(self.version).ok_or(LinkError::Obsolete)?;
             let (done, is_paused) = applier.run(&batch, &mut self.input, now);
@@ -709,10 +787,14 @@ impl PrimaryConnection<'_> {
         if self.input.is_empty() {
             self.input.shrink_to(INPUT_CAPACITY);
         }
+
+        // The AOF comes first, because an acknowledgement may say that the batch is stored.
         engine.host.write_log(engine, &engine.runtime().0.settings);
         replication::wake_loops(engine, None);
+
         self.info.last_seen.store(now.steady_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
+
         if applier.was_asked() {
             self.link.acknowledge(self.progress(), now.steady_ms, &mut self.out);
             self.send()?;
