@@ -3,9 +3,9 @@
 //! A node sends requests on the connection that it opened. Replies return on the request's
 //! connection.
 //!
-//! Messages are limited to [`UNIDENTIFIED_BYTES_MAX`] bytes from unknown senders and [`KNOWN_MAX`] from known
-//! nodes. At most [`UNIDENTIFIED_LINKS_MAX`] unknown senders may be connected, each for [`UNIDENTIFIED_TIMEOUT`]
-//! or the handshake timeout.
+//! Messages are limited to [`UNIDENTIFIED_BYTES_MAX`] bytes from unknown senders and [`KNOWN_MAX`]
+//! from known nodes. At most [`UNIDENTIFIED_LINKS_MAX`] unknown senders may be connected, each for
+//! [`UNIDENTIFIED_TIMEOUT`] or the handshake timeout.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

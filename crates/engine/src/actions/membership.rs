@@ -1,11 +1,11 @@
 //! The steps of synchronous replication that change the log: memberships, taking the lead, and switching
 //! the mode on and off.
 //!
-//! A membership enters the log only while no command runs, on a leader and on a replica. So a snapshot has
-//! exactly the membership of its offset.
+//! A membership enters the log only while no command runs, on a leader and on a replica. So a
+//! snapshot has exactly the membership of its offset.
 //!
-//! Invariant: a node with a membership logs its own writes only as the leader. A primary that does not lead
-//! keeps its log as a replica does, so its position stays one of the last leader's log.
+//! Invariant: a node with a membership logs its own writes only as the leader. A primary that does
+//! not lead keeps its log as a replica does, so its position stays one of the last leader's log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};

@@ -1,7 +1,7 @@
 //! The slots of a synchronous group ([`ochre_replication::group::Slots`]).
 //!
-//! The membership decides which group has a slot's keys. The bus only routes clients. So a leader serves a
-//! slot if both agree, and claims it on the bus again if they do not.
+//! The membership decides which group has a slot's keys. The bus only routes clients. So a leader
+//! serves a slot if both agree, and claims it on the bus again if they do not.
 //!
 //! A move has no time limit once its slots are leaving. Each end asks the other one's leader until it
 //! has an answer that can never change. A new group in that shard cannot know it, so then an operator
@@ -47,8 +47,8 @@ pub fn party(engine: &Engine, job: &Move) -> Result<Option<Party>, ReplyError> {
     Ok(Some(Party { group: membership.group, term: membership.term }))
 }
 
-/// Writes that the slots of a move are leaving, or taken, and waits until that is committed. Returns false
-/// if it was not written, or if its outcome is unknown. Does nothing for a move without groups.
+/// Writes that the slots of a move are leaving, or taken, and waits until that is committed. Returns
+/// false if it was not written, or if its outcome is unknown. Does nothing for a move without groups.
 pub fn record(engine: &Engine, job: &Move) -> bool {
     let Some(parties) = job.parties.get() else { return !engine.group.is_on() };
     let is_leaving = job.side == Side::Export;
@@ -91,8 +91,8 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     commit_point.outcome() == Outcome::Committed
 }
 
-/// Whether this group's committed membership has the move `name`; `None` if this node cannot tell. After a
-/// `false` it never will, because that ends the import.
+/// Whether this group's committed membership has the move `name`; `None` if this node cannot tell.
+/// After a `false` it never will, because that ends the import.
 pub(crate) fn has_move(engine: &Engine, party: Party, name: &str) -> Option<bool> {
     for import in engine.cluster.running(Side::Import) {
         if import.name.as_str() == name {
@@ -127,7 +127,8 @@ pub(super) fn keeps_slot(engine: &Engine, slot: u16) -> bool {
 /// A leader's periodic work on its slots.
 #[derive(Debug, Default)]
 pub struct SlotKeeper {
-    /// The membership's slots and the version of the view at the last comparison that found nothing to do.
+    /// The membership's slots and the version of the view at the last comparison that found nothing
+    /// to do.
     agreed: Option<(Slots, u64)>,
     /// The term and the slots for which the keys of other slots were last looked for.
     swept: Option<(u64, SlotSet)>,

@@ -1,12 +1,12 @@
 //! A leader's term as its clients' connections see it, and the output that waits for it (rules 3
 //! and 4 of `docs/internals/sync.md`).
 //!
-//! A command on data marks its connection with the [`LeaderTerm`] in which it runs. The next flush turns
-//! that mark into a [`CommitPoint`], which holds back all output since the flush before. The log only grows
-//! during a leader term, so its end at the flush covers all that the command has seen.
+//! A command on data marks its connection with the [`LeaderTerm`] in which it runs. The next flush
+//! turns that mark into a [`CommitPoint`], which holds back all output since the flush before. The
+//! log only grows during a leader term, so its end at the flush covers all that the command has seen.
 //!
-//! The gate has tested the lease after the request arrived. So a reached commit point stays good after the
-//! leader term, and a planned hand-over closes no connection.
+//! The gate has tested the lease after the request arrived. So a reached commit point stays good
+//! after the leader term, and a planned hand-over closes no connection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,7 +35,8 @@ pub struct LeaderTerm {
     pub(crate) is_over: AtomicBool,
     /// The end of the log before it has begun to take another server's stream.
     pub(crate) last_offset: AtomicU64,
-    /// For each hash slot, whether the newest membership lets the leader serve it. Empty outside a cluster.
+    /// For each hash slot, whether the newest membership lets the leader serve it. Empty outside a
+    /// cluster.
     served: Vec<AtomicBool>,
 }
 
@@ -126,8 +127,8 @@ struct Part {
     since_ms: Millis,
 }
 
-/// The commit points on a connection's output. That output consists of `free_bytes`, the parts, and the bytes
-/// since the last flush.
+/// The commit points on a connection's output. That output consists of `free_bytes`, the parts, and
+/// the bytes since the last flush.
 #[derive(Debug, Default)]
 pub struct HeldOutput {
     /// The leader term whose data the output since the last flush tells of.

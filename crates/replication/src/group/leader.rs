@@ -163,20 +163,15 @@ impl Machine {
     }
 
     fn log_change(&mut self, membership: &Membership) {
-        let term = membership.term;
-        if self.membership.is_none() {
-            self.log_lines
-                .push(format!("This primary bootstraps a group named {}.", membership.group));
+        let Membership { group, term, ref members, .. } = *membership;
+        let old = self.membership.as_ref();
+        if old.is_none() {
+            self.log_lines.push(format!("This primary bootstraps a group named {group}."));
             trace::emit(|| Trace::GroupCreated);
         }
 
-        if self
-            .membership
-            .as_ref()
-            .is_none_or(|old| old.term != term || old.members != membership.members)
-        {
-            let members =
-                membership.members.iter().map(|it| format!("{} at {}", it.id, it.address));
+        if old.is_none_or(|old| old.term != term || old.members != *members) {
+            let members = members.iter().map(|it| format!("{} at {}", it.id, it.address));
             let members = Vec::from_iter(members).join(", ");
             self.log_lines
                 .push(format!("This primary leads term {term}. The members are {members}."));
@@ -306,11 +301,9 @@ impl Machine {
 
     /// Whether a member supports the leader, and has the newest membership.
     pub(super) fn is_up(&self, leader: &Leader, member: &Member) -> bool {
+        let match_offset = leader.match_offsets.get(&member.id);
         self.supports(leader, member.id, LEASE_MS)
-            && leader
-                .match_offsets
-                .get(&member.id)
-                .is_some_and(|it| *it >= leader.membership_offset)
+            && match_offset.is_some_and(|it| *it >= leader.membership_offset)
             && !self.is_replaced(member)
             && !leader.is_stalled(member.id, self.facts.now - self.config.patience_ms())
     }
@@ -320,8 +313,8 @@ impl Machine {
         let (Role::Leader(leader), Some(membership)) = (&self.role, &self.membership) else {
             return false;
         };
-        membership.members.iter().filter(|it| self.is_up(leader, it)).count()
-            >= self.config.members()
+        let up = membership.members.iter().filter(|it| self.is_up(leader, it)).count();
+        up >= self.config.members()
     }
 
     /// Whether a replica has the same `min-sync-replicas`, and the log up to `offset`.
@@ -336,6 +329,8 @@ impl Machine {
         membership: &Membership,
         replicas: &[ConnectedReplica],
     ) -> Option<Membership> {
+        // One change at a time. The term's first entry counts as one, because it rules out an
+        // uncommitted change of an earlier leader.
         let mut is_pending = leader.has_pending_change();
         plant!(ChangeEarly, is_pending = false);
         plant!(FirstUncommitted, is_pending &= leader.membership_offset > leader.first_offset);

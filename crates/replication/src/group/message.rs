@@ -59,7 +59,8 @@ impl fmt::Display for Status {
 pub struct Request {
     /// The primary that asks.
     pub sender: Status,
-    /// The term that the sender stands for or leads. No node votes in term 0, so it only asks for the status.
+    /// The term that the sender stands for or leads. No node votes in term 0, so it only asks for the
+    /// status.
     pub term: u64,
     /// The kind of the request.
     pub kind: RequestKind,

@@ -58,7 +58,8 @@ struct World {
     now_ms: Millis,
     nodes: Vec<Node>,
     messages: Vec<Message>,
-    /// The routes that hold vote requests, heartbeats and acknowledgements back, and those that hold data back.
+    /// The routes that hold vote requests, heartbeats and acknowledgements back, and those that hold
+    /// data back.
     blocked: Vec<[usize; 2]>,
     stalled: Vec<[usize; 2]>,
     entries: usize,

@@ -4,7 +4,7 @@
 //! Outputs are executed in order, including writing and syncing nodes.conf. A later message
 //! therefore never announces state that a crash could undo.
 //!
-//! Limits: [`UNIDENTIFIED_LINKS_MAX`] accepted connections may be in their handshake;
+//! Limits: [`HANDSHAKES_MAX`] accepted connections may be in their handshake;
 //! `cluster-link-sendbuf-limit` bounds the send queues.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -39,7 +39,7 @@ const LISTENERS: usize = usize::MAX - 64;
 const TICK: i64 = 100;
 
 /// Maximum accepted connections that wait for their TLS handshake.
-const UNIDENTIFIED_LINKS_MAX: usize = 1000;
+const HANDSHAKES_MAX: usize = 1000;
 
 /// TLS handshake timeout for accepted connections, in milliseconds.
 const HANDSHAKE: i64 = 10_000;
@@ -264,8 +264,7 @@ impl Driver {
                     return;
                 }
             };
-            if self.links.values().filter(|link| !link.is_open()).count() >= UNIDENTIFIED_LINKS_MAX
-            {
+            if self.links.values().filter(|link| !link.is_open()).count() >= HANDSHAKES_MAX {
                 log::verbose(
                     "Rejecting a cluster bus connection: too many TLS handshakes are pending",
                 );

@@ -1,8 +1,8 @@
 //! Output that waits for a majority of the group ([`ochre_engine::state::leader_term`]).
 //!
-//! Each iteration sets a commit point for the new output of the listed connections, and sends what has become committed. If
-//! the outcome of a command is unknown, its connection is closed: a client would take an error for
-//! "not done".
+//! Each iteration sets a commit point for the new output of the listed connections, and sends what
+//! has become committed. If the outcome of a command is unknown, its connection is closed: a client
+//! would take an error for "not done".
 
 use ochre_engine::session::Wait;
 use ochre_engine::state::leader_term::Outcome;

@@ -1,9 +1,9 @@
 //! The threads of synchronous replication. They exist only while the mode is on.
 //!
 //! The thread `group` carries out the state machine's decisions, and may wait for a slow command or a
-//! slow disk. A primary also has one thread `group-link` for each peer, which sends vote requests and heartbeats to
-//! that node's client port. Those threads take no lock of the data, so only the network ends a lease.
-//! In a cluster, the thread `group-slots` settles moves, and may wait for other groups.
+//! slow disk. A primary also has one thread `group-link` for each peer, which sends vote requests and
+//! heartbeats to that node's client port. Those threads take no lock of the data, so only the network
+//! ends a lease. In a cluster, the thread `group-slots` settles moves, and may wait for other groups.
 //!
 //! Failure: a link that breaks or falls silent is opened again. An error reply is logged once.
 
@@ -140,7 +140,8 @@ impl Driver {
         }
     }
 
-    /// Stores the node's identity, with a current term of at least `term`. Returns whether that has worked.
+    /// Stores the node's identity, with a current term of at least `term`. Returns whether that has
+    /// worked.
     fn store(&mut self, term: u64) -> bool {
         let result = self.services.identity.store(self.engine, self.services.aof, term);
         if let Err(error) = &result

@@ -1,7 +1,7 @@
 //! MIGRATE connections: one thread per target.
 //!
-//! Each thread owns one connection, processes one [`Round`] at a time and posts it back to its
-//! event loop. It exits after [`IDLE_TIMEOUT`] without work. There are at most [`TARGETS`] threads. Rounds
+//! Each thread owns one connection, processes one [`Round`] at a time and posts it back to its event
+//! loop. It exits after [`IDLE_TIMEOUT`] without work. There are at most [`TARGETS`] threads. Rounds
 //! for one target run in order, and different targets run concurrently. The engine bounds the total
 //! number of rounds.
 //!

@@ -1,5 +1,5 @@
-//! The commands of synchronous replication: REPLCONF VOTE, HEARTBEAT and MOVE, the group's part of PSYNC, and
-//! memberships in the stream.
+//! The commands of synchronous replication: REPLCONF VOTE, HEARTBEAT and MOVE, the group's part of
+//! PSYNC, and memberships in the stream.
 
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
@@ -31,8 +31,8 @@ pub(super) fn answer(cx: &mut Context<'_>, is_vote: bool, text: &[u8]) -> Result
     Ok(())
 }
 
-/// Handles `REPLCONF MOVE "PARTY NAME"`. The reply is 1 if this group's committed membership has that move, and
-/// 0 if it never will.
+/// Handles `REPLCONF MOVE "PARTY NAME"`. The reply is 1 if this group's committed membership has that
+/// move, and 0 if it never will.
 pub(super) fn answer_about_move(cx: &mut Context<'_>, question: &[u8]) -> Result {
     let (party, name) =
         str::from_utf8(question).ok().and_then(|it| it.split_once(' ')).ok_or(SYNTAX)?;
