@@ -339,7 +339,10 @@ mod tests {
         assert!(seen.missing(&keys).is_some());
         assert_eq!(get(&seen, 0, "a"), None);
         let shown: Vec<_> = seen.shard(keys[0].hash).detached(3).collect();
-        assert_eq!(shown, [(&b"a"[..], KeyState { db: 3, kind: Type::String, expiry: Some(77) })]);
+        assert_eq!(
+            shown,
+            [(&b"a"[..], KeyState { db: 3, kind: Type::String, expiry: Some(77), is_live: true })]
+        );
         drop(seen);
 
         let mut private = detached.lock();
