@@ -132,6 +132,10 @@ bitflags! {
         /// The command needs only the number of keys of all shards. Outside a transaction or script, it
         /// gets that number instead of their locks.
         const COUNTS_KEYS = 1 << 49 | Self::ALL_SHARDS.bits();
+        /// The command makes the server a replica or a primary, as REPLICAOF does.
+        const CHANGES_ROLE = 1 << 50;
+        /// The command subscribes or unsubscribes. Its confirmation is a push.
+        const CHANGES_SUBSCRIPTIONS = 1 << 51;
         /// `LOADS_VALUE` and `COMPANIONS` combined. A script or transaction whose commands together
         /// have both flags needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();

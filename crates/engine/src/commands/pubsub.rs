@@ -11,8 +11,11 @@ use crate::context::{Context, SessionFn};
 use crate::request::watch::bounded_pattern;
 use crate::state::registry::Row;
 
-const LISTEN: Flags =
-    Flags::PUBSUB.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
+const LISTEN: Flags = Flags::PUBSUB
+    .union(Flags::CHANGES_SUBSCRIPTIONS)
+    .union(Flags::NOSCRIPT)
+    .union(Flags::LOADING)
+    .union(Flags::STALE);
 const PUBLISH: Flags = Flags::PUBSUB
     .union(Flags::LOADING)
     .union(Flags::STALE)

@@ -470,7 +470,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
 
 /// Whether a command is SUBSCRIBE or similar. Its confirmation is a push, which CLIENT REPLY keeps.
 pub(crate) fn answers_with_push(row: &Row) -> bool {
-    row.spec.flags.contains(Flags::PUBSUB.union(Flags::NOSCRIPT))
+    row.spec.flags.contains(Flags::CHANGES_SUBSCRIPTIONS)
 }
 
 /// Retracts a reply to a replica, which would corrupt its stream, and disconnects the replica.

@@ -21,8 +21,11 @@ use crate::context::SessionFn;
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 const SYNCS: Flags = ADMIN.union(Flags::NO_ASYNC_LOADING).union(Flags::NO_MULTI);
 const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE);
-const FOLLOWS: Flags =
-    ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING).union(Flags::BARRIER);
+const FOLLOWS: Flags = ADMIN
+    .union(Flags::STALE)
+    .union(Flags::NO_ASYNC_LOADING)
+    .union(Flags::BARRIER)
+    .union(Flags::CHANGES_ROLE);
 
 const fn row(
     name: &'static str,

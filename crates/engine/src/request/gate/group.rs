@@ -13,9 +13,6 @@ use crate::actions::group;
 use crate::context::Context;
 use crate::state::registry::{Row, Run};
 
-/// The flags of REPLICAOF.
-const CHANGES_ROLE: Flags = Flags::BARRIER.union(Flags::NO_ASYNC_LOADING);
-
 /// Whether a command can read or change keys or functions.
 #[inline]
 fn uses_data(row: &Row) -> bool {
@@ -36,7 +33,7 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
             return other_command(cx, row);
         }
         refuse_if(
-            any_command(cx, row, args, |row, _| row.spec.flags.contains(CHANGES_ROLE)),
+            any_command(cx, row, args, |row, _| row.spec.flags.contains(Flags::CHANGES_ROLE)),
             "ERR With min-sync-replicas, a transaction cannot both change the role and use data",
         )?;
     }
