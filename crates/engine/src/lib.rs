@@ -6,7 +6,8 @@
 //! | 2 | [`engine`], [`host`], [`worker`], [`session`], [`context`] | one server, its process, one thread, one client, one command |
 //! | 3 | [`actions`] | operations on those that run no command |
 //! | 4 | [`request`], [`maintenance`], [`cluster`] | the path of a command; eviction; routing and slot migration |
-//! | 5 | [`commands`], [`report`] | handlers of commands that act on the session or the server; the fields of INFO |
+//! | 5 | [`report`] | the fields of INFO |
+//! | 6 | [`commands`] | handlers of commands that act on the session or the server |
 //!
 //! Handlers of commands on keys are in `ochre-families`. `testing` stands in for a server in the kit's tests.
 

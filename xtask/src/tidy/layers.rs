@@ -10,7 +10,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["engine", "host", "worker", "session", "context", "docs"],
             &["actions"],
             &["request", "maintenance", "cluster"],
-            &["commands", "report"],
+            &["report"],
+            &["commands"],
             &["testing"],
         ],
     ),
@@ -103,6 +104,7 @@ mod tests {
         assert!(is_refused("engine/src/actions/a.rs", "use super::super::request::run;"));
         assert!(is_refused("engine/src/request/run.rs", "use crate::commands::table;"));
         assert!(is_refused("server/src/link/mod.rs", "use crate::{persist,\n start::host};"));
+        assert!(is_refused("engine/src/report/a.rs", "use crate::commands::memory;"));
         assert!(is_refused("server/src/new.rs", ""));
         assert!(!is_refused("engine/src/request/handler.rs", "use crate::commands::table;"));
         assert!(!is_refused("server/src/link/a.rs", "use crate::persist::aof; use super::start;"));

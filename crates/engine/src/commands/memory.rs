@@ -1,7 +1,5 @@
 //! MEMORY DOCTOR, MALLOC-STATS, PREFIXES, PURGE, STATS, USAGE.
 
-use std::sync::atomic::Ordering;
-
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
@@ -11,8 +9,8 @@ use ochre_command::{Key, Result};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
-use crate::engine::Engine;
 use crate::maintenance::prefixes;
+use crate::report::Buffers;
 use crate::request::admit::{self, Scope};
 use crate::state::registry::Row;
 
@@ -160,30 +158,6 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     };
     cx.reply().verbatim(*b"txt", text);
     Ok(())
-}
-
-/// Bytes held for clients and replication, as INFO and MEMORY STATS report them.
-pub(crate) struct Buffers {
-    pub(crate) normal: usize,
-    pub(crate) replicas: usize,
-    /// Bytes retained in the replication log, including the backlog.
-    pub(crate) log: usize,
-    pub(crate) backlog: usize,
-}
-
-impl Buffers {
-    pub(crate) fn of(engine: &Engine) -> Self {
-        let mut normal = 0;
-        let mut replicas = 0;
-        for info in engine.clients.all() {
-            let is_replica = info.has_flag(crate::state::clients::FLAG_REPLICA);
-            let sum = if is_replica { &mut replicas } else { &mut normal };
-            *sum += info.memory.load(Ordering::Relaxed) as usize;
-        }
-        let log = &engine.log;
-        let kept = if log.is_kept() { log.end().saturating_sub(log.start()) as usize } else { 0 };
-        Self { normal, replicas, log: kept, backlog: kept.min(log.limit()) }
-    }
 }
 
 fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

@@ -1,7 +1,7 @@
 //! MODULE: the supported modules' commands are built in, and no module can be loaded.
 //!
 //! Clients and consoles use MODULE LIST to detect features, so it lists the modules whose commands
-//! are built in (`built_in`). LOAD and similar are refused as Redis and Valkey refuse them by
+//! are built in (`built_in_modules`). LOAD and similar are refused as Redis and Valkey refuse them by
 //! default, and with enable-module-command they fail as they do for a library that cannot be
 //! loaded. Source: documentation of MODULE of Redis 7.2; texts as redis-server 7.0.15.
 
@@ -11,6 +11,7 @@ use ochre_command::{Reply, ReplyError, Result};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::report::built_in_modules;
 use crate::state::registry::Row;
 
 const LISTS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
@@ -54,12 +55,6 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     ],
 )];
 
-/// Name and version number of each module whose commands are built in.
-pub(crate) fn built_in() -> Vec<(&'static str, i64)> {
-    let others = ochre_modules::all().iter().filter_map(|module| module.listed);
-    [("bf", 80_800)].into_iter().chain(others).collect()
-}
-
 fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     write_list(&mut cx.reply());
     Ok(())
@@ -67,7 +62,7 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 
 /// Writes the module list for MODULE LIST and HELLO.
 pub(crate) fn write_list(reply: &mut Reply<'_>) {
-    let modules = built_in();
+    let modules = built_in_modules();
     reply.array(modules.len());
     for (name, version) in modules {
         reply.map(4);

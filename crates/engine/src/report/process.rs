@@ -1,15 +1,47 @@
 //! The sections about the process: server, memory, CPU and modules.
 
+use std::sync::atomic::Ordering;
+
 use ochre_config::{Compat, VALKEY};
 use ochre_keyspace::lazyfree;
 use ochre_observe::report::{Report, Table, Value};
 use ochre_observe::{fields, parts};
 
 use super::Observed;
-use crate::commands::memory::Buffers;
-use crate::commands::module::built_in;
 use crate::engine::Engine;
 use crate::host::MemoryFacts;
+use crate::state::clients::FLAG_REPLICA;
+
+/// Bytes held for clients and replication, as INFO and MEMORY STATS report them.
+pub(crate) struct Buffers {
+    pub(crate) normal: usize,
+    pub(crate) replicas: usize,
+    /// Bytes retained in the replication log, including the backlog.
+    pub(crate) log: usize,
+    pub(crate) backlog: usize,
+}
+
+impl Buffers {
+    pub(crate) fn of(engine: &Engine) -> Self {
+        let mut normal = 0;
+        let mut replicas = 0;
+        for info in engine.clients.all() {
+            let is_replica = info.has_flag(FLAG_REPLICA);
+            let sum = if is_replica { &mut replicas } else { &mut normal };
+            *sum += info.memory.load(Ordering::Relaxed) as usize;
+        }
+
+        let log = &engine.log;
+        let kept = if log.is_kept() { log.end().saturating_sub(log.start()) as usize } else { 0 };
+        Self { normal, replicas, log: kept, backlog: kept.min(log.limit()) }
+    }
+}
+
+/// Name and version number of each module whose commands are built in.
+pub(crate) fn built_in_modules() -> Vec<(&'static str, i64)> {
+    let others = ochre_modules::all().iter().filter_map(|module| module.listed);
+    [("bf", 80_800)].into_iter().chain(others).collect()
+}
 
 pub(super) fn server(server: &Observed, out: &mut Report) {
     let facts = &server.facts;
@@ -191,7 +223,7 @@ pub(super) fn cpu(server: &Observed, out: &mut Report) {
 }
 
 pub(super) fn modules(_: &Observed, out: &mut Report) {
-    for (name, version) in built_in() {
+    for (name, version) in built_in_modules() {
         let module = parts!(
             NAME: name, VER: version, API: 1, FILTERS: 0,
             USEDBY: "[]", USING: "[]", OPTIONS: "[]",
