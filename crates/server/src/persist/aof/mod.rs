@@ -67,8 +67,12 @@ const DELAYED_MS: i64 = 2000;
 /// Minimum interval between log messages about the same failure, in seconds.
 const COMPLAIN_EVERY_S: i64 = 30;
 
-/// Proof that the AOF has all writes that were logged when this value was created. Flushing a
-/// connection requires a fresh proof, so no output reveals a write before the AOF has it (G4).
+/// A token that shows an attempt to flush the log to the AOF, if it is on. Sending a connection's
+/// output requires a fresh token, so no reply overtakes that flush (G4).
+///
+/// The token implies durability only under `appendfsync always`, where a failure ends the process.
+/// Under the other policies nothing was synced, and the write may have failed. The gate then refuses
+/// later writes.
 #[derive(Debug)]
 pub(crate) struct Durable(());
 
