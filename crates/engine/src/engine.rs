@@ -23,6 +23,7 @@ use crate::host::Host;
 use crate::state::clients::Clients;
 use crate::state::cluster::Cluster;
 use crate::state::config::RuntimeConfig;
+use crate::state::debug::DebugSwitches;
 use crate::state::failover::Failover;
 use crate::state::group::Group;
 use crate::state::history::History;
@@ -155,24 +156,14 @@ pub struct Engine {
     leftovers: Mutex<Vec<(u64, Tidy)>>,
     /// Number of blocked clients.
     pub blocked: AtomicU32,
-    /// Whether DEBUG SLOW-COMMANDS makes all commands count as slow.
-    pub(crate) all_are_slow: AtomicBool,
     /// The memory limit of a command if `command-memory-limit` is 0, in bytes.
     default_budget: usize,
     /// Number of times that a watchdog took over an event loop during a slow command.
     pub handovers: AtomicU64,
     /// The process is shutting down: no new commands.
     pub stopping: AtomicBool,
-    /// Whether active expiry is enabled (DEBUG SET-ACTIVE-EXPIRE).
-    pub active_expire: AtomicBool,
-    /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may run every command.
-    pub(crate) scripts_run_all: AtomicBool,
-    /// DEBUG PAUSE-CRON: suspends the once-per-second tasks.
-    pub cron_paused: AtomicBool,
-    /// Delay before each AOF write, in microseconds (DEBUG AOF-FLUSH-SLEEP).
-    pub aof_flush_sleep_us: AtomicU64,
-    /// Whether RESTORE skips checksum validation. Set through DEBUG.
-    pub skips_checksums: AtomicBool,
+    /// The switches of DEBUG.
+    pub debug: DebugSwitches,
     /// Pub/Sub subscriptions.
     pub channels: Channels,
     /// Number of clients with subscriptions.
@@ -259,13 +250,8 @@ impl Engine {
             leftovers: Mutex::default(),
             blocked: AtomicU32::new(0),
             handovers: AtomicU64::new(0),
-            all_are_slow: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            active_expire: AtomicBool::new(true),
-            scripts_run_all: AtomicBool::new(false),
-            cron_paused: AtomicBool::new(false),
-            aof_flush_sleep_us: AtomicU64::new(0),
-            skips_checksums: AtomicBool::new(false),
+            debug: DebugSwitches::default(),
             channels: Channels::default(),
             sentinel: OnceLock::new(),
             pubsub_clients: AtomicU32::new(0),
@@ -599,6 +585,6 @@ impl ochre_command::server::Server for Engine {
     }
 
     fn skips_checksums(&self) -> bool {
-        self.skips_checksums.load(Ordering::Relaxed)
+        self.debug.skips_checksums.load(Ordering::Relaxed)
     }
 }

@@ -257,7 +257,7 @@ impl Worker {
         if engine.runtime_version() != self.runtime_version {
             (self.runtime, self.runtime_version) = engine.runtime();
         }
-        self.all_are_slow = engine.all_are_slow.load(Ordering::Relaxed);
+        self.all_are_slow = engine.debug.all_are_slow.load(Ordering::Relaxed);
         self.take_role(engine);
     }
 

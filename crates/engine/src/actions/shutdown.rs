@@ -172,7 +172,7 @@ fn finish_or_resume(engine: &'static Engine, order: Order) -> Begun {
 /// meanwhile. `wait` sleeps briefly.
 pub fn outlasts_pause(engine: &Engine, wait: impl Fn()) -> bool {
     engine.shutdown.asked.store(true, Ordering::Release);
-    while engine.cron_paused.load(Ordering::Relaxed)
+    while engine.debug.cron_paused.load(Ordering::Relaxed)
         && engine.shutdown.asked.load(Ordering::Acquire)
     {
         wait();

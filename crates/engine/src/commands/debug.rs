@@ -361,35 +361,35 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 
 fn disable_deny_scripts(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = parse_i64(args[2]).ok_or(NOT_INTEGER)? != 0;
-    cx.engine.scripts_run_all.store(on, Ordering::Relaxed);
+    cx.engine.debug.scripts_run_all.store(on, Ordering::Relaxed);
     cx.reply().ok();
     Ok(())
 }
 
 fn pause_cron(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let paused = ochre_command::args::int(args[2])? != 0;
-    cx.engine.cron_paused.store(paused, Ordering::Relaxed);
+    cx.engine.debug.cron_paused.store(paused, Ordering::Relaxed);
     cx.reply().ok();
     Ok(())
 }
 
 fn skip_checksums(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = parse_i64(args[2]).ok_or(NOT_INTEGER)? != 0;
-    cx.engine.skips_checksums.store(on, Ordering::Relaxed);
+    cx.engine.debug.skips_checksums.store(on, Ordering::Relaxed);
     cx.reply().ok();
     Ok(())
 }
 
 fn set_active_expire(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = parse_i64(args[2]).ok_or(NOT_INTEGER)? != 0;
-    cx.engine.active_expire.store(on, Ordering::Relaxed);
+    cx.engine.debug.active_expire.store(on, Ordering::Relaxed);
     cx.reply().ok();
     Ok(())
 }
 
 fn aof_flush_sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let us = parse_i64(args[2]).and_then(|us| u64::try_from(us).ok()).ok_or(NOT_INTEGER)?;
-    cx.engine.aof_flush_sleep_us.store(us.min(AOF_SLEEP_MAX_US), Ordering::Relaxed);
+    cx.engine.debug.aof_flush_sleep_us.store(us.min(AOF_SLEEP_MAX_US), Ordering::Relaxed);
     cx.reply().ok();
     Ok(())
 }
@@ -402,7 +402,7 @@ fn replicate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn slow_commands(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = ochre_command::args::int(args[2])? != 0;
-    cx.engine.all_are_slow.store(on, Ordering::Relaxed);
+    cx.engine.debug.all_are_slow.store(on, Ordering::Relaxed);
     cx.reply().ok();
     Ok(())
 }

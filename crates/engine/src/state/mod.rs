@@ -7,6 +7,7 @@ pub mod acl;
 pub mod clients;
 pub mod cluster;
 pub mod config;
+pub mod debug;
 pub mod failover;
 pub mod group;
 pub mod history;

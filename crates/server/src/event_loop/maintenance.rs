@@ -191,13 +191,13 @@ impl Maintenance {
             || engine.failover.is_on()
             || paused
             || worker.runtime.settings.import_mode;
-        if engine.active_expire.load(Ordering::Relaxed) && !rests {
+        if engine.debug.active_expire.load(Ordering::Relaxed) && !rests {
             self.expire(engine, worker, clock, now_ns, STEP_NS);
         }
         if self.owner == 0 && !paused && engine.cluster.is_on() {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
-        if engine.active_expire.load(Ordering::Relaxed) && !paused {
+        if engine.debug.active_expire.load(Ordering::Relaxed) && !paused {
             ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
         if over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting) {

@@ -19,7 +19,7 @@ const TRACKED_KEYS: usize = 10_000;
 impl EventLoop {
     pub(super) fn end_iteration(&mut self, began_ns: u64) {
         let now_ms = self.worker.now.steady_ms;
-        let rests = self.engine.cron_paused.load(Ordering::Relaxed);
+        let rests = self.engine.debug.cron_paused.load(Ordering::Relaxed);
         if !rests && now_ms - self.io.inspected_ms >= INSPECTION_MS {
             self.io.inspected_ms = now_ms;
             self.shared.pool.time.charge();
@@ -84,7 +84,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     if engine.shutdown.is_on() {
         shutdown::tick(engine, now_ms);
     }
-    if engine.cron_paused.load(Ordering::Relaxed) || !maintenance.files_are_due(now_ms) {
+    if engine.debug.cron_paused.load(Ordering::Relaxed) || !maintenance.files_are_due(now_ms) {
         return;
     }
     if !loading {

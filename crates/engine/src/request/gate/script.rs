@@ -56,7 +56,7 @@ pub(super) fn forbidden(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
     let flags = request.row.spec.flags;
     // A command that is refused in transactions cannot run under locks, whatever DEBUG allows.
     let is_excused =
-        cx.engine.scripts_run_all.load(Ordering::Relaxed) && !flags.contains(Flags::NO_MULTI);
+        cx.engine.debug.scripts_run_all.load(Ordering::Relaxed) && !flags.contains(Flags::NO_MULTI);
     refuse_if(flags.contains(Flags::NOSCRIPT) && !is_excused, NOT_ALLOWED)?;
     // Redis 7.0 refuses blocking commands. Later versions let them time out at once.
     if flags.contains(Flags::BLOCKING) && cx.worker.runtime.settings.compat == Compat::Redis70 {

@@ -180,7 +180,7 @@ impl Writer {
         for (_, record) in &mut marks {
             *record = start + record.start..start + record.end;
         }
-        let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
+        let wait_us = engine.debug.aof_flush_sleep_us.load(Ordering::Relaxed);
         if wait_us > 0 {
             // DEBUG AOF-FLUSH-SLEEP, for tests.
             thread::sleep(Duration::from_micros(wait_us));
