@@ -119,7 +119,7 @@ pub struct Engine {
     /// The registry of connected clients.
     pub clients: Clients,
     /// One mailbox per event loop.
-    pub mailboxes: Vec<Mailbox>,
+    pub(crate) mailboxes: Vec<Mailbox>,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
     /// The last figures of the allocator and the kernel for INFO, with their time in steady
@@ -140,11 +140,11 @@ pub struct Engine {
     pub(crate) walks: Mutex<Vec<Arc<PrefixWalk>>>,
     meter: Mutex<Meter>,
     /// The time for which memory has been above `maxmemory`, sampled by the maintenance.
-    pub over_maxmemory: Mutex<Spells>,
+    pub(crate) over_maxmemory: Mutex<Spells>,
     runtime: Mutex<Arc<RuntimeConfig>>,
     runtime_version: AtomicU64,
     /// CLIENT PAUSE, and the other reasons for which writes wait.
-    pub pauses: Pauses,
+    pub(crate) pauses: Pauses,
     /// ACL users and their permissions.
     pub acl: crate::state::acl::Acl,
     /// The cached scripts and function libraries.
@@ -155,19 +155,19 @@ pub struct Engine {
     /// has its key's hash.
     leftovers: Mutex<Vec<(u64, Tidy)>>,
     /// Number of blocked clients.
-    pub blocked: AtomicU32,
+    pub(crate) blocked: AtomicU32,
     /// The memory limit of a command if `command-memory-limit` is 0, in bytes.
     default_budget: usize,
     /// Number of times that a watchdog took over an event loop during a slow command.
-    pub handovers: AtomicU64,
+    pub(crate) handovers: AtomicU64,
     /// The process is shutting down: no new commands.
     pub stopping: AtomicBool,
     /// The switches of DEBUG.
     pub debug: DebugSwitches,
     /// Pub/Sub subscriptions.
-    pub channels: Channels,
+    pub(crate) channels: Channels,
     /// Number of clients with subscriptions.
-    pub pubsub_clients: AtomicU32,
+    pub(crate) pubsub_clients: AtomicU32,
     /// The status of RDB saves and AOF rewrites.
     pub saves: SnapshotStatus,
     /// Whether data is being loaded.
@@ -185,17 +185,17 @@ pub struct Engine {
     /// The progress of a shutdown requested by SHUTDOWN or a signal.
     pub shutdown: Shutdown,
     /// The tracking state and counters of HOTKEYS.
-    pub hotkeys: HotKeys,
+    pub(crate) hotkeys: HotKeys,
     /// Keys that MIGRATE is moving.
-    pub migrations: Migrations,
+    pub(crate) migrations: Migrations,
     /// The shared state of client-side caching.
-    pub tracking: TrackingTables,
+    pub(crate) tracking: TrackingTables,
     /// Keyspace events to collect: notify-keyspace-events, and whether clients cache by prefix.
     pub(crate) interest: AtomicU32,
     /// The shared state of cluster mode.
     pub cluster: Cluster,
     /// The sentinel, if the process is one.
-    pub sentinel: OnceLock<&'static dyn Sentinel>,
+    pub(crate) sentinel: OnceLock<&'static dyn Sentinel>,
     /// The interface to files, sockets, threads and the clock.
     pub host: &'static dyn Host,
 }
@@ -506,6 +506,37 @@ impl Engine {
     pub(crate) fn hold_writes(&self, holder: Holder, on: bool) -> u64 {
         self.pauses.hold_writes(holder, on);
         self.shards.raise_version()
+    }
+
+    /// Whether the server itself has paused writes, as for a failover or a shutdown.
+    pub fn holds_writes(&self) -> bool {
+        self.pauses.holds_writes()
+    }
+
+    /// Number of blocked clients.
+    pub fn blocked_clients(&self) -> u32 {
+        self.blocked.load(Ordering::Relaxed)
+    }
+
+    /// Counts that a watchdog has taken over an event loop.
+    pub fn count_handover(&self) {
+        self.handovers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records whether memory is above `maxmemory` at `now_ms`, in steady milliseconds.
+    pub fn sample_over_maxmemory(&self, is_over: bool, now_ms: i64) {
+        self.over_maxmemory.lock().sample(is_over, now_ms);
+    }
+
+    /// Makes the process a sentinel. Only the first call has an effect.
+    pub fn set_sentinel(&self, sentinel: &'static dyn Sentinel) {
+        self.sentinel.get_or_init(|| sentinel);
+    }
+
+    /// The mailboxes, by the index of their event loop.
+    #[inline]
+    pub fn mailboxes(&self) -> &[Mailbox] {
+        &self.mailboxes
     }
 
     /// Sends a message to every loop.

@@ -358,7 +358,7 @@ impl EventLoop {
         std::mem::swap(&mut self.io, &mut self.parked);
         self.worker.index = index as u16;
         self.begin_iteration();
-        self.engine.handovers.fetch_add(1, Ordering::Relaxed);
+        self.engine.count_handover();
         true
     }
 

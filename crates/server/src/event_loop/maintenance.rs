@@ -204,7 +204,7 @@ impl Maintenance {
             self.more = true;
         }
         if self.owner == 0 {
-            engine.over_maxmemory.lock().sample(over_maxmemory(worker), worker.now.steady_ms);
+            engine.sample_over_maxmemory(over_maxmemory(worker), worker.now.steady_ms);
         }
     }
 

@@ -432,7 +432,7 @@ impl EventLoop {
     }
 
     fn mailbox(&self) -> &'static Mailbox {
-        &self.engine.mailboxes[usize::from(self.worker.index)]
+        &self.engine.mailboxes()[usize::from(self.worker.index)]
     }
 
     fn secure_log(&self) -> Durable {

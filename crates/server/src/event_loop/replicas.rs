@@ -247,7 +247,7 @@ impl EventLoop {
     pub(super) fn ping_replicas(&mut self) {
         let now_ms = self.worker.now.steady_ms;
         let period_ms = self.worker.runtime.settings.replica_ping_ms;
-        let rests = self.engine.failover.is_on() || self.engine.pauses.holds_writes();
+        let rests = self.engine.failover.is_on() || self.engine.holds_writes();
         if self.engine.replicas.count() == 0 || self.worker.follows || rests {
             // A replica forwards its primary's PINGs, and the log must not grow during a failover.
             // The first PING is sent one full period after the first replica connects.

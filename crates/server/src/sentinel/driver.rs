@@ -96,7 +96,7 @@ impl Watcher {
         driver.machine.announce_start();
         driver.perform();
         let watcher: &'static Self = Box::leak(Box::new(Self(Mutex::new(driver))));
-        engine.sentinel.get_or_init(|| watcher);
+        engine.set_sentinel(watcher);
         instance::spawn("sentinel", move || watcher.run(engine, poll))?;
         Ok(watcher)
     }

@@ -334,7 +334,7 @@ impl Target for Bench {
     }
 
     fn await_blocked(&mut self, count: u64) {
-        let blocked = self.engine.blocked.load(Ordering::Relaxed);
+        let blocked = self.engine.blocked_clients();
         assert_eq!(u64::from(blocked), count, "blocked clients");
     }
 }

@@ -16,7 +16,6 @@
 //! runs on the calling thread. With `key-load-delay` every command is finished before the next.
 
 use std::io::Read;
-use std::sync::atomic::Ordering;
 
 use ochre_aof::walk::{Step, Walk};
 use ochre_command::keys::each_key;
@@ -63,7 +62,7 @@ pub(super) enum End {
 
 /// Number of threads that may replay commands now.
 pub(super) fn workers(engine: &Engine) -> usize {
-    if engine.blocked.load(Ordering::Relaxed) > 0 {
+    if engine.blocked_clients() > 0 {
         return 1;
     }
     thread::processors().min(WORKERS_MAX)

@@ -153,7 +153,7 @@ fn parallel_replay_gives_the_data_of_sequential_replay() {
     }
     // Check that the files produced data and exercised the threads.
     assert!(digests.len() > 16, "{} ends", digests.len());
-    assert!(engine.mailboxes.len() < 2 || engine.stats(1).total_commands > 1000);
+    assert!(engine.mailboxes().len() < 2 || engine.stats(1).total_commands > 1000);
 }
 
 #[test]
