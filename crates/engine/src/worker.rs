@@ -10,8 +10,7 @@ use ochre_cluster::View;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
 use ochre_command::spec::Group;
-use ochre_keyspace::admission::queue::Need;
-use ochre_keyspace::admission::{Refusal, Runner};
+use ochre_keyspace::admission::Runner;
 use ochre_keyspace::evict::{AccessClock, Evictor};
 use ochre_keyspace::expire::ExpireCycle;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -82,8 +81,6 @@ pub struct Worker {
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
     pub source: Source,
-    /// The reason why the current command must be retried, if any.
-    pub(crate) put_back: Option<PutBack>,
     /// The monotonic time at which the worker must give up exclusive mode, in microseconds.
     pub(crate) turn_ends_us: u64,
     /// Exclusive mode outlasts a client's commands, because the next client has waited for it too.
@@ -145,13 +142,6 @@ pub struct FailedCall {
     pub(crate) code: String,
 }
 
-/// A command that was not admitted. It has had no effect.
-#[derive(Debug)]
-pub(crate) struct PutBack {
-    pub(crate) refusal: Refusal,
-    pub(crate) need: Need,
-}
-
 /// The position of an event loop's round of active expiry for hash fields.
 #[derive(Debug, Default)]
 pub(crate) struct FieldRound {
@@ -210,7 +200,6 @@ impl Worker {
             is_output_held: false,
             own_keys: OwnKeys::default(),
             source: Source::Clients,
-            put_back: None,
             turn_ends_us: 0,
             keeps_turn: false,
             all_are_slow: false,

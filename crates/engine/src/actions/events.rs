@@ -29,7 +29,7 @@ pub fn who(info: &ClientInfo) -> Who {
 /// Adds an administrative command to the event list, without its secrets.
 #[cold]
 pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
-    if cx.worker.source == Source::File || cx.worker.put_back.is_some() {
+    if cx.worker.source == Source::File {
         return;
     }
     let hidden = redacted(row, args);

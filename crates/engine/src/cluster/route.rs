@@ -310,7 +310,7 @@ fn changes_database(row: &Row, args: &[&[u8]], db: DbIndex) -> bool {
 /// later.
 fn missing(cx: &Context<'_>, names: &[(DbIndex, &[u8])]) -> Result<usize, Stop> {
     let keys: SmallVec<[Key<'_>; 4]> = names.iter().map(|(_, name)| Key::new(name)).collect();
-    let locked = cx.worker.runner.lock_keys(&keys).map_err(Stop::PutBack)?;
+    let locked = cx.worker.runner.lock_keys(&keys).map_err(Stop::Retry)?;
     let mut missing = 0;
     for (&(index, _), &key) in names.iter().zip(&keys) {
         let db = locked.db(index, key);

@@ -10,7 +10,7 @@ use ochre_command::spec::{Begin, Categories, Find, Flags, Group, KeyFlags, KeySp
 use ochre_command::{Reply, ReplyError, Result};
 
 use crate::commands::help;
-use crate::commands::table::SessionRow;
+use crate::commands::table::{Handler, SessionRow};
 use crate::context::Context;
 use crate::docs;
 use crate::request::watch::bounded_pattern;
@@ -33,7 +33,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
     .also(Categories::CONNECTION)
     .docs("2.8.13", "Describes all commands.", "O(N) with N the number of commands", "")
     .tips(UNORDERED),
-    run: all,
+    run: Handler::Plain(all),
     subcommands: &[
         sub("count", 2, count, "Counts the commands.", "").with(Flags::INSPECTS),
         sub("docs", -2, command_docs, "Documents commands.", "[command-name [command-name ...]]")

@@ -17,9 +17,9 @@ use ochre_script::{dump, shebang};
 
 use crate::commands::help;
 use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_keys};
-use crate::commands::table::SessionRow;
+use crate::commands::table::{RetryableFn, SessionRow};
 use crate::context::{Context, SessionFn};
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{HandlerResult, Retry, Scope};
 use crate::request::script::local::{self, Local};
 use crate::request::script::running::{self, Call};
 use crate::request::watch::bounded_pattern;
@@ -30,7 +30,7 @@ const COST: &str = "Depends on the function that is executed.";
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    SessionRow::new("fcall", -3, RUNS, Group::Scripting, fcall)
+    SessionRow::retryable("fcall", -3, RUNS, Group::Scripting, fcall)
         .script(ScriptArgument::Function)
         .with(Flags::IN_STREAM)
         .keys(ANY_KEYS)
@@ -40,7 +40,7 @@ pub const COMMANDS: &[SessionRow] = &[
             COST,
             "function numkeys [key [key ...]] [arg [arg ...]]",
         ),
-    SessionRow::new("fcall_ro", -3, RUNS_RO, Group::Scripting, fcall)
+    SessionRow::retryable("fcall_ro", -3, RUNS_RO, Group::Scripting, fcall)
         .script(ScriptArgument::Function)
         .keys(ANY_KEYS_RO)
         .docs(
@@ -71,6 +71,12 @@ const fn sub(
     SessionRow::new(name, arity, flags.union(Flags::NOSCRIPT), Group::Scripting, run)
         .also(Categories::SCRIPTING)
         .docs("7.0.0", summary, complexity, syntax)
+}
+
+/// A subcommand that waits until the running function has ended or is busy.
+const fn while_busy(name: &'static str, run: RetryableFn) -> SessionRow {
+    SessionRow::retryable(name, 2, Flags::ALLOW_BUSY.union(Flags::NOSCRIPT), Group::Scripting, run)
+        .also(Categories::SCRIPTING)
 }
 
 /// Flags of the subcommands that change libraries. A transaction takes all locks for them.
@@ -109,7 +115,8 @@ const FUNCTION: &[SessionRow] = &[
     )
     .tips(ALL),
     help::row("7.0.0", Group::Scripting),
-    sub("kill", 2, Flags::ALLOW_BUSY, kill, "Ends the function that runs too long.", "O(1)", "")
+    while_busy("kill", kill)
+        .docs("7.0.0", "Ends the function that runs too long.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     sub(
         "list",
@@ -142,20 +149,13 @@ const FUNCTION: &[SessionRow] = &[
         "serialized-value [FLUSH | APPEND | REPLACE]",
     )
     .tips(ALL),
-    sub(
-        "stats",
-        2,
-        Flags::ALLOW_BUSY,
-        stats,
-        "Describes the function that runs, and counts the libraries.",
-        "O(1)",
-        "",
-    )
-    .with(Flags::INSPECTS)
-    .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
+    while_busy("stats", stats)
+        .docs("7.0.0", "Describes the function that runs, and counts the libraries.", "O(1)", "")
+        .with(Flags::INSPECTS)
+        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
 ];
 
-fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     local::with(cx, |local, cx| {
         let callable = local.function(args[1]);
         let callable = callable.ok_or(ReplyError::fixed("ERR Function not found"))?;
@@ -172,7 +172,7 @@ fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
             args: rest,
             command: args,
         };
-        running::run(local, cx, row, &call);
+        running::run(local, cx, row, &call)?;
         Ok(())
     })
 }
@@ -322,20 +322,19 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     let scripts = &cx.engine.scripts;
     // As in Redis, the answer comes when the running function has ended or is busy.
     if let Some(script) =
         scripts.first_not_busy().filter(|_| cx.held.is_none() && !scripts.is_busy())
     {
-        admit::put_back::<()>(cx, script.into(), Scope::Exclusive);
-        return Ok(());
+        return Err(Retry::new(script.into(), Scope::Exclusive).into());
     }
     let slow = scripts.busy_scripts().into_iter().next();
     if slow.as_ref().is_some_and(|slow| slow.kind == Kind::Script)
         && let Some(busy) = scripts.busy()
     {
-        return Err(busy);
+        return Err(busy.into());
     }
     let (libraries, functions) = scripts.libraries().counts();
     let now = cx.engine.host.ticks_ns();
@@ -368,7 +367,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     super::scripting::kill_busy(cx, Kind::Function)
 }
 

@@ -3,7 +3,6 @@
 //! INFO does not wait for a script or a slow command. The shards that such a command holds are
 //! counted as they were up to a second before it began.
 
-use ochre_command::Result;
 use ochre_command::args::is;
 use ochre_command::spec::{Categories, Flags, Group};
 
@@ -12,11 +11,11 @@ use crate::commands::keysizes::{self, KeySizes};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::report::{self, Section, Shown};
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerResult, Scope};
 use crate::state::registry::Row;
 
 /// Specs of the commands in this file.
-pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
+pub const COMMANDS: &[SessionRow] = &[SessionRow::retryable(
     "info",
     -1,
     Flags::LOADING.union(Flags::STALE).union(Flags::WALKS_SHARDS).union(Flags::ADMITS_ITSELF),
@@ -34,7 +33,7 @@ const PATIENCE_MS: u32 = 20;
 /// lock may only be preempted.
 const ADMITTED_PATIENCE_MS: u32 = 250;
 
-fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     let names = |name: &str| args[1..].iter().any(|word| is(word, name));
     let all = names("all") || names("everything");
     let default = args.len() == 1 || names("default");
@@ -54,10 +53,8 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         true
     } else if names_sizes {
         // A scan of all keys is a slow command itself, and waits for its turn.
-        match admit::command(cx, Scope::Walk) {
-            Some(_) => true,
-            None => return Ok(()),
-        }
+        drop(admit::command(cx, Scope::Walk)?);
+        true
     } else {
         sections.iter().any(|section| section.needs_keys())
             && admit::try_lock(engine, cx.worker, Scope::Walk).is_ok()

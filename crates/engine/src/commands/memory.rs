@@ -11,7 +11,7 @@ use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::maintenance::prefixes;
 use crate::report::Buffers;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerResult, Scope};
 use crate::state::registry::Row;
 
 /// Specs of the commands in this file.
@@ -52,7 +52,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             .with(Flags::INSPECTS)
             .docs("4.0.0", "Gives the use of memory in numbers.", "O(1)", "")
             .tips(TIPS),
-        SessionRow::new("usage", -3, Flags::READONLY, Group::Server, usage)
+        SessionRow::retryable("usage", -3, Flags::READONLY, Group::Server, usage)
             .keys(&[KeySpec::one(2, KeyFlags::RO)])
             .docs("4.0.0", "Gives the bytes that a key takes.", "O(1)", "key [SAMPLES count]"),
     ],
@@ -61,16 +61,16 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 const TIPS: &[&str] =
     &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
 
-fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     match args[3..] {
         [] => {}
         [word, count] if is(word, "samples") => {
             // Sizes are tracked incrementally, so SAMPLES is only validated.
             if parse_i64(count).ok_or(NOT_INTEGER)? < 0 {
-                return Err(SYNTAX);
+                return Err(SYNTAX.into());
             }
         }
-        _ => return Err(SYNTAX),
+        _ => return Err(SYNTAX.into()),
     }
     let key = Key::new(args[2]);
     let index = cx.session.db;
@@ -83,10 +83,7 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     };
     let bytes = match &mut cx.held {
         Some(locked) => measure(locked.shard_mut(key.hash)),
-        None => match admit::command(cx, Scope::Read(&[key])) {
-            Some(mut locked) => measure(locked.shard_mut(key.hash)),
-            None => return Ok(()),
-        },
+        None => measure(admit::command(cx, Scope::Read(&[key]))?.shard_mut(key.hash)),
     };
     match bytes {
         Some(bytes) => cx.reply().integer(bytes as i64),

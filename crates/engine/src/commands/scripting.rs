@@ -16,9 +16,9 @@ use ochre_command::{ReplyError, Result};
 use ochre_script::store::Sha;
 
 use crate::commands::help;
-use crate::commands::table::SessionRow;
+use crate::commands::table::{RetryableFn, SessionRow};
 use crate::context::{Context, SessionFn};
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerResult, Scope};
 use crate::request::script::local::{self, Chunk, Local};
 use crate::request::script::running::{self, Call};
 use crate::state::clients::FLAG_DEBUGS;
@@ -49,14 +49,14 @@ const NO_SCRIPT: ReplyError = ReplyError::fixed("NOSCRIPT No matching script. Pl
 
 const fn runner(
     name: &'static str,
-    run: SessionFn,
+    run: RetryableFn,
     read_only: bool,
     since: &'static str,
     summary: &'static str,
     syntax: &'static str,
 ) -> SessionRow {
     let (flags, keys) = if read_only { (RUNS_RO, ANY_KEYS_RO) } else { (RUNS, ANY_KEYS) };
-    SessionRow::new(name, -3, flags, Group::Scripting, run)
+    SessionRow::retryable(name, -3, flags, Group::Scripting, run)
         .keys(keys)
         .docs(since, summary, COST, syntax)
 }
@@ -155,7 +155,8 @@ const SCRIPT: &[SessionRow] = &[
         )
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     help::row("5.0.0", Group::Scripting),
-    sub("kill", 2, ASK.union(Flags::ALLOW_BUSY), kill)
+    SessionRow::retryable("kill", 2, ASK.union(Flags::ALLOW_BUSY), Group::Scripting, kill)
+        .also(Categories::SCRIPTING)
         .docs("2.6.0", "Ends the script that runs too long.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     sub("load", 3, ASK.union(Flags::STALE), load)
@@ -202,7 +203,7 @@ fn refuse_debugging(cx: &Context<'_>) -> Result {
     if cx.session.info.has_flag(FLAG_DEBUGS) { Err(NO_DEBUGGER) } else { Ok(()) }
 }
 
-fn eval(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn eval(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     refuse_debugging(cx)?;
     let (keys, rest) = split_keys(args, NOT_INTEGER)?;
     local::with(cx, |local, cx| {
@@ -211,7 +212,7 @@ fn eval(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     })
 }
 
-fn evalsha(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn evalsha(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     refuse_debugging(cx)?;
     let sha = sha_of(args[1]);
     let (keys, rest) = split_keys(args, NOT_INTEGER)?;
@@ -237,7 +238,7 @@ fn run(
     keys: Words<'_>,
     args: Words<'_>,
     command: Words<'_>,
-) -> Result {
+) -> HandlerResult {
     let script = &chunk.script;
     script.used.store(cx.worker.now.unix_us, Ordering::Relaxed);
     let call = Call {
@@ -250,7 +251,7 @@ fn run(
         args,
         command,
     };
-    running::run(local, cx, row, &call);
+    running::run(local, cx, row, &call)?;
     Ok(())
 }
 
@@ -311,16 +312,16 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     kill_busy(cx, Kind::Script)
 }
 
 /// Implements SCRIPT KILL and FUNCTION KILL. First waits until the running commands have ended or a
 /// script is busy.
-pub(super) fn kill_busy(cx: &mut Context<'_>, kind: Kind) -> Result {
+pub(super) fn kill_busy(cx: &mut Context<'_>, kind: Kind) -> HandlerResult {
     let must_wait = cx.held.is_none() && !cx.engine.scripts.is_busy();
-    if must_wait && admit::command(cx, Scope::Exclusive).is_none() {
-        return Ok(());
+    if must_wait {
+        drop(admit::command(cx, Scope::Exclusive)?);
     }
     cx.engine.scripts.kill(kind)?;
     cx.reply().ok();

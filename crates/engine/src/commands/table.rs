@@ -9,8 +9,30 @@ use ochre_command::spec::{
 
 use super::TABLES;
 use super::sentinel;
-use crate::context::SessionFn;
+use crate::context::{Context, SessionFn};
+use crate::request::admit::HandlerResult;
 use crate::state::registry::{Registry, RenameError, Row};
+
+/// The handler of a session command that asks for admission itself, and so may need a retry.
+pub(crate) type RetryableFn = fn(&mut Context<'_>, &[&[u8]], &Row) -> HandlerResult;
+
+/// The function that executes a session or server command.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    /// The handler succeeds or fails.
+    Plain(SessionFn),
+    /// The handler may also ask for a retry.
+    Retryable(RetryableFn),
+}
+
+impl Handler {
+    pub(crate) fn call(self, cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
+        match self {
+            Self::Plain(run) => Ok(run(cx, args, row)?),
+            Self::Retryable(run) => run(cx, args, row),
+        }
+    }
+}
 
 /// The spec and handler of a session or server command. The handler runs outside the shard locks.
 #[derive(Clone, Copy)]
@@ -18,7 +40,7 @@ pub struct SessionRow {
     /// The command spec; its `handler` is never called.
     pub spec: CommandSpec,
     /// The function that executes the command.
-    pub run: SessionFn,
+    pub(crate) run: Handler,
     /// The subcommands of a container command. `run` then handles only unknown ones.
     pub subcommands: &'static [SessionRow],
 }
@@ -44,7 +66,19 @@ impl SessionRow {
         run: SessionFn,
     ) -> Self {
         let spec = CommandSpec::new(name, arity, flags, group, runs_in_engine);
-        Self { spec, run, subcommands: &[] }
+        Self { spec, run: Handler::Plain(run), subcommands: &[] }
+    }
+
+    /// Like [`Self::new`], for a handler that may ask for a retry.
+    pub(crate) const fn retryable(
+        name: &'static str,
+        arity: i32,
+        flags: Flags,
+        group: Group,
+        run: RetryableFn,
+    ) -> Self {
+        let spec = CommandSpec::new(name, arity, flags, group, runs_in_engine);
+        Self { spec, run: Handler::Retryable(run), subcommands: &[] }
     }
 
     /// Creates a container command. Its own handler runs if no subcommand is given.
@@ -61,7 +95,7 @@ impl SessionRow {
             "Depends on the subcommand.",
             "",
         );
-        Self { spec, run: names_no_subcommand, subcommands }
+        Self { spec, run: Handler::Plain(names_no_subcommand), subcommands }
     }
 
     forward! {
@@ -81,11 +115,7 @@ impl SessionRow {
 }
 
 /// The handler for a container without a known subcommand. The gate refuses such calls first.
-fn names_no_subcommand(
-    _: &mut crate::context::Context<'_>,
-    args: &[&[u8]],
-    row: &Row,
-) -> ochre_command::Result {
+fn names_no_subcommand(_: &mut Context<'_>, args: &[&[u8]], row: &Row) -> ochre_command::Result {
     let given = args.get(1).copied().unwrap_or_default();
     Err(ochre_command::outcome::unknown_subcommand(row.spec.name, given))
 }
@@ -139,8 +169,8 @@ pub fn renamed(
 }
 
 /// The handler of a command that runs as [`crate::state::registry::Run::Server`].
-pub(crate) fn handler(registry: &Registry, row: &Row) -> SessionFn {
-    static HANDLERS: LazyLock<[Vec<SessionFn>; 2]> = LazyLock::new(|| {
+pub(crate) fn handler(registry: &Registry, row: &Row) -> Handler {
+    static HANDLERS: LazyLock<[Vec<Handler>; 2]> = LazyLock::new(|| {
         [false, true].map(|of_sentinel| {
             let rows = session_rows(of_sentinel).into_iter();
             rows.flat_map(|row| std::iter::once(row).chain(row.subcommands))

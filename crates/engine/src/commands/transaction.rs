@@ -22,7 +22,7 @@ use crate::actions::transaction::{drop_watches, end, forget_watches, show_multi}
 use crate::actions::{monitor, output_limit};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerResult, Retry, Scope};
 use crate::request::commit::commit;
 use crate::request::detach;
 use crate::request::gate::{self, Gate, Request};
@@ -43,7 +43,7 @@ pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("multi", 1, FAST, Group::Transactions, multi)
         .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
         .docs("1.2.0", "Begins a transaction: commands are queued until EXEC.", "O(1)", ""),
-    SessionRow::new("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec)
+    SessionRow::retryable("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec)
         .with(Flags::RUNS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))
         .docs(
             "1.2.0",
@@ -59,7 +59,7 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of queued commands",
             "",
         ),
-    SessionRow::new("watch", -2, FAST.union(Flags::NO_MULTI), Group::Transactions, watch)
+    SessionRow::retryable("watch", -2, FAST.union(Flags::NO_MULTI), Group::Transactions, watch)
         .with(Flags::NOT_QUEUED)
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO)])
         .docs(
@@ -107,9 +107,9 @@ fn discard(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     if cx.session.multi.is_some() {
-        return Err(nested(cx, "watch", "ERR WATCH inside MULTI is not allowed"));
+        return Err(nested(cx, "watch", "ERR WATCH inside MULTI is not allowed").into());
     }
     // A busy script may keep the keys for ever, and may have changed them. So EXEC must fail.
     if cx.engine.scripts.is_busy() {
@@ -118,7 +118,7 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Ok(());
     }
     let keys: Vec<Key<'_>> = args[1..].iter().map(|name| Key::new(name)).collect();
-    let Some(mut locked) = admit::command(cx, Scope::Read(&keys)) else { return Ok(()) };
+    let mut locked = admit::command(cx, Scope::Read(&keys))?;
     let engine = cx.engine;
     let worker = &mut **cx.worker;
     let session = &mut **cx.session;
@@ -145,23 +145,25 @@ fn unwatch(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     let Some(multi) = cx.session.multi.take() else {
-        return Err(ReplyError::fixed("ERR EXEC without MULTI"));
+        return Err(ReplyError::fixed("ERR EXEC without MULTI").into());
     };
     show_multi(cx);
     if multi.aborted {
         drop_watches(cx.engine, cx.session);
         return Err(ReplyError::fixed(
             "EXECABORT Transaction discarded because of previous errors.",
-        ));
+        )
+        .into());
     }
     let watches = std::mem::take(&mut cx.session.watches);
-    if run_queue(cx, &multi, &watches).is_none() {
-        // EXEC was put back and runs again, so the transaction must be as it was.
+    if let Err(retry) = run_queue(cx, &multi, &watches) {
+        // EXEC runs again, so the transaction must be as it was.
         cx.session.multi = Some(multi);
         cx.session.watches = watches;
         show_multi(cx);
+        return Err(retry.into());
     }
     Ok(())
 }
@@ -173,8 +175,12 @@ struct Command<'q> {
     keys: SmallVec<[Key<'q>; 8]>,
 }
 
-/// Locks, runs and commits a transaction. Returns `None` if it must be retried later.
-fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<()> {
+/// Locks, runs and commits a transaction.
+fn run_queue(
+    cx: &mut Context<'_>,
+    multi: &Multi,
+    watches: &[Watch],
+) -> std::result::Result<(), Retry> {
     let engine = cx.engine;
     let commands = Vec::from_iter(multi.queue.iter().map(|queued| {
         let row = engine.registry.row(queued.row);
@@ -192,8 +198,8 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     let mut locked = admit::sequence(cx, scope)?;
     let is_long = !locked.is_exclusive()
         && commands.iter().any(|it| detach::is_long(cx, &locked, it.row, &it.args, &it.keys));
-    if is_long && !detach::has_turn(cx, &keys, true) {
-        return None;
+    if is_long {
+        detach::check_turn(cx, &keys, true)?;
     }
 
     // The watches end before the queue runs, as in Redis and Valkey.
@@ -207,7 +213,7 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     forget_watches(cx.session);
     if is_dirty {
         cx.reply().null_array();
-        return Some(());
+        return Ok(());
     }
 
     // Neither a session command nor the test of the watches can be repeated.
@@ -229,7 +235,7 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     locked = run_all(cx, locked, &commands, flags);
     if cx.worker.is_abandoned {
         cx.out.retract(start);
-        return Some(());
+        return Ok(());
     }
 
     if let Some(detached) = detached {
@@ -239,9 +245,9 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     drop(locked);
 
     if token::must_restart() {
-        admit::restart(cx, start, Scope::of(&keys, writes))
+        Err(admit::restart(cx, start, Scope::of(&keys, writes)))
     } else {
-        Some(())
+        Ok(())
     }
 }
 
@@ -365,7 +371,7 @@ fn run_one(
         }
         Run::Server => {
             cx.held = Some(locked);
-            let result = handler::run_session(cx, row, args);
+            let result = handler::run_nested(cx, row, args);
             // Only this function takes the locks back.
             locked = cx.held.take().unwrap_or_else(|| cx.engine.shards.lock_none());
             if let Err(error) = result {

@@ -6,9 +6,10 @@
 //! Scripts and transactions always read the clock, because TIME shows its microseconds. The verdict
 //! on memory is the gate's: see [`crate::worker::Worker::is_out_of_memory`].
 //!
-//! **Waiting (G3).** A refused command has had no effect. It is put back into its client's input, and
-//! the client takes a ticket ([`ochre_keyspace::admission`]). The ticket's waker sends
-//! [`Message::Resume`] to the client's event loop. A thread without clients blocks instead.
+//! **Waiting (G3).** A refused command has had no effect. Its error is a [`Retry`].
+//! The command stays in its client's input, and the client takes a ticket
+//! ([`ochre_keyspace::admission`]). The ticket's waker sends [`Message::Resume`] to the client's event
+//! loop. A thread without clients blocks instead.
 //!
 //! **Destinations.** A write may serve a blocked BLMOVE, which writes another key. So a writer locks
 //! the destinations of its keys' waiters too, and theirs in turn. The companions of a value, such as the
@@ -17,7 +18,7 @@
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 
-use ochre_command::Key;
+use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::queue::{Need, Wait as Request};
 use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::detach::KEYS_MAX;
@@ -29,7 +30,7 @@ use crate::engine::Engine;
 use crate::request::detach::SLOW_NS;
 use crate::session::{Session, Wait};
 use crate::state::mailbox::Message;
-use crate::worker::{PutBack, Worker};
+use crate::worker::Worker;
 
 /// The data that a command asks for.
 #[derive(Debug, Clone, Copy)]
@@ -61,17 +62,62 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Acquires the locks for a client's command. Returns `None` if the command must be retried later.
+/// The error of a command that must run again. It has had no effect, and holds no lock.
+///
+/// The box keeps a `Result` with this error in a register on the hot path.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct Retry(Box<(Refusal, Need)>);
+
+impl Retry {
+    /// The retry of a command that has asked for `scope`.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn new(refusal: Refusal, scope: Scope<'_>) -> Self {
+        Self(Box::new((refusal, scope.need())))
+    }
+
+    /// The reason for the retry, and the data that the command waits for.
+    pub(crate) fn into_parts(self) -> (Refusal, Need) {
+        *self.0
+    }
+}
+
+/// The error of a handler that admits its command itself.
+#[derive(Debug)]
+pub(crate) enum HandlerError {
+    /// The command has failed, and the client gets this error.
+    Reply(ReplyError),
+    /// The command must run again, and the client gets no reply yet.
+    Retry(Retry),
+}
+
+/// The result of a handler that admits its command itself.
+pub(crate) type HandlerResult = Result<(), HandlerError>;
+
+impl From<ReplyError> for HandlerError {
+    fn from(error: ReplyError) -> Self {
+        Self::Reply(error)
+    }
+}
+
+impl From<Retry> for HandlerError {
+    fn from(retry: Retry) -> Self {
+        Self::Retry(retry)
+    }
+}
+
+/// Acquires the locks for a client's command.
 #[inline(always)]
-pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
+pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Result<Locked<'static>, Retry> {
     if let Scope::Exclusive = scope
         && let Err(obstacle) = exclusive_turn(cx)
     {
-        return put_back(cx, obstacle.into(), scope);
+        return Err(Retry::new(obstacle.into(), scope));
     }
     match try_lock(cx.engine, cx.worker, scope) {
-        Ok(locked) => Some(locked),
-        Err(refusal) => put_back(cx, refusal, scope),
+        Ok(locked) => Ok(locked),
+        Err(refusal) => Err(Retry::new(refusal, scope)),
     }
 }
 
@@ -87,34 +133,34 @@ fn exclusive_turn(cx: &mut Context<'_>) -> Result<(), Obstacle> {
     worker.runner.yield_to(cx.session.ticket.as_ref(), None, false)
 }
 
-/// Acquires the locks for a script or transaction, and reads the precise time. Returns `None` if it
-/// must be retried later.
-pub(crate) fn sequence(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
+/// Acquires the locks for a script or transaction, and reads the precise time.
+pub(crate) fn sequence(cx: &mut Context<'_>, scope: Scope<'_>) -> Result<Locked<'static>, Retry> {
     if let Scope::Read(keys) | Scope::Write(keys) = scope
         && let Err(ticket) =
             cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), false)
     {
-        return put_back(cx, ticket.into(), scope);
+        return Err(Retry::new(ticket.into(), scope));
     }
     let mut locked = command(cx, scope)?;
     if let Scope::Read(keys) | Scope::Write(keys) = scope {
         locked = add_companions(cx, locked, keys)?;
     }
     read_clock(cx.engine, cx.worker, &locked);
-    Some(locked)
+    Ok(locked)
 }
 
 /// Locks a command's keys and the keys that their values refer to, such as a compaction's target.
-/// Returns `None` if the command must be retried later.
 #[cold]
-pub(crate) fn with_companions(cx: &mut Context<'_>, keys: &[Key<'_>]) -> Option<Locked<'static>> {
+pub(crate) fn with_companions(
+    cx: &mut Context<'_>,
+    keys: &[Key<'_>],
+) -> Result<Locked<'static>, Retry> {
     let locked = command(cx, Scope::Write(keys))?;
     add_companions(cx, locked, keys)
 }
 
-/// Admits a command that needs the number of keys, and counts them. The lock set is empty. Returns
-/// `None` if the command must be retried later.
-pub(crate) fn with_key_count(cx: &mut Context<'_>) -> Option<Locked<'static>> {
+/// Admits a command that needs the number of keys, and counts them. The lock set is empty.
+pub(crate) fn with_key_count(cx: &mut Context<'_>) -> Result<Locked<'static>, Retry> {
     let worker = &**cx.worker;
     let admitted = worker.runner.lock_keys(&[]).and_then(|locked| {
         let hidden = worker.cluster_view.as_ref().map(|view| &view.elsewhere);
@@ -123,9 +169,9 @@ pub(crate) fn with_key_count(cx: &mut Context<'_>) -> Option<Locked<'static>> {
     match admitted {
         Ok((locked, counts)) => {
             cx.worker.work.key_count = counts.db(cx.session.db).keys;
-            Some(locked)
+            Ok(locked)
         }
-        Err(refusal) => put_back(cx, refusal, Scope::AllShards),
+        Err(refusal) => Err(Retry::new(refusal, Scope::AllShards)),
     }
 }
 
@@ -133,19 +179,19 @@ fn add_companions(
     cx: &mut Context<'_>,
     locked: Locked<'static>,
     keys: &[Key<'_>],
-) -> Option<Locked<'static>> {
+) -> Result<Locked<'static>, Retry> {
     let has_labels = |shard: &Shard| shard.dbs().any(|(_, db)| db.has_labels());
     if locked.is_exclusive() || !locked.each().any(has_labels) {
-        return Some(locked);
+        return Ok(locked);
     }
     match lock_destinations(cx.engine, cx.worker, locked, keys) {
         Ok(locked) => {
             if !locked.stamp(cx.worker.now.unix_ms) {
                 read_clock(cx.engine, cx.worker, &locked);
             }
-            Some(locked)
+            Ok(locked)
         }
-        Err(refusal) => put_back(cx, refusal, Scope::Write(keys)),
+        Err(refusal) => Err(Retry::new(refusal, Scope::Write(keys))),
     }
 }
 
@@ -285,19 +331,12 @@ pub(crate) fn with_names<'a>(keys: &[Key<'a>], names: &'a [Vec<u8>]) -> Vec<Key<
     keys.iter().copied().chain(names.iter().map(|name| Key::new(name))).collect()
 }
 
-/// Notes that the command must be tried again. It has had no effect, and holds no lock.
-#[cold]
-pub(crate) fn put_back<T>(cx: &mut Context<'_>, refusal: Refusal, scope: Scope<'_>) -> Option<T> {
-    cx.worker.put_back = Some(PutBack { refusal, need: scope.need() });
-    None
-}
-
 /// Discards the reply at `start` of a command that the memory pool has preempted. The command has
 /// released its locks, and runs again after the shortage.
 #[cold]
-pub(crate) fn restart<T>(cx: &mut Context<'_>, start: usize, scope: Scope<'_>) -> Option<T> {
+pub(crate) fn restart(cx: &mut Context<'_>, start: usize, scope: Scope<'_>) -> Retry {
     cx.out.retract(start);
-    put_back(cx, Obstacle::Memory.into(), scope)
+    Retry::new(Obstacle::Memory.into(), scope)
 }
 
 /// Queues a command that could not get its locks. A client waits for [`Message::Resume`]; any other

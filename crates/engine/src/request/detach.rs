@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, Retry, Scope};
 use crate::state::registry::Row;
 use crate::worker::{Caller, Worker};
 
@@ -82,17 +82,16 @@ fn visits_large_part(row: &Row, call: &Preview<'_>) -> bool {
         && objects.any(|object| object.is_larger_than(LARGE))
 }
 
-/// Whether a slow command may start. It must be retried later if an older waiting command needs its
+/// Checks that a slow command may start. It must be retried if an older waiting command needs its
 /// keys. Without `is_known`, the command may not be slow, so only urgent waiting commands count.
 #[cold]
-pub(crate) fn has_turn(cx: &mut Context<'_>, keys: &[Key<'_>], is_known: bool) -> bool {
-    match cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), is_known) {
-        Ok(()) => true,
-        Err(ticket) => {
-            admit::put_back::<()>(cx, ticket.into(), Scope::Write(keys));
-            false
-        }
-    }
+pub(crate) fn check_turn(
+    cx: &mut Context<'_>,
+    keys: &[Key<'_>],
+    is_known: bool,
+) -> Result<(), Retry> {
+    let turn = cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), is_known);
+    turn.map_err(|ticket| Retry::new(ticket.into(), Scope::Write(keys)))
 }
 
 /// Asks for another thread to take over the event loop at once. Without that, the watchdog needs some

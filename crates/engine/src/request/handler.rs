@@ -15,6 +15,7 @@ use crate::actions::{acl, events, tracking};
 use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::admit::{HandlerError, HandlerResult};
 use crate::session::Session;
 use crate::state::registry::Row;
 use crate::worker::{Caller, Worker};
@@ -141,14 +142,14 @@ pub(crate) fn call_handler(
 const REPORT_BYTES: usize = 1024;
 
 /// Calls the handler of a session or server command. An error rolls the reply back.
-pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
+pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> HandlerResult {
     let start = cx.out.end();
-    let result = table::handler(cx.engine.registry, row)(cx, args, row);
+    let result = table::handler(cx.engine.registry, row).call(cx, args, row);
     // A transaction can repeat a long report, such as INFO, until the memory is full.
     let is_report = cx.out.end().saturating_sub(start) > REPORT_BYTES
         && !row.spec.flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE);
     let is_too_much = is_report && cx.held.is_some() && !token::has_room(0);
-    let result = if is_too_much { Err(OVER_BUDGET) } else { result };
+    let result = if is_too_much { Err(OVER_BUDGET.into()) } else { result };
     match result {
         Ok(()) => {
             cx.worker.needs_barrier |= row.spec.flags.contains(Flags::BARRIER);
@@ -156,7 +157,19 @@ pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Re
                 events::note_command(cx, row, args);
             }
         }
-        Err(_) => cx.out.retract(start),
+        Err(HandlerError::Reply(_)) => cx.out.retract(start),
+        Err(HandlerError::Retry(_)) => {}
     }
     result
+}
+
+/// Like [`run_session`], within a transaction or script. Handlers use its locks instead of asking for
+/// admission, because a part of it cannot be retried.
+pub(crate) fn run_nested(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    run_session(cx, row, args).map_err(|error| match error {
+        HandlerError::Reply(error) => error,
+        HandlerError::Retry(_) => {
+            ReplyError::fixed("ERR this command cannot wait in a transaction or script")
+        }
+    })
 }

@@ -11,7 +11,7 @@ use ochre_keyspace::lock::Locked;
 use crate::actions::{inbox, monitor, output_limit, tracking, transaction};
 use crate::cluster;
 use crate::context::Context;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerError, Retry, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
@@ -19,7 +19,7 @@ use crate::request::{blocking, detach, obey, services, watch};
 use crate::session::{Queued, ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
-use crate::worker::{Caller, PutBack, Worker};
+use crate::worker::{Caller, Worker};
 
 /// Number of immediate retries before a command joins the admission queue.
 const RETRIES: u32 = 4;
@@ -50,10 +50,11 @@ pub(crate) fn execute<'a>(
 ) -> Step {
     let mut retries = 0;
     let step = loop {
-        if let Some(step) = attempt(cx, gate, row, args, keys) {
-            break step;
-        }
-        if !may_retry(cx, &mut retries) {
+        let retry = match attempt(cx, gate, row, args, keys) {
+            Ok(step) => break step,
+            Err(retry) => retry,
+        };
+        if !may_retry(cx, retry, &mut retries) {
             return Step::Wait;
         }
     };
@@ -66,7 +67,7 @@ pub(crate) fn execute<'a>(
     step
 }
 
-/// Tries to run a command once. Returns `None` if it must be retried.
+/// Tries to run a command once.
 #[inline(always)]
 fn attempt<'a>(
     cx: &mut Context<'_>,
@@ -74,7 +75,7 @@ fn attempt<'a>(
     row: Option<&'static Row>,
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
-) -> Option<Step> {
+) -> Result<Step, Retry> {
     // The cached rules hold only while the version is that under which they were armed.
     let armed = match *gate {
         Some(armed) if cx.worker.runner.is_current() => armed,
@@ -98,7 +99,7 @@ fn attempt<'a>(
         match services::admit(cx, row, args) {
             services::Verdict::Run => {}
             services::Verdict::RunQuery(permit) => _permit = Some(permit),
-            services::Verdict::Wait => return Some(Step::Wait),
+            services::Verdict::Wait => return Ok(Step::Wait),
         }
     }
     let start = cx.out.end();
@@ -118,7 +119,7 @@ fn attempt<'a>(
         tracking::after_command(cx, row);
     }
     finish(cx, Some(row), start);
-    Some(Step::Done)
+    Ok(Step::Done)
 }
 
 /// Runs a command under its limit on working memory. Only memory that is still allocated after the
@@ -137,18 +138,18 @@ fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -
 /// Handles a command that could not get its locks. Returns true for an immediate retry, and false
 /// if the client must wait.
 #[cold]
-fn may_retry(cx: &mut Context<'_>, retries: &mut u32) -> bool {
+fn may_retry(cx: &mut Context<'_>, retry: Retry, retries: &mut u32) -> bool {
     // The command has had no effect: no monitor sees it, and it needs no barrier.
     cx.worker.work.pushes = None;
     cx.worker.needs_barrier = false;
     *retries += 1;
-    match cx.worker.put_back.take() {
-        Some(PutBack { refusal: Refusal::Wait(obstacle), need }) => admit::wait(cx, need, obstacle),
+
+    let (refusal, need) = retry.into_parts();
+    match refusal {
+        Refusal::Wait(obstacle) => admit::wait(cx, need, obstacle),
         // Exclusive commands keep coming between.
-        Some(PutBack { need, .. }) if *retries > RETRIES => {
-            admit::wait(cx, need, Obstacle::Exclusive)
-        }
-        _ => true,
+        Refusal::Outdated if *retries > RETRIES => admit::wait(cx, need, Obstacle::Exclusive),
+        Refusal::Outdated => true,
     }
 }
 
@@ -166,23 +167,28 @@ fn pass_barrier(cx: &mut Context<'_>) {
 }
 
 /// Handles a command that the gate has stopped.
-fn stop(cx: &mut Context<'_>, row: Option<&Row>, args: &[&[u8]], reason: Stop) -> Option<Step> {
+fn stop(
+    cx: &mut Context<'_>,
+    row: Option<&Row>,
+    args: &[&[u8]],
+    reason: Stop,
+) -> Result<Step, Retry> {
     let start = cx.out.end();
     match (reason, row) {
         (Stop::Pause, _) => {
             cx.session.wait = Some(Wait::Paused);
             cx.engine.blocked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            return Some(Step::Wait);
+            return Ok(Step::Wait);
         }
-        (Stop::PutBack(refusal), _) => return admit::put_back(cx, refusal, Scope::Read(&[])),
+        (Stop::Retry(refusal), _) => return Err(Retry::new(refusal, Scope::Read(&[]))),
         // With this need, further scripts yield to the command.
-        (Stop::Behind(script), _) => return admit::put_back(cx, script.into(), Scope::Exclusive),
+        (Stop::Behind(script), _) => return Err(Retry::new(script.into(), Scope::Exclusive)),
         (Stop::Refuse(error), _) => refuse(cx, row, &error),
         (Stop::Queue, Some(row)) => queue(cx, row, args),
         (Stop::Close | Stop::Queue, _) => cx.session.close_after_reply = true,
     }
     finish(cx, row, start);
-    Some(Step::NotRun)
+    Ok(Step::NotRun)
 }
 
 /// Ends a command whose reply begins at offset `start` of the output.
@@ -203,11 +209,16 @@ fn finish(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     }
 }
 
-/// Runs a command that acts on the session or the server. Returns `None` if it must be retried.
+/// Runs a command that acts on the session or the server.
 ///
 /// The row's flags admit a command that uses data beyond named keys. Any other handler admits its
 /// command itself if it needs locks.
-fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bool) -> Option<()> {
+fn run_session(
+    cx: &mut Context<'_>,
+    row: &Row,
+    args: &[&[u8]],
+    is_monitored: bool,
+) -> Result<(), Retry> {
     // Most session commands may read the statistics; scripting commands do not.
     if row.spec.group != Group::Scripting {
         cx.flush_counts();
@@ -235,13 +246,13 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
         // The handler may go on long after it has released the data, as SAVE does.
         admit::end_wait(cx);
     }
-    let result = handler::run_session(cx, row, args);
-    if cx.worker.put_back.is_some() {
-        return None;
+
+    match handler::run_session(cx, row, args) {
+        Ok(()) => {}
+        Err(HandlerError::Reply(error)) => fail(cx, row, &error),
+        Err(HandlerError::Retry(retry)) => return Err(retry),
     }
-    if let Err(error) = result {
-        fail(cx, row, &error);
-    }
+
     if is_monitored && monitor::is_shown_late(row) {
         monitor::feed(cx, row, args);
     }
@@ -250,17 +261,17 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
     commit(cx.engine, cx.worker, &mut locked, cx.session.db);
     cx.worker.work.raw = raw;
     cx.session.memory();
-    Some(())
+    Ok(())
 }
 
-/// Locks, runs and commits a data command. Returns `None` if it must be retried.
+/// Locks, runs and commits a data command.
 #[inline(always)]
 fn run_data<'a>(
     cx: &mut Context<'_>,
     row: &'static Row,
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
-) -> Option<()> {
+) -> Result<(), Retry> {
     let engine = cx.engine;
     let writes = row.spec.flags.contains(Flags::WRITE);
     let mut locked = if handler::goes_beyond(row, keys) {
@@ -273,9 +284,7 @@ fn run_data<'a>(
     let mut detached = None;
     let mut long_since_ns = None;
     if detach::is_long(cx, &locked, row, args, keys) {
-        if !detach::has_turn(cx, keys, true) {
-            return None;
-        }
+        detach::check_turn(cx, keys, true)?;
         if !cx.session.was_overestimated || cx.worker.all_are_slow {
             detach::hurry(engine, cx.worker);
         }
@@ -283,9 +292,7 @@ fn run_data<'a>(
         detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
     } else if cx.session.was_slow {
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
-        if !detach::has_turn(cx, keys, false) {
-            return None;
-        }
+        detach::check_turn(cx, keys, false)?;
     }
     let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
     let start = cx.out.end();
@@ -304,17 +311,17 @@ fn run_data<'a>(
     }
     drop(locked);
     if token::must_restart() && cx.out.is_error_at(start) {
-        return admit::restart(cx, start, Scope::of(keys, writes));
+        return Err(admit::restart(cx, start, Scope::of(keys, writes)));
     }
     if keys.is_empty() && !cx.worker.work.seen_expired.is_empty() {
         delete_seen_expired(cx);
     }
-    Some(())
+    Ok(())
 }
 
 /// Admits a data command that needs more than its named keys.
 #[cold]
-fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Option<Locked<'static>> {
+fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Result<Locked<'static>, Retry> {
     if row.spec.flags.contains(Flags::COUNTS_KEYS) {
         return admit::with_key_count(cx);
     }
@@ -328,7 +335,7 @@ fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Option<Locked<'static>>
     let mut locked = admit::command(cx, scope)?;
     // This locks all shards for an exclusive command, and does nothing for the others.
     locked.widen_all();
-    Some(locked)
+    Ok(locked)
 }
 
 /// Runs a data command under its locks, and writes its reply or its error to the client's output.

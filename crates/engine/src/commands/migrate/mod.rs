@@ -41,7 +41,7 @@ use ochre_families::dump::Form;
 
 use crate::commands::table::SessionRow;
 use crate::context::Context;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerResult, Scope};
 use crate::request::blocking;
 use crate::state::migrate_round::{Login, Migration, Pending, Round, Target};
 use crate::state::registry::Row;
@@ -62,7 +62,7 @@ const DEFAULT_TIMEOUT_MS: u64 = 1000;
 const MOVES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
 /// Specs of the commands in this file.
-pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
+pub const COMMANDS: &[SessionRow] = &[SessionRow::retryable(
     "migrate",
     -6,
     Flags::WRITE.union(Flags::MOVABLEKEYS).union(Flags::NOSCRIPT).union(Flags::NO_MULTI),
@@ -160,20 +160,21 @@ impl<'a> Request<'a> {
     }
 }
 
-fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     let request = Request::parse(args)?;
     if cx.held.is_some() {
-        return Err(ReplyError::fixed("ERR MIGRATE is not allowed in a transaction or script"));
+        return Err(
+            ReplyError::fixed("ERR MIGRATE is not allowed in a transaction or script").into()
+        );
     }
     let engine = cx.engine;
     if engine.group.is_on() {
-        return Err(ReplyError::fixed("ERR MIGRATE is not allowed with min-sync-replicas"));
+        return Err(ReplyError::fixed("ERR MIGRATE is not allowed with min-sync-replicas").into());
     }
     // Wait for slow commands on the keys with a ticket, not with this thread.
     let keys: Vec<Key<'_>> = request.keys.iter().map(|name| Key::new(name)).collect();
-    if admit::command(cx, Scope::Read(&keys)).is_none() {
-        return Ok(());
-    }
+    drop(admit::command(cx, Scope::Read(&keys))?);
+
     let mut known = BTreeSet::new();
     let left: VecDeque<Pending> = request
         .keys
@@ -187,7 +188,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         left.iter().map(|pending| pending.name.clone().into_boxed_slice()).collect()
     };
     let Some(hold) = engine.migrations.begin(held, cx.worker.now.steady_ms) else {
-        return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way"));
+        return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way").into());
     };
     // Writers that have already passed the gate must pass it again.
     engine.shards.raise_version();

@@ -102,27 +102,23 @@ pub const COMMANDS: &[SessionRow] = &[
         "numlocal numreplicas timeout",
     )
     .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
-    row(
-        "replicaof",
-        3,
-        FOLLOWS,
-        replica::replicaof,
-        "5.0.0",
-        "Makes the server a replica of another, or a primary.",
-        "host port | NO ONE",
-    )
-    .cluster_error("ERR REPLICAOF not allowed in cluster mode."),
-    row(
-        "slaveof",
-        3,
-        FOLLOWS,
-        replica::replicaof,
-        "1.0.0",
-        "Makes the server a replica of another, or a primary.",
-        "host port | NO ONE",
-    )
-    .cluster_error("ERR REPLICAOF not allowed in cluster mode.")
-    .deprecated("5.0.0", "`REPLICAOF`"),
+    SessionRow::retryable("replicaof", 3, FOLLOWS, Group::Server, replica::replicaof)
+        .docs(
+            "5.0.0",
+            "Makes the server a replica of another, or a primary.",
+            "O(1)",
+            "host port | NO ONE",
+        )
+        .cluster_error("ERR REPLICAOF not allowed in cluster mode."),
+    SessionRow::retryable("slaveof", 3, FOLLOWS, Group::Server, replica::replicaof)
+        .docs(
+            "1.0.0",
+            "Makes the server a replica of another, or a primary.",
+            "O(1)",
+            "host port | NO ONE",
+        )
+        .cluster_error("ERR REPLICAOF not allowed in cluster mode.")
+        .deprecated("5.0.0", "`REPLICAOF`"),
     row(
         "failover",
         -1,

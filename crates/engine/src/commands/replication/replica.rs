@@ -10,7 +10,7 @@ use ochre_command::{ReplyError, Result};
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
 use crate::context::Context;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, HandlerResult, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::loading_error;
 use crate::state::mailbox::Message;
@@ -18,14 +18,13 @@ use crate::state::primary_link::{LinkState, Primary};
 use crate::state::registry::Row;
 use crate::state::replicas::Replica;
 
-pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     let Some(mut locked) = cx.held.take() else {
         // A promotion needs all locks. Wait for them with a ticket, not with this thread.
-        if is(args[1], "no") && cx.worker.follows && admit::command(cx, Scope::Exclusive).is_none()
-        {
-            return Ok(());
+        if is(args[1], "no") && cx.worker.follows {
+            drop(admit::command(cx, Scope::Exclusive)?);
         }
-        return change_role(cx, args);
+        return Ok(change_role(cx, args)?);
     };
     let has_keys = locked.is_exclusive() || locked.ids().next().is_some();
     // The role change waits for the link thread, which may need these locks. So the transaction is
@@ -35,7 +34,7 @@ pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Res
     let result = change_role(cx, args);
     let shards = &cx.engine.shards;
     cx.held = Some(if has_keys { shards.lock_all() } else { shards.lock_none() });
-    result
+    Ok(result?)
 }
 
 fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {

@@ -243,7 +243,7 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
         Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
         // Eviction met keys that are in use. Only a command that may allocate waits for them.
         Err(refusal) if any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => {
-            Err(Stop::PutBack(refusal))
+            Err(Stop::Retry(refusal))
         }
         Err(_) => Ok(()),
     }

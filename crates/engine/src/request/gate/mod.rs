@@ -118,7 +118,7 @@ pub(crate) enum Stop {
     /// The client waits for the end of a pause, and the command is tried again.
     Pause,
     /// The gate cannot decide without data that is in use.
-    PutBack(Refusal),
+    Retry(Refusal),
     /// The command waits until this script has ended or is busy.
     Behind(Obstacle),
     /// The connection is closed without a reply.

@@ -84,10 +84,10 @@ thread_local! {
 }
 
 /// Runs `with` on this thread's interpreter.
-pub(crate) fn with<R>(
+pub(crate) fn with<R, E: From<ReplyError>>(
     cx: &mut Context<'_>,
-    with: impl FnOnce(&mut Local, &mut Context<'_>) -> Result<R>,
-) -> Result<R> {
+    with: impl FnOnce(&mut Local, &mut Context<'_>) -> std::result::Result<R, E>,
+) -> std::result::Result<R, E> {
     let kept = LOCAL.with(|local| local.borrow_mut().take());
     let current = kept.filter(|local| {
         std::ptr::eq(local.engine, cx.engine) && local.epoch == cx.engine.scripts.epoch()

@@ -44,7 +44,7 @@ use crate::actions::{output_limit, tracking};
 use crate::cluster;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::admit::{self, Scope};
+use crate::request::admit::{self, Retry, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
@@ -191,7 +191,12 @@ impl Running {
 }
 
 /// Runs a script and writes its reply, or its error, which is counted here.
-pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Call<'_>) {
+pub(crate) fn run(
+    local: &mut Local,
+    cx: &mut Context<'_>,
+    row: &Row,
+    call: &Call<'_>,
+) -> std::result::Result<(), Retry> {
     let engine = cx.engine;
     let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
     let doubt = call.mode.proof.check(call.args, &lookup(engine)).err();
@@ -201,7 +206,10 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         Scope::Exclusive
     };
     let in_transaction = cx.held.is_some();
-    let Some(locked) = cx.held.take().or_else(|| admit::sequence(cx, scope)) else { return };
+    let locked = match cx.held.take() {
+        Some(locked) => locked,
+        None => admit::sequence(cx, scope)?,
+    };
     if let Some(doubt) = doubt {
         call.mode.note_exclusive(doubt);
     }
@@ -236,7 +244,7 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         &mut reply,
     );
     // The interpreter returns the state, whatever the script did.
-    let Some(mut state) = state else { return };
+    let Some(mut state) = state else { return Ok(()) };
     state.session.protocol = protocol;
     if state.session.db != db {
         state.session.select(db);
@@ -270,8 +278,10 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         drop(locked);
     }
     if token::must_restart() && !cx.worker.is_abandoned {
-        admit::restart::<()>(cx, start, scope);
-    } else if let Done::Failed { text, counted } = done {
+        return Err(admit::restart(cx, start, scope));
+    }
+
+    if let Done::Failed { text, counted } = done {
         cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
         if cx.worker.must_obey() {
@@ -283,6 +293,7 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
             cx.count_failure(row);
         }
     }
+    Ok(())
 }
 
 impl Running {
@@ -419,7 +430,7 @@ impl Running {
             out,
             held,
         };
-        let result = handler::run_session(&mut cx, row, args);
+        let result = handler::run_nested(&mut cx, row, args);
         if let Some(locked) = cx.held.take() {
             self.locked = locked;
         }
