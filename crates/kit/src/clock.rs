@@ -1,7 +1,7 @@
 //! Time measurement for lease holders.
 //!
 //! The monotonic clock stops during a system suspend, and the wall clock can be changed. A
-//! [`Moment`] reads both and uses the larger elapsed time, because expiring a lease early is safe.
+//! [`Timestamp`] reads both and uses the larger elapsed time, because expiring a lease early is safe.
 #![expect(clippy::disallowed_methods, reason = "the only file of the crate that reads a clock")]
 
 use std::time::{Duration, SystemTime};
@@ -13,14 +13,14 @@ pub(crate) const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// A timestamp from both the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct Timestamp {
     steady: Instant,
     wall: SystemTime,
 }
 
-impl Moment {
-    pub(crate) fn now() -> Moment {
-        Moment { steady: Instant::now(), wall: SystemTime::now() }
+impl Timestamp {
+    pub(crate) fn now() -> Timestamp {
+        Timestamp { steady: Instant::now(), wall: SystemTime::now() }
     }
 
     /// The larger of the elapsed times on the two clocks.
@@ -32,7 +32,7 @@ impl Moment {
 }
 
 /// The part of a lease that its holder may rely on: 1 % and 5 ms less, for clock drift.
-pub(crate) fn reliable(lease: Duration) -> Duration {
+pub(crate) fn validity(lease: Duration) -> Duration {
     (lease - lease / 100).saturating_sub(Duration::from_millis(5))
 }
 
@@ -52,17 +52,17 @@ mod tests {
 
     #[test]
     fn elapsed_time_is_the_maximum_of_both_clocks() {
-        let now = Moment::now();
+        let now = Timestamp::now();
         let hour = Duration::from_secs(3600);
-        let suspended = Moment { steady: now.steady, wall: now.wall - hour };
+        let suspended = Timestamp { steady: now.steady, wall: now.wall - hour };
         assert!(suspended.elapsed() >= hour);
-        let set_back = Moment { steady: now.steady, wall: now.wall + hour };
+        let set_back = Timestamp { steady: now.steady, wall: now.wall + hour };
         assert!(set_back.elapsed() < hour);
     }
 
     #[test]
     fn the_reliable_time_is_shorter_than_the_lease() {
-        assert_eq!(reliable(Duration::from_secs(10)), Duration::from_millis(9895));
-        assert_eq!(reliable(Duration::from_millis(4)), Duration::ZERO);
+        assert_eq!(validity(Duration::from_secs(10)), Duration::from_millis(9895));
+        assert_eq!(validity(Duration::from_millis(4)), Duration::ZERO);
     }
 }

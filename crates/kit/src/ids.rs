@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use crate::script::{self, Call, parse};
 
 /// Number of ids that [`Ids::next`] reserves at a time.
@@ -25,7 +25,7 @@ const BLOCK: u32 = 1000;
 const RANGE_MAX: u32 = 1_000_000;
 
 /// Time limit of a reservation, including retries, as a multiple of the reply timeout.
-const PATIENCE: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 /// A source of ids that are unique across all processes, up to a million a second. They grow with
 /// time, have gaps, and stay below 2^53, so JavaScript holds them exactly. Clones share one range.
@@ -47,13 +47,13 @@ impl Ids {
     /// Returns an id. One call in a thousand asks the server.
     pub async fn next(&self) -> Result<u64> {
         // The time of a call includes its wait for another call's reservation.
-        let patience = self.kit.patience(PATIENCE);
+        let retry_policy = self.kit.retry_policy(TIMEOUT_FACTOR);
         let mut block = self.block.lock().await;
         loop {
             if let Some(id) = block.next() {
                 return Ok(id);
             }
-            *block = self.reserve_within(BLOCK, patience).await?;
+            *block = self.reserve_within(BLOCK, retry_policy).await?;
         }
     }
 
@@ -65,12 +65,12 @@ impl Ids {
         if count > RANGE_MAX {
             return Err(Error::Misuse("a range has at most a million ids"));
         }
-        self.reserve_within(count, self.kit.patience(PATIENCE)).await
+        self.reserve_within(count, self.kit.retry_policy(TIMEOUT_FACTOR)).await
     }
 
-    async fn reserve_within(&self, count: u32, patience: Patience) -> Result<Range<u64>> {
+    async fn reserve_within(&self, count: u32, retry_policy: RetryPolicy) -> Result<Range<u64>> {
         let call = Call::new(&script::IDS_RESERVE).key(&self.key).arg(count).arg(RANGE_MAX);
-        let (reply, _) = self.kit.shared.urgent.run(&call, patience).await?;
+        let (reply, _) = self.kit.shared.urgent.run(&call, retry_policy).await?;
         let (first, ahead_us): (u64, u64) = parse(reply)?;
         sleep(Duration::from_micros(ahead_us)).await;
         Ok(first..first + u64::from(count))

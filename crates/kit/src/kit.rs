@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::cache::{Removals, Stripes};
 use crate::clock::LONGEST;
 use crate::error::{Result, explain, no_reply};
-use crate::link::{Link, Patience, Role, Target, Topology};
+use crate::link::{Link, RetryPolicy, Role, Target, Topology};
 use crate::lock::{Gates, Owners};
 use crate::names::Names;
 use crate::wake::Hub;
@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub(crate) values: Link,
     /// The connections for WAIT, used by one task at a time. WAIT blocks its connection, so a
     /// second WAIT would time out.
-    pub(crate) patient: tokio::sync::Mutex<Link>,
+    pub(crate) blocking: tokio::sync::Mutex<Link>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) stripes: Arc<Stripes>,
     pub(crate) removals: Removals,
@@ -93,11 +93,11 @@ impl KitBuilder {
     /// Like [`Kit::open`], with these settings.
     pub async fn open(self, server: impl Into<Target>) -> Result<Kit> {
         let kit = Kit::new(Topology::new(server.into(), self.reply_timeout)?, self.prefix);
-        match kit.greet().await {
+        match kit.handshake().await {
             Ok(()) => {}
             Err(error) if error.is_transient() => {
                 tracing::warn!(%error, "failed to connect; the kit keeps trying, and calls fail meanwhile");
-                kit.greet_later();
+                kit.handshake_later();
             }
             Err(error) => return Err(error),
         }
@@ -140,7 +140,7 @@ impl Kit {
             names: Names::new(prefix),
             urgent: Link::new(&topology, Role::plain()),
             values: Link::new(&topology, tracking),
-            patient: Link::new(&topology, Role::plain()).into(),
+            blocking: Link::new(&topology, Role::plain()).into(),
             listening: tokio::spawn(hub.clone().run(topology.clone())).abort_handle(),
             topology,
             hub,
@@ -161,7 +161,7 @@ impl Kit {
 
     /// Connects to every primary, and warns if one may evict keys. Hosted servers refuse CONFIG,
     /// but allow INFO.
-    async fn greet(&self) -> Result<()> {
+    async fn handshake(&self) -> Result<()> {
         for (address, info) in self.ask_all(redis::cmd("INFO").arg("memory")).await? {
             let info: String = from_redis_value(info).unwrap_or_default();
             let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
@@ -176,13 +176,13 @@ impl Kit {
         Ok(())
     }
 
-    /// Runs `greet` in the background once the servers are up. The task does not keep the kit
+    /// Runs `handshake` in the background once the servers are up. The task does not keep the kit
     /// alive.
-    fn greet_later(&self) {
+    fn handshake_later(&self) {
         let shared = Arc::downgrade(&self.shared);
         self.spawn(async move {
             while let Some(shared) = shared.upgrade()
-                && (Kit { shared }).greet().await.is_err()
+                && (Kit { shared }).handshake().await.is_err()
             {
                 sleep(Duration::from_secs(1)).await;
             }
@@ -203,8 +203,8 @@ impl Kit {
     }
 
     /// Lets a request retry for this many reply timeouts.
-    pub(crate) fn patience(&self, reply_timeouts: u32) -> Patience {
-        Patience::of(reply_timeouts * self.reply_timeout())
+    pub(crate) fn retry_policy(&self, reply_timeouts: u32) -> RetryPolicy {
+        RetryPolicy::of(reply_timeouts * self.reply_timeout())
     }
 
     pub(crate) fn reply_timeout(&self) -> Duration {

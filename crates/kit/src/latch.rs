@@ -9,10 +9,10 @@ use crate::random::{self, request_id};
 use crate::script::{self, Call, parse};
 
 /// TTL of a latch after its last count-down.
-const KEPT: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// Time limit of a latch command, including retries, as a multiple of the reply timeout.
-const PATIENCE: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 /// A countdown latch shared by all processes. Once open, it stays open for a day.
 #[derive(Debug, Clone)]
@@ -34,8 +34,8 @@ impl Latch {
     pub async fn count_down(&self) -> Result<()> {
         let kit = &self.kit;
         let call = Call::new(&script::LATCH).key(self.key()).arg(request_id()).arg(self.count);
-        let call = call.arg(millis(KEPT)).arg(kit.names().channel(&self.name)).arg(kit.publish());
-        kit.shared.urgent.run(&call, kit.patience(PATIENCE)).await.map(drop)
+        let call = call.arg(millis(TTL)).arg(kit.names().channel(&self.name)).arg(kit.publish());
+        kit.shared.urgent.run(&call, kit.retry_policy(TIMEOUT_FACTOR)).await.map(drop)
     }
 
     /// Waits until the latch is open, through restarts and failovers of the server.
@@ -45,7 +45,7 @@ impl Latch {
         let listener = kit.shared.hub.listen(&kit.names().channel(&self.name), &request_id());
         loop {
             let count = redis::cmd("SCARD").arg(&key).take();
-            match kit.shared.urgent.command(&key, count, kit.patience(PATIENCE)).await {
+            match kit.shared.urgent.command(&key, count, kit.retry_policy(TIMEOUT_FACTOR)).await {
                 Ok(count) if parse::<u64>(count.clone())? >= u64::from(self.count) => return Ok(()),
                 Ok(_) => {}
                 Err(error) if error.is_transient() => {

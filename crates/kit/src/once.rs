@@ -11,15 +11,15 @@ use crate::cache::Value;
 use crate::clock::{LONGEST, millis};
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
 /// Time limit of a command, including retries, as a multiple of the reply timeout.
-const PATIENCE: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 /// Time for which a background task keeps trying to store an attempt's outcome.
-const REPORTED_FOR: Duration = Duration::from_secs(600);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs work at most once per id, across all processes, and remembers its result.
 ///
@@ -73,7 +73,7 @@ impl Once {
         let key = self.kit.names().key("once", &name);
         let read = redis::cmd("GET").arg(&key).take();
         let record: Vec<u8> =
-            parse(kit.shared.urgent.command(&key, read, kit.patience(PATIENCE)).await?)?;
+            parse(kit.shared.urgent.command(&key, read, kit.retry_policy(TIMEOUT_FACTOR)).await?)?;
         if let Some(result) = result_of(&record) {
             return result.map(Ok);
         }
@@ -82,7 +82,7 @@ impl Once {
         let mut attempt = Attempt { once: self, key, id: request_id(), is_harmless: true };
         let call = Call::new(&script::ONCE_BEGIN).key(&attempt.key).arg(&attempt.id);
         let call = call.arg(millis(self.keep)).arg(self.repeats_interrupted);
-        let (record, _) = kit.shared.urgent.run(&call, kit.patience(PATIENCE)).await?;
+        let (record, _) = kit.shared.urgent.run(&call, kit.retry_policy(TIMEOUT_FACTOR)).await?;
         attempt.is_harmless = false;
         let record: Vec<u8> = parse(record)?;
         if record.strip_prefix(b"?") != Some(attempt.id.as_bytes()) {
@@ -95,7 +95,8 @@ impl Once {
         match json {
             // The report continues in the background. Until it arrives, the attempt counts as interrupted.
             Ok(json) => drop(
-                tokio::time::timeout(PATIENCE * kit.reply_timeout(), attempt.report(json)).await,
+                tokio::time::timeout(TIMEOUT_FACTOR * kit.reply_timeout(), attempt.report(json))
+                    .await,
             ),
             Err(error) => {
                 tracing::error!(%error, name, "failed to encode a result; the attempt counts as interrupted");
@@ -127,7 +128,7 @@ impl Attempt<'_> {
         let kit = self.once.kit.clone();
         let call = call.arg(millis(self.once.keep)).arg(json);
         self.once.kit.spawn(async move {
-            if let Err(error) = kit.shared.urgent.run(&call, Patience::in_background(REPORTED_FOR)).await {
+            if let Err(error) = kit.shared.urgent.run(&call, RetryPolicy::in_background(REPORT_TIMEOUT)).await {
                 tracing::error!(%error, "failed to record the end of an attempt; it counts as interrupted");
             }
         })

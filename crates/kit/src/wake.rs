@@ -18,7 +18,7 @@ use redis::{PushInfo, PushKind, Value};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::link::{Link, Patience, Role, Topology};
+use crate::link::{Link, RetryPolicy, Role, Topology};
 use crate::random::Backoff;
 
 /// Polling interval of a waiter that has no subscription.
@@ -146,8 +146,8 @@ impl Hub {
                 (false, false) => "UNSUBSCRIBE",
                 (false, true) => "SUNSUBSCRIBE",
             };
-            let patience = Patience::of(topology.reply_timeout).once();
-            let reply = link.command(&name, redis::cmd(verb).arg(&name).take(), patience).await;
+            let retry_policy = RetryPolicy::of(topology.reply_timeout).once();
+            let reply = link.command(&name, redis::cmd(verb).arg(&name).take(), retry_policy).await;
             if let Err(error) = &reply {
                 tracing::debug!(%error, "{verb} failed; waiters poll meanwhile");
             }

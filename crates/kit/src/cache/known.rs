@@ -23,15 +23,15 @@ use super::builder::Keys;
 use crate::clock::millis;
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::{Patience, Request};
+use crate::link::{Request, RetryPolicy};
 use crate::script::{self, Call};
 
-const RENEWED: Duration = Duration::from_secs(3600);
-const KEPT: Duration = Duration::from_secs(2 * 3600);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
+const TTL: Duration = Duration::from_secs(2 * 3600);
 
 /// Time limit of a command that builds the Bloom filter, including retries, as a multiple of the
 /// reply timeout.
-const PATIENCE: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 /// Time after the start of a cache for which readers wait for the first filter.
 const FIRST: Duration = Duration::from_secs(10);
@@ -92,15 +92,15 @@ impl<K: Key> Known<K> {
         }
         let (h1, h2) = hashes(&of.to_string());
         let call = filter_call(&script::KNOWN_HAS, &self.kit, &self.name).arg(h1).arg(h2);
-        let reply = self.kit.shared.values.run(&call, self.kit.patience(1).once()).await;
+        let reply = self.kit.shared.values.run(&call, self.kit.retry_policy(1).once()).await;
         !matches!(reply, Ok((Reply::Int(0), _)))
     }
 
-    pub(super) async fn add(&self, of: &K, patience: Patience) -> Result<()> {
+    pub(super) async fn add(&self, of: &K, retry_policy: RetryPolicy) -> Result<()> {
         let (h1, h2) = hashes(&of.to_string());
         let call = filter_call(&script::KNOWN_ADD, &self.kit, &self.name);
         let call = call.key(self.kit.names().key("known:new", &self.name)).arg(h1).arg(h2);
-        self.kit.shared.values.run(&call, patience).await.map(drop)
+        self.kit.shared.values.run(&call, retry_policy).await.map(drop)
     }
 }
 
@@ -143,15 +143,15 @@ impl<K: Key> Builder<K> {
         let reply = self.send(&[redis::cmd("PTTL").arg(self.key("known")).take()]).await?;
         let left_ms = if let Reply::Int(ms) = reply { u64::try_from(ms).unwrap_or(0) } else { 0 };
         let left = Duration::from_millis(left_ms);
-        if left > KEPT - RENEWED {
-            return Ok(left - (KEPT - RENEWED));
+        if left > TTL - RENEWAL_INTERVAL {
+            return Ok(left - (TTL - RENEWAL_INTERVAL));
         }
-        let lock = self.kit.lock(self.key("known:build")).at_most(RENEWED);
+        let lock = self.kit.lock(self.key("known:build")).at_most(RENEWAL_INTERVAL);
         match lock.try_acquire().await? {
             Some(guard) => {
                 guard.run(self.build()).await??;
                 guard.release().await?;
-                Ok(RENEWED)
+                Ok(RENEWAL_INTERVAL)
             }
             // An old filter serves until the other process is done.
             None => Ok(left.min(Duration::from_secs(1))),
@@ -165,7 +165,8 @@ impl<K: Key> Builder<K> {
     /// Sends commands on the filter's keys, and returns the last reply.
     async fn send(&self, commands: &[redis::Cmd]) -> Result<Reply> {
         let request = Request { key: &self.key("known"), commands, ..Request::default() };
-        let mut answer = self.kit.shared.values.send(&request, self.kit.patience(PATIENCE)).await?;
+        let mut answer =
+            self.kit.shared.values.send(&request, self.kit.retry_policy(TIMEOUT_FACTOR)).await?;
         Ok(answer.replies.pop().unwrap_or_default())
     }
 
@@ -179,7 +180,7 @@ impl<K: Key> Builder<K> {
         self.send(&[
             redis::cmd("DEL").arg(&filter).arg(&new).take(),
             redis::cmd("SADD").arg(&new).arg("").take(),
-            redis::cmd("PEXPIRE").arg(&new).arg(millis(KEPT)).take(),
+            redis::cmd("PEXPIRE").arg(&new).arg(millis(TTL)).take(),
         ])
         .await?;
 
@@ -199,13 +200,14 @@ impl<K: Key> Builder<K> {
         for (number, chunk) in bits.chunks(CHUNK).enumerate() {
             self.send(&[
                 redis::cmd("SETRANGE").arg(&filter).arg(number * CHUNK).arg(chunk).take(),
-                redis::cmd("PEXPIRE").arg(&filter).arg(millis(KEPT)).take(),
+                redis::cmd("PEXPIRE").arg(&filter).arg(millis(TTL)).take(),
             ])
             .await?;
         }
         let call = filter_call(&script::KNOWN_SWITCH, &self.kit, &self.name).key(new);
-        let call = call.arg(next).arg(size).arg(millis(KEPT));
-        let (reply, _) = self.kit.shared.values.run(&call, self.kit.patience(PATIENCE)).await?;
+        let call = call.arg(next).arg(size).arg(millis(TTL));
+        let (reply, _) =
+            self.kit.shared.values.run(&call, self.kit.retry_policy(TIMEOUT_FACTOR)).await?;
         if reply == Reply::Int(1) { Ok(()) } else { Err(Error::Lost) }
     }
 }

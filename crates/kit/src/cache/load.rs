@@ -19,7 +19,7 @@ use super::entry::decode;
 use super::{Inner, Key, Names, Value};
 use crate::clock::millis;
 use crate::error::{BoxError, Result};
-use crate::link::{Patience, Request};
+use crate::link::{Request, RetryPolicy};
 use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
@@ -27,7 +27,7 @@ use crate::script::{self, Call, parse};
 const LEASE: Duration = Duration::from_secs(5);
 
 /// Interval at which a reader polls for another process's load if no wake-up message arrives.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of keys whose failed load is remembered.
 const FAILURES: usize = 1000;
@@ -57,22 +57,22 @@ impl<K, V> Flights<K, V> {
     }
 }
 
-/// The result of a lookup on the server. `Lives` is the value's TTL in milliseconds, or 0 without a
+/// The result of a lookup on the server. `TtlMs` is the value's TTL in milliseconds, or 0 without a
 /// value.
 enum Found<V> {
     Fresh(Option<Arc<V>>),
     /// The value is fresh, but should be reloaded ahead of its expiry.
-    Ageing(Option<Arc<V>>, Lives),
-    Stale(Option<Arc<V>>, Lives),
-    Nothing(Lives),
+    RefreshDue(Option<Arc<V>>, TtlMs),
+    Stale(Option<Arc<V>>, TtlMs),
+    Nothing(TtlMs),
     /// The server does not answer, or may have a value from before an update.
     Unreachable,
 }
 
-type Lives = i64;
+type TtlMs = i64;
 
 /// The result of a request for the load lease.
-enum Turn {
+enum LeaseReply {
     /// This task holds the load lease, with this grant ID.
     Mine(String),
     /// Another process holds the load lease for at most this duration.
@@ -109,12 +109,12 @@ impl<K: Key, V: Value> Inner<K, V> {
             waiting.insert(key.clone(), vec![reader]);
             let inner = self.clone();
             let key = key.clone();
-            self.settings.kit.spawn(async move { inner.fly(&key).await });
+            self.settings.kit.spawn(async move { inner.run_flight(&key).await });
         }
         answer
     }
 
-    async fn fly(self: &Arc<Self>, key: &K) {
+    async fn run_flight(self: &Arc<Self>, key: &K) {
         let names = self.settings.names(key);
         loop {
             let readers = {
@@ -139,22 +139,22 @@ impl<K: Key, V: Value> Inner<K, V> {
         let hub = &self.settings.kit.shared.hub;
         let mut listener = None;
         loop {
-            let lives = match self.ask_server(key, names).await {
+            let ttl_ms = match self.ask_server(key, names).await {
                 Found::Fresh(value) => {
                     self.counts.server_hits.add_one();
                     return answer(readers, &Ok(value));
                 }
-                Found::Ageing(value, lives) => {
+                Found::RefreshDue(value, ttl_ms) => {
                     self.counts.server_hits.add_one();
                     answer(readers, &Ok(value));
-                    return self.refresh(key, lives).await;
+                    return self.refresh(key, ttl_ms).await;
                 }
-                Found::Stale(value, lives) => {
+                Found::Stale(value, ttl_ms) => {
                     self.counts.stale.add_one();
                     answer(readers, &Ok(value));
-                    return self.refresh(key, lives).await;
+                    return self.refresh(key, ttl_ms).await;
                 }
-                Found::Nothing(lives) => lives,
+                Found::Nothing(ttl_ms) => ttl_ms,
                 Found::Unreachable => return answer(readers, &self.ask_source_alone(key).await),
             };
             if let Some(known) = &self.settings.known
@@ -162,14 +162,14 @@ impl<K: Key, V: Value> Inner<K, V> {
             {
                 return answer(readers, &Ok(None));
             }
-            match self.turn(names, lives).await {
-                Turn::Mine(grant) => return self.load(key, names, &grant, readers).await,
-                Turn::Over => {}
-                Turn::Unstored => return answer(readers, &self.ask_source_alone(key).await),
-                Turn::Others(left) => match &listener {
+            match self.turn(names, ttl_ms).await {
+                LeaseReply::Mine(grant) => return self.load(key, names, &grant, readers).await,
+                LeaseReply::Over => {}
+                LeaseReply::Unstored => return answer(readers, &self.ask_source_alone(key).await),
+                LeaseReply::Others(left) => match &listener {
                     // Check again immediately: the value may have been stored meanwhile.
                     None => listener = Some(hub.listen(&names.channel, &request_id())),
-                    Some(listener) => listener.wait(left.min(LOOK)).await,
+                    Some(listener) => listener.wait(left.min(POLL_INTERVAL)).await,
                 },
             }
         }
@@ -177,20 +177,20 @@ impl<K: Key, V: Value> Inner<K, V> {
 
     /// The retry policy for reads: one attempt within one reply timeout, because a read can fall
     /// back to the source.
-    fn patience(&self) -> Patience {
-        self.settings.kit.patience(1).once()
+    fn retry_policy(&self) -> RetryPolicy {
+        self.settings.kit.retry_policy(1).once()
     }
 
     async fn ask_server(&self, key: &K, names: &Names) -> Found<V> {
         let kit = &self.settings.kit.shared;
-        let seen = kit.stripes.look(names.value.as_bytes());
+        let seen = kit.stripes.version(names.value.as_bytes());
         if self.is_unconfirmed(key) {
             return Found::Unreachable;
         }
         let commands = &["GET", "PTTL"].map(|name| redis::cmd(name).arg(&names.value).take());
         let is_tracked = self.near.is_some();
         let request = Request { key: &names.value, script: None, commands, is_tracked };
-        let found = match kit.values.send(&request, self.patience()).await {
+        let found = match kit.values.send(&request, self.retry_policy()).await {
             Ok(found) => found,
             Err(error) => {
                 tracing::debug!(%error, "cache lookup failed; falling back to the source");
@@ -216,28 +216,35 @@ impl<K: Key, V: Value> Inner<K, V> {
         if fresh.is_zero() {
             return Found::Stale(value, left_ms);
         } else if fresh <= ahead {
-            return Found::Ageing(value, left_ms);
+            return Found::RefreshDue(value, left_ms);
         }
-        if let (Some(near), Some(trust)) = (&self.near, found.trust) {
-            near.insert(key.clone(), value.clone(), seen, trust, fresh - ahead, stale + ahead);
+        if let (Some(near), Some(tracking_lease)) = (&self.near, found.tracking_lease) {
+            near.insert(
+                key.clone(),
+                value.clone(),
+                seen,
+                tracking_lease,
+                fresh - ahead,
+                stale + ahead,
+            );
         }
         Found::Fresh(value)
     }
 
-    /// Requests the load lease. `lives` is the value's last observed TTL.
-    async fn turn(&self, names: &Names, lives: Lives) -> Turn {
+    /// Requests the load lease. `ttl_ms` is the value's last observed TTL.
+    async fn turn(&self, names: &Names, ttl_ms: TtlMs) -> LeaseReply {
         let id = request_id();
         let call = Call::new(&script::CACHE_LOAD).key(&names.load).key(&names.write);
-        let call = call.key(&names.value).arg(&id).arg(millis(LEASE)).arg(lives.max(0));
-        let reply = self.settings.kit.shared.values.run(&call, self.patience()).await;
+        let call = call.key(&names.value).arg(&id).arg(millis(LEASE)).arg(ttl_ms.max(0));
+        let reply = self.settings.kit.shared.values.run(&call, self.retry_policy()).await;
         let reply = reply.map(|(reply, _)| parse::<(i64, i64)>(reply));
         match reply {
-            Ok(Ok((1, granted))) => Turn::Mine(format!("{id}:{granted}")),
+            Ok(Ok((1, granted))) => LeaseReply::Mine(format!("{id}:{granted}")),
             Ok(Ok((0, left_ms))) => {
-                Turn::Others(Duration::from_millis(u64::try_from(left_ms).unwrap_or(0) + 1))
+                LeaseReply::Others(Duration::from_millis(u64::try_from(left_ms).unwrap_or(0) + 1))
             }
-            Ok(Ok((3, _))) => Turn::Over,
-            _ => Turn::Unstored,
+            Ok(Ok((3, _))) => LeaseReply::Over,
+            _ => LeaseReply::Unstored,
         }
     }
 
@@ -258,9 +265,9 @@ impl<K: Key, V: Value> Inner<K, V> {
     }
 
     /// Reloads a stale value, unless another task already does.
-    async fn refresh(self: &Arc<Self>, key: &K, lives: Lives) {
+    async fn refresh(self: &Arc<Self>, key: &K, ttl_ms: TtlMs) {
         let names = self.settings.names(key);
-        let Turn::Mine(grant) = self.turn(&names, lives).await else { return };
+        let LeaseReply::Mine(grant) = self.turn(&names, ttl_ms).await else { return };
         let inner = self.clone();
         let key = key.clone();
         self.settings.kit.spawn(async move {
@@ -284,7 +291,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         let call = call.arg(grant).arg(&*bytes).arg(keep_ms);
         let call = call.arg(&names.channel).arg(self.settings.kit.publish()).arg(if_missing);
         let kit = &self.settings.kit;
-        match kit.shared.values.run(&call, kit.patience(1)).await {
+        match kit.shared.values.run(&call, kit.retry_policy(1)).await {
             Ok((reply, _)) => reply == Reply::Int(1),
             Err(error) => {
                 tracing::debug!(%error, "failed to store a loaded value; returning it uncached");
@@ -314,7 +321,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         let kit = &self.settings.kit;
         let call = Call::new(&script::CACHE_LEASE).key(&names.load).arg(grant).arg(lease_ms);
         let call = call.arg(&names.channel).arg(kit.publish());
-        if let Err(error) = kit.shared.values.run(&call, self.patience()).await {
+        if let Err(error) = kit.shared.values.run(&call, self.retry_policy()).await {
             tracing::debug!(%error, "failed to renew or end a load lease");
         }
     }

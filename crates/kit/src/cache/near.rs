@@ -4,7 +4,7 @@
 //! these messages by the hash of the key, for all caches of a kit. An entry remembers the count
 //! from *before* its read was sent, and is valid while the count is the same: so a message that
 //! arrives before the entry is inserted is not missed. An entry is also valid only while the
-//! [`Trust`] of its connection holds, that is, while such messages still arrive.
+//! [`TrackingLease`] of its connection holds, that is, while such messages still arrive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::Key;
 use crate::clock::{LONGEST, steady_now};
-use crate::link::Trust;
+use crate::link::TrackingLease;
 
 /// Number of invalidation stripes. Entries in the same stripe are invalidated together.
 const STRIPES: usize = 16_384;
@@ -28,7 +28,7 @@ pub(crate) struct Stripes {
 
 /// The state of a key's stripe at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct StripeVersion {
     stripe: usize,
     count: u32,
     epoch: u64,
@@ -66,13 +66,13 @@ impl Stripes {
     }
 
     /// Records the state of a key's stripe. Call this before reading the key from the server.
-    pub(super) fn look(&self, key: &[u8]) -> Seen {
-        self.look_at(stripe(key))
+    pub(super) fn version(&self, key: &[u8]) -> StripeVersion {
+        self.version_at(stripe(key))
     }
 
-    fn look_at(&self, stripe: usize) -> Seen {
+    fn version_at(&self, stripe: usize) -> StripeVersion {
         let count = self.counts[stripe].load(Ordering::SeqCst);
-        Seen { stripe, count, epoch: self.epoch.load(Ordering::SeqCst) }
+        StripeVersion { stripe, count, epoch: self.epoch.load(Ordering::SeqCst) }
     }
 }
 
@@ -87,15 +87,15 @@ pub(super) struct Near<K, V> {
 
 struct Entry<V> {
     value: Option<Arc<V>>,
-    seen: Seen,
-    trust: Trust,
+    seen: StripeVersion,
+    tracking_lease: TrackingLease,
     fresh_until: Instant,
     stale_until: Instant,
 }
 
 impl<V> Clone for Entry<V> {
     fn clone(&self) -> Self {
-        Entry { value: self.value.clone(), trust: self.trust.clone(), ..*self }
+        Entry { value: self.value.clone(), tracking_lease: self.tracking_lease.clone(), ..*self }
     }
 }
 
@@ -109,7 +109,8 @@ impl<K: Key, V> Near<K, V> {
     pub(super) fn valid(&self, key: &K, stripes: &Stripes) -> Option<Option<Arc<V>>> {
         let entry = self.entries.get(key)?;
         let now = steady_now();
-        let is_current = stripes.look_at(entry.seen.stripe) == entry.seen && entry.trust.holds(now);
+        let is_current =
+            stripes.version_at(entry.seen.stripe) == entry.seen && entry.tracking_lease.holds(now);
         let is_valid = is_current && now < entry.fresh_until;
         is_valid.then_some(entry.value)
     }
@@ -124,15 +125,15 @@ impl<K: Key, V> Near<K, V> {
         &self,
         key: K,
         value: Option<Arc<V>>,
-        seen: Seen,
-        trust: Trust,
+        seen: StripeVersion,
+        tracking_lease: TrackingLease,
         fresh: Duration,
         stale: Duration,
     ) {
         let now = steady_now();
         let fresh_until = now + fresh.min(LONGEST);
         let stale_until = fresh_until + stale.min(LONGEST);
-        self.entries.insert(key, Entry { value, seen, trust, fresh_until, stale_until });
+        self.entries.insert(key, Entry { value, seen, tracking_lease, fresh_until, stale_until });
     }
 
     pub(super) fn remove(&self, key: &K) {
@@ -153,13 +154,13 @@ mod tests {
         let near = Near::<u32, u32>::new(10);
         let stripes = Stripes::default();
         let hour = Duration::from_secs(3600);
-        let seen = stripes.look(b"key");
-        near.insert(7, Some(Arc::new(1)), seen, Trust::lasting(), hour, hour);
+        let seen = stripes.version(b"key");
+        near.insert(7, Some(Arc::new(1)), seen, TrackingLease::unlimited(), hour, hour);
         assert_eq!(near.valid(&7, &stripes), Some(Some(Arc::new(1))));
-        let seen = stripes.look(b"key");
+        let seen = stripes.version(b"key");
         let keys = vec![Reply::Array(vec![Reply::BulkString(b"key".to_vec())])];
         stripes.receive(&PushInfo { kind: PushKind::Invalidate, data: keys });
-        near.insert(7, Some(Arc::new(2)), seen, Trust::lasting(), hour, hour);
+        near.insert(7, Some(Arc::new(2)), seen, TrackingLease::unlimited(), hour, hour);
         assert_eq!(near.valid(&7, &stripes), None);
         assert_eq!(near.last(&7), Some(Some(Arc::new(2))));
     }
@@ -171,8 +172,8 @@ mod tests {
         near.insert(
             7,
             None,
-            stripes.look(b"key"),
-            Trust::lasting(),
+            stripes.version(b"key"),
+            TrackingLease::unlimited(),
             Duration::from_secs(9),
             Duration::ZERO,
         );

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::Names;
 use crate::error::Result;
 use crate::kit::Kit;
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 
 /// Time for which an invalidation is remembered, so that it can be repeated after a failover or
 /// restart. Also limits the retries of that repetition.
-const REMEMBERED: Duration = Duration::from_secs(300);
+const RETENTION: Duration = Duration::from_secs(300);
 
 /// Maximum number of remembered removals.
 const REMOVALS_MAX: usize = 10_000;
@@ -38,7 +38,7 @@ impl Removals {
         // Poisoning is harmless: the list is always consistent.
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while recent.len() >= REMOVALS_MAX
-            || recent.front().is_some_and(|(at, _)| at.elapsed() > REMEMBERED)
+            || recent.front().is_some_and(|(at, _)| at.elapsed() > RETENTION)
         {
             recent.pop_front();
         }
@@ -55,9 +55,9 @@ impl Removals {
             {
                 let all: HashSet<Keys> = shared.removals.recent().iter().map(|(_, keys)| keys.clone()).collect();
                 let kit = &Kit { shared };
-                let patience = Patience::in_background(REMEMBERED);
+                let retry_policy = RetryPolicy::in_background(RETENTION);
                 let repeat = async |keys: Keys| {
-                    if let Err(error) = remove(kit, &keys, patience).await {
+                    if let Err(error) = remove(kit, &keys, retry_policy).await {
                         tracing::warn!(%error, "failed to repeat an invalidation; an old value may be back");
                     }
                 };
@@ -74,9 +74,9 @@ impl Names {
 }
 
 /// Removes keys one by one, which also works while their slot moves key by key.
-pub(super) async fn remove(kit: &Kit, keys: &Keys, patience: Patience) -> Result<()> {
+pub(super) async fn remove(kit: &Kit, keys: &Keys, retry_policy: RetryPolicy) -> Result<()> {
     for key in keys {
-        kit.shared.values.command(key, redis::cmd("DEL").arg(key).take(), patience).await?;
+        kit.shared.values.command(key, redis::cmd("DEL").arg(key).take(), retry_policy).await?;
     }
     Ok(())
 }

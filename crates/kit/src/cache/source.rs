@@ -16,7 +16,7 @@ use crate::clock::steady_now;
 use crate::error::BoxError;
 
 /// Back-off for a key after its load has failed.
-const REST: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl<K: Key, V: Value> Inner<K, V> {
     /// Loads from the source, unless the key is in back-off after a failure.
@@ -72,7 +72,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         let failure = Failure::from(error);
         self.counts.failures.add_one();
         tracing::warn!(error = %failure, name, %key, "cache load failed; serving a stale value if there is one");
-        self.flights.failures.insert(key.clone(), (steady_now() + REST, failure.clone()));
+        self.flights.failures.insert(key.clone(), (steady_now() + RETRY_DELAY, failure.clone()));
         if self.breaker.fail(&failure, steady_now()) {
             tracing::warn!(name, "a cache's source keeps failing; opening its circuit breaker");
         }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{Cache, Inner, Key, Names, Value, removals};
 use crate::clock::millis;
 use crate::error::{Error, Result};
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use crate::random::request_id;
 use crate::script::{self, Call};
 
@@ -24,15 +24,15 @@ use crate::script::{self, Call};
 const MARK: Duration = Duration::from_secs(30);
 
 /// Maximum delay at which a late `put` can still be recognized as stale.
-const LATE: Duration = Duration::from_secs(10);
+const PUT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum time for which a failing server delays the start of a write, as a multiple of the reply
 /// timeout.
-const PATIENCE_BEFORE: u32 = 2;
-const PATIENCE_AFTER: u32 = 5;
+const TIMEOUT_FACTOR_BEFORE: u32 = 2;
+const TIMEOUT_FACTOR_AFTER: u32 = 5;
 
 /// Delay between two attempts to remove a value in the background.
-const REST: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl<K: Key, V: Value> Cache<K, V> {
     /// Changes the source, and removes the cached value. A read that begins after the update has
@@ -104,11 +104,11 @@ impl<K: Key, V: Value> Cache<K, V> {
         let kit = &inner.settings.kit;
         let names = inner.settings.names(key);
         let stored = async {
-            inner.add_known(key, kit.patience(PATIENCE_BEFORE)).await?;
+            inner.add_known(key, kit.retry_policy(TIMEOUT_FACTOR_BEFORE)).await?;
             let (bytes, keep_ms) = inner.settings.encode(Some(&value))?;
             let call = Call::new(&script::CACHE_PUT).key(&names.value).key(&names.write);
             let call = call.key(&names.late).arg(bytes).arg(keep_ms);
-            kit.shared.values.run(&call, kit.patience(PATIENCE_BEFORE)).await
+            kit.shared.values.run(&call, kit.retry_policy(TIMEOUT_FACTOR_BEFORE)).await
         };
         // Dropping the mark removes the old value, after an error or a cancellation.
         let mut mark = Mark::new(inner, key);
@@ -120,21 +120,27 @@ impl<K: Key, V: Value> Cache<K, V> {
 }
 
 impl<K: Key, V: Value> Inner<K, V> {
-    async fn add_known(&self, key: &K, patience: Patience) -> Result<()> {
+    async fn add_known(&self, key: &K, retry_policy: RetryPolicy) -> Result<()> {
         match &self.settings.known {
-            Some(known) => known.add(key, patience).await,
+            Some(known) => known.add(key, retry_policy).await,
             None => Ok(()),
         }
     }
 
-    async fn unmark(&self, key: &K, names: &Names, id: &str, patience: Patience) -> Result<()> {
+    async fn unmark(
+        &self,
+        key: &K,
+        names: &Names,
+        id: &str,
+        retry_policy: RetryPolicy,
+    ) -> Result<()> {
         // A filter whose build began during the write has missed the row.
-        self.add_known(key, patience).await?;
+        self.add_known(key, retry_policy).await?;
         let lag = self.settings.replica_lag;
         let call = Call::new(&script::CACHE_UNMARK).key(&names.value).key(&names.load);
         let call = call.key(&names.write).key(&names.late).arg(id);
-        let call = call.arg(if lag.is_zero() { 0 } else { millis(lag) }).arg(millis(LATE));
-        self.settings.kit.shared.values.run(&call, patience).await.map(drop)
+        let call = call.arg(if lag.is_zero() { 0 } else { millis(lag) }).arg(millis(PUT_DELAY_MAX));
+        self.settings.kit.shared.values.run(&call, retry_policy).await.map(drop)
     }
 
     /// Removes the value from this process, without waiting for the server's message.
@@ -171,15 +177,17 @@ impl<K: Key, V: Value> Inner<K, V> {
         let names = self.settings.names(key);
         // A server that only refuses writes still serves the old value, so it is awaited longer.
         let is_down = kit.shared.values.is_down(&names.value);
-        let patience = kit.patience(if is_down { PATIENCE_BEFORE } else { PATIENCE_AFTER });
-        let first = self.unmark(key, &names, id, patience).await;
+        let retry_policy =
+            kit.retry_policy(if is_down { TIMEOUT_FACTOR_BEFORE } else { TIMEOUT_FACTOR_AFTER });
+        let first = self.unmark(key, &names, id, retry_policy).await;
         kit.shared.removals.remember(&names);
         let mut must_retry = false;
         if let Err(error) = &first {
             must_retry = self.count_unconfirmed(key) == 1;
             // A slot that moves key by key refuses scripts with several keys.
             if matches!(error, Error::Server(error) if error.code() == Some("TRYAGAIN"))
-                && let Err(error) = removals::remove(kit, &names.removed(), kit.patience(1)).await
+                && let Err(error) =
+                    removals::remove(kit, &names.removed(), kit.retry_policy(1)).await
             {
                 tracing::debug!(%error, "failed to remove a value from a moving slot");
             }
@@ -191,10 +199,10 @@ impl<K: Key, V: Value> Inner<K, V> {
         while must_retry {
             let updates = self.unconfirmed().get(key).copied();
             let end = Instant::now() + self.settings.longest();
-            while self.unmark(key, &names, id, Patience::until(end)).await.is_err()
+            while self.unmark(key, &names, id, RetryPolicy::until(end)).await.is_err()
                 && Instant::now() < end
             {
-                sleep(REST).await;
+                sleep(RETRY_DELAY).await;
             }
             let mut unconfirmed = self.unconfirmed();
             must_retry = unconfirmed.get(key).copied() != updates;
@@ -223,10 +231,10 @@ impl<K: Key, V: Value> Mark<K, V> {
     async fn set(&self) -> Result<()> {
         let kit = &self.inner.settings.kit;
         let names = self.inner.settings.names(&self.key);
-        let patience = kit.patience(PATIENCE_BEFORE);
-        self.inner.add_known(&self.key, patience).await?;
+        let retry_policy = kit.retry_policy(TIMEOUT_FACTOR_BEFORE);
+        self.inner.add_known(&self.key, retry_policy).await?;
         let call = Call::new(&script::CACHE_MARK).key(names.value).key(names.load).key(names.write);
-        kit.shared.values.run(&call.arg(&self.id).arg(millis(MARK)), patience).await.map(drop)
+        kit.shared.values.run(&call.arg(&self.id).arg(millis(MARK)), retry_policy).await.map(drop)
     }
 
     async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {

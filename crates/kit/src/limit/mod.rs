@@ -23,7 +23,7 @@ use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
 /// Time limit of a limiter command, including retries, as a multiple of the reply timeout.
-const PATIENCE: u32 = 2;
+const TIMEOUT_FACTOR: u32 = 2;
 
 /// A distributed rate limiter with separate state per key.
 #[derive(Debug, Clone)]
@@ -112,8 +112,12 @@ impl Limiter {
             _ => call.arg(quota.per_us()),
         };
         let call = call.arg(limit).arg(request_id());
-        let (reply, _) =
-            self.kit.shared.urgent.run_unless_down(&call, self.kit.patience(PATIENCE)).await?;
+        let (reply, _) = self
+            .kit
+            .shared
+            .urgent
+            .run_unless_down(&call, self.kit.retry_policy(TIMEOUT_FACTOR))
+            .await?;
         let answer: (bool, u32, u64, u64, u64) = parse(reply)?;
         let (allowed, remaining, retry_us, reset_us, queued_us) = answer;
         count!(

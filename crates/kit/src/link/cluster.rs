@@ -1,6 +1,6 @@
 //! Keeps the map of a cluster up to date.
 //!
-//! One node, the informant, is asked for as long as it answers and calls the cluster healthy. So the
+//! One discovery node is asked for as long as it answers and calls the cluster healthy. So the
 //! map never goes back to an older view. A primary that is cut off calls the cluster down at about
 //! the time at which the others replace it. Then several other nodes are asked at once, so that a
 //! silent one delays nothing. Requests never wait for a lookup, except for the first.
@@ -22,7 +22,7 @@ use crate::random;
 /// Number of nodes that are queried concurrently to find a new source of the slot map.
 const CANDIDATES: usize = 3;
 
-struct Informant {
+struct DiscoveryNode {
     server: Arc<Server>,
     connection: MultiplexedConnection,
 }
@@ -36,7 +36,7 @@ struct View {
 
 /// Keeps the cluster's slot map up to date, for as long as the kit lives.
 pub(super) async fn follow(directory: Arc<Directory>, publisher: Publisher) {
-    let mut informant = None;
+    let mut discovery_node = None;
     let mut nodes = Vec::new();
     loop {
         let lookup = Lookup {
@@ -44,9 +44,9 @@ pub(super) async fn follow(directory: Arc<Directory>, publisher: Publisher) {
             reply_timeout: publisher.reply_timeout,
             needs_health: publisher.is_known(),
         };
-        match lookup.run(informant.take(), &nodes).await {
+        match lookup.run(discovery_node.take(), &nodes).await {
             Ok((answering, view)) => {
-                informant = Some(answering);
+                discovery_node = Some(answering);
                 nodes = view.nodes;
                 directory.forget_unused();
                 if publisher.publish(Map::Known(view.ranges)) {
@@ -55,7 +55,7 @@ pub(super) async fn follow(directory: Arc<Directory>, publisher: Publisher) {
             }
             Err(error) => publisher.fail(error),
         }
-        publisher.rest().await;
+        publisher.wait_for_refresh().await;
     }
 }
 
@@ -70,11 +70,11 @@ struct Lookup<'a> {
 impl Lookup<'_> {
     async fn run(
         &self,
-        informant: Option<Informant>,
+        discovery_node: Option<DiscoveryNode>,
         nodes: &[Arc<Server>],
-    ) -> RedisResult<(Informant, View)> {
-        if let Some(informant) = informant
-            && let Ok(answer) = self.ask(informant).await
+    ) -> RedisResult<(DiscoveryNode, View)> {
+        if let Some(discovery_node) = discovery_node
+            && let Ok(answer) = self.ask(discovery_node).await
         {
             return Ok(answer);
         }
@@ -85,16 +85,16 @@ impl Lookup<'_> {
         }
         let ask = async |server: Arc<Server>| {
             let connection = server.connect(self.reply_timeout, drop).await?;
-            self.ask(Informant { server, connection }).await
+            self.ask(DiscoveryNode { server, connection }).await
         };
         let asking = Vec::from_iter(candidates.into_iter().map(|server| Box::pin(ask(server))));
         Ok(select_ok(asking).await?.0)
     }
 
-    async fn ask(&self, mut informant: Informant) -> RedisResult<(Informant, View)> {
+    async fn ask(&self, mut discovery_node: DiscoveryNode) -> RedisResult<(DiscoveryNode, View)> {
         let mut pipeline = redis::pipe();
         pipeline.cmd("CLUSTER").arg("INFO").cmd("CLUSTER").arg("SLOTS");
-        let sent = informant.connection.req_packed_commands(&pipeline, 0, 2);
+        let sent = discovery_node.connection.req_packed_commands(&pipeline, 0, 2);
         let mut replies = timeout(self.reply_timeout, sent).await.map_err(|_| no_reply())??;
         let slots = replies.pop().unwrap_or_default().extract_error()?;
         // A restricted user may lack CLUSTER INFO.
@@ -102,18 +102,22 @@ impl Lookup<'_> {
         if self.needs_health && info.is_some_and(|info| info.contains("cluster_state:fail")) {
             return Err(unavailable("the cluster is down"));
         }
-        let view = self.parse(&slots, &informant.server)?;
-        Ok((informant, view))
+        let view = self.parse(&slots, &discovery_node.server)?;
+        Ok((discovery_node, view))
     }
 
     /// Parses the reply to CLUSTER SLOTS: `[[first, last, primary, replica...]...]`, where a node
     /// is `[host, port, ...]`.
-    fn parse(&self, slots: &Value, informant: &Server) -> RedisResult<View> {
+    fn parse(&self, slots: &Value, discovery_node: &Server) -> RedisResult<View> {
         let malformed = || unavailable("the reply to CLUSTER SLOTS is malformed");
         let node = |node: &Value| {
             let Some([host, port, ..]) = node.as_sequence() else { return Err(malformed()) };
             let host: Option<String> = from_redis_value_ref(host)?;
-            self.directory.server(&host.unwrap_or_default(), from_redis_value_ref(port)?, informant)
+            self.directory.server(
+                &host.unwrap_or_default(),
+                from_redis_value_ref(port)?,
+                discovery_node,
+            )
         };
         let mut view = View { ranges: Vec::new(), nodes: Vec::new() };
         for entry in slots.as_sequence().ok_or_else(malformed)? {

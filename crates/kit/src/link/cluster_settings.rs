@@ -45,16 +45,16 @@ impl Directory {
         &self.seeds
     }
 
-    /// The server at an address that `informant` has announced. A missing host means the host of
-    /// `informant`.
+    /// The server at an address that `discovery_node` has announced. A missing host means the host of
+    /// `discovery_node`.
     pub(super) fn server(
         &self,
         host: &str,
         port: u16,
-        informant: &Server,
+        discovery_node: &Server,
     ) -> RedisResult<Arc<Server>> {
         let host = host.trim_matches(['[', ']']);
-        let host = if host.is_empty() || host == "?" { informant.host() } else { host };
+        let host = if host.is_empty() || host == "?" { discovery_node.host() } else { host };
         let address = format!("{host}:{port}");
         if let Some(server) = self.servers().get(&address) {
             return Ok(server.clone());

@@ -29,14 +29,14 @@ use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::clock::Moment;
+use crate::clock::Timestamp;
 use crate::error::{
     Recovery, Result, explain, is_from_inside_a_script, no_reply, recovery, unavailable,
 };
 use crate::random::Backoff;
 use crate::script::Call;
 use node::Node;
-pub(crate) use node::{Role, Trust};
+pub(crate) use node::{Role, TrackingLease};
 pub(crate) use server::Server;
 pub use topology::Target;
 pub(crate) use topology::Topology;
@@ -56,37 +56,37 @@ pub(crate) struct Link {
     changes: watch::Sender<()>,
     /// The addresses of servers that are still down after a request has waited for them. `None`
     /// stands for an unknown server.
-    awaited_in_vain: Mutex<HashSet<Option<String>>>,
+    known_down: Mutex<HashSet<Option<String>>>,
 }
 
 /// The time that a request may take, and whether it is repeated after a transient error.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct RetryPolicy {
     end: Instant,
     /// The slowest recovery that is waited for; `None` for no retry.
-    awaits: Option<Recovery>,
+    retries_on: Option<Recovery>,
 }
 
-impl Patience {
+impl RetryPolicy {
     /// Repeats the request until `end`.
-    pub(crate) fn until(end: Instant) -> Patience {
-        Patience { end, awaits: Some(Recovery::Soon) }
+    pub(crate) fn until(end: Instant) -> RetryPolicy {
+        RetryPolicy { end, retries_on: Some(Recovery::Soon) }
     }
 
     /// Repeats the request for this long.
-    pub(crate) fn of(time: Duration) -> Patience {
-        Patience::until(Instant::now() + time)
+    pub(crate) fn of(time: Duration) -> RetryPolicy {
+        RetryPolicy::until(Instant::now() + time)
     }
 
     /// Repeats the request for this long, also while the server is full or cannot save. For tasks
     /// that no caller waits for.
-    pub(crate) fn in_background(time: Duration) -> Patience {
-        Patience { awaits: Some(Recovery::Later), ..Patience::of(time) }
+    pub(crate) fn in_background(time: Duration) -> RetryPolicy {
+        RetryPolicy { retries_on: Some(Recovery::Later), ..RetryPolicy::of(time) }
     }
 
     /// Disables retries. The request also fails at once if the server is known to be down.
-    pub(crate) fn once(self) -> Patience {
-        Patience { awaits: None, ..self }
+    pub(crate) fn once(self) -> RetryPolicy {
+        RetryPolicy { retries_on: None, ..self }
     }
 
     /// Awaits `future` until the request's deadline.
@@ -95,8 +95,8 @@ impl Patience {
     }
 
     /// Limits the request's remaining time to `time`.
-    pub(crate) fn at_most(self, time: Duration) -> Patience {
-        Patience { end: self.end.min(Instant::now() + time), ..self }
+    pub(crate) fn at_most(self, time: Duration) -> RetryPolicy {
+        RetryPolicy { end: self.end.min(Instant::now() + time), ..self }
     }
 }
 
@@ -117,9 +117,9 @@ pub(crate) struct Answer {
     /// One reply for the script and for each command. There are no error replies among them.
     pub(crate) replies: Vec<Value>,
     /// The time before the successful attempt was sent.
-    pub(crate) since: Moment,
+    pub(crate) since: Timestamp,
     /// Present if the server tracks the key.
-    pub(crate) trust: Option<Trust>,
+    pub(crate) tracking_lease: Option<TrackingLease>,
 }
 
 /// The state of a request across its attempts.
@@ -143,7 +143,7 @@ impl Link {
             role,
             nodes: Mutex::default(),
             changes,
-            awaited_in_vain: Mutex::default(),
+            known_down: Mutex::default(),
         }
     }
 
@@ -158,9 +158,13 @@ impl Link {
     }
 
     /// Runs a script. Returns its reply, and the time before the successful attempt was sent.
-    pub(crate) async fn run(&self, call: &Call, patience: Patience) -> Result<(Value, Moment)> {
+    pub(crate) async fn run(
+        &self,
+        call: &Call,
+        retry_policy: RetryPolicy,
+    ) -> Result<(Value, Timestamp)> {
         let request = Request { key: call.first_key(), script: Some(call), ..Request::default() };
-        let mut answer = self.send(&request, patience).await?;
+        let mut answer = self.send(&request, retry_policy).await?;
         Ok((answer.replies.pop().unwrap_or_default(), answer.since))
     }
 
@@ -168,18 +172,19 @@ impl Link {
     pub(crate) async fn run_unless_down(
         &self,
         call: &Call,
-        patience: Patience,
-    ) -> Result<(Value, Moment)> {
+        retry_policy: RetryPolicy,
+    ) -> Result<(Value, Timestamp)> {
         let key = call.first_key();
         let address = || self.topology.known_owner(key).map(|server| server.address().to_owned());
         // Poisoning is harmless: the set is always consistent.
-        let in_vain = || self.awaited_in_vain.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_hopeless = self.is_down(key) && in_vain().contains(&address());
-        let result = self.run(call, if is_hopeless { patience.once() } else { patience }).await;
+        let known_down = || self.known_down.lock().unwrap_or_else(PoisonError::into_inner);
+        let fails_fast = self.is_down(key) && known_down().contains(&address());
+        let result =
+            self.run(call, if fails_fast { retry_policy.once() } else { retry_policy }).await;
         if result.is_err() && self.is_down(key) {
-            in_vain().insert(address());
-        } else if !in_vain().is_empty() {
-            in_vain().retain(|other| other.is_some() && *other != address());
+            known_down().insert(address());
+        } else if !known_down().is_empty() {
+            known_down().retain(|other| other.is_some() && *other != address());
         }
         result
     }
@@ -189,25 +194,30 @@ impl Link {
         &self,
         key: &str,
         command: Cmd,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<Value> {
         let request = Request { key, commands: &[command], ..Request::default() };
-        Ok(self.send(&request, patience).await?.replies.pop().unwrap_or_default())
+        Ok(self.send(&request, retry_policy).await?.replies.pop().unwrap_or_default())
     }
 
-    /// Sends a request, and repeats it after transient errors as `patience` allows.
-    pub(crate) async fn send(&self, request: &Request<'_>, patience: Patience) -> Result<Answer> {
+    /// Sends a request, and repeats it after transient errors as `retry_policy` allows.
+    pub(crate) async fn send(
+        &self,
+        request: &Request<'_>,
+        retry_policy: RetryPolicy,
+    ) -> Result<Answer> {
         let mut progress = Progress::default();
         let mut backoff = Backoff::up_to(PAUSE_MAX);
         let mut redirects = 0;
         let mut last = None;
         let error = loop {
-            let error = match timeout_at(patience.end, self.attempt(request, &mut progress)).await {
-                Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(error)) => error,
-                // An earlier failure says more than the end of the time does.
-                Err(_) => break last.unwrap_or_else(no_reply),
-            };
+            let error =
+                match timeout_at(retry_policy.end, self.attempt(request, &mut progress)).await {
+                    Ok(Ok(answer)) => return Ok(answer),
+                    Ok(Err(error)) => error,
+                    // An earlier failure says more than the end of the time does.
+                    Err(_) => break last.unwrap_or_else(no_reply),
+                };
             // SCRIPT LOAD would not do: the next attempt may go to another server.
             if error.code() == Some("NOSCRIPT") && !progress.sends_text {
                 progress.sends_text = true;
@@ -219,7 +229,9 @@ impl Link {
                 continue;
             }
             let pause = backoff.next();
-            if Instant::now() + pause >= patience.end || Some(recovery(&error)) > patience.awaits {
+            if Instant::now() + pause >= retry_policy.end
+                || Some(recovery(&error)) > retry_policy.retries_on
+            {
                 break error;
             }
             tracing::debug!(%error, key = request.key, "command failed with a transient error; retrying");
@@ -254,17 +266,18 @@ impl Link {
         is_asking: bool,
         progress: &mut Progress,
     ) -> RedisResult<Answer> {
-        let trust = node.trust();
+        let tracking_lease = node.tracking_lease();
         let mut live = node.connection().await?;
         // CLIENT CACHING and ASKING each apply only to the next command.
         let is_tracked = request.is_tracked && !is_asking;
         let pipeline = request.pipeline(progress.sends_text, is_tracked, is_asking);
-        let since = Moment::now();
+        let since = Timestamp::now();
         progress.uncertain += 1;
         let sent = live.connection.req_packed_commands(&pipeline, 0, pipeline.len());
         let replies = timeout(self.topology.reply_timeout, sent).await.map_err(|_| no_reply())?;
         let mut replies = replies.inspect_err(|_| live.cut())?.into_iter();
-        let trust = (is_tracked && replies.next() == Some(Value::Okay)).then_some(trust);
+        let tracking_lease =
+            (is_tracked && replies.next() == Some(Value::Okay)).then_some(tracking_lease);
         // With ASKING before each command, every other reply is its OK.
         let skipped = usize::from(is_asking);
         let mut kept = Vec::with_capacity(replies.len());
@@ -283,7 +296,7 @@ impl Link {
             }
             return Err(refusal);
         }
-        Ok(Answer { replies: kept, since, trust })
+        Ok(Answer { replies: kept, since, tracking_lease })
     }
 
     fn node(&self, server: &Arc<Server>) -> Arc<Node> {

@@ -4,7 +4,7 @@
 //! that is silent or cut, and ends when the server is no longer a primary.
 //!
 //! **Trust.** A near value is valid only while its invalidation could arrive. A reply to a PING
-//! proves that for the time before the PING was sent. So a [`Trust`] lapses by itself when the
+//! proves that for the time before the PING was sent. So a [`TrackingLease`] lapses by itself when the
 //! proof gets too old, even if this process was paused and the task has not run yet.
 
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::error::{Recovery, no_reply, recovery, unavailable};
 use crate::random::Backoff;
 
 /// Interval of keepalive PINGs.
-const PING_EVERY: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which a server's reply counts as proof that its invalidations still arrive.
-const TRUSTED_FOR: Duration = Duration::from_secs(2);
+const TRACKING_LEASE: Duration = Duration::from_secs(2);
 
 /// Maximum delay between two attempts to connect.
 const REDIAL_MAX: Duration = Duration::from_millis(500);
@@ -48,7 +48,7 @@ impl Role {
 
 pub(super) struct Node {
     state: watch::Receiver<State>,
-    pulse: Arc<Pulse>,
+    liveness: Arc<Liveness>,
     task: AbortHandle,
 }
 
@@ -69,48 +69,49 @@ pub(super) struct Live {
     cut: Arc<Notify>,
 }
 
-/// The state of a node that [`Trust`] depends on.
-struct Pulse {
+/// The state of a node that [`TrackingLease`] depends on.
+struct Liveness {
     /// Incremented when the connection ends or the map changes.
     generation: AtomicU64,
     start: Instant,
     /// Time until which invalidations are assumed to arrive, in milliseconds after `start`.
-    trusted_ms: AtomicU64,
+    valid_until_ms: AtomicU64,
 }
 
 /// A handle for checking that the server's invalidations for a tracked read still arrive.
 #[derive(Clone)]
-pub(crate) struct Trust {
-    pulse: Arc<Pulse>,
+pub(crate) struct TrackingLease {
+    liveness: Arc<Liveness>,
     generation: u64,
 }
 
-impl Trust {
+impl TrackingLease {
     #[cfg(test)]
-    pub(crate) fn lasting() -> Trust {
+    pub(crate) fn unlimited() -> TrackingLease {
         let generation = AtomicU64::new(0);
-        let trusted_ms = AtomicU64::new(1 << 40);
-        Trust {
-            pulse: Arc::new(Pulse { generation, start: Instant::now(), trusted_ms }),
+        let valid_until_ms = AtomicU64::new(1 << 40);
+        TrackingLease {
+            liveness: Arc::new(Liveness { generation, start: Instant::now(), valid_until_ms }),
             generation: 0,
         }
     }
 
     pub(crate) fn holds(&self, now: Instant) -> bool {
-        let trusted = Duration::from_millis(self.pulse.trusted_ms.load(Ordering::SeqCst));
-        now < self.pulse.start + trusted
-            && self.pulse.generation.load(Ordering::SeqCst) == self.generation
+        let valid_until =
+            Duration::from_millis(self.liveness.valid_until_ms.load(Ordering::SeqCst));
+        now < self.liveness.start + valid_until
+            && self.liveness.generation.load(Ordering::SeqCst) == self.generation
     }
 }
 
-impl Pulse {
+impl Liveness {
     /// Records that the server has answered a request from the time `sent`.
-    fn heard(&self, sent: Instant) {
-        let trusted = sent - self.start + TRUSTED_FOR;
-        self.trusted_ms.store(trusted.as_millis() as u64, Ordering::SeqCst);
+    fn record_reply(&self, sent: Instant) {
+        let valid_until = sent - self.start + TRACKING_LEASE;
+        self.valid_until_ms.store(valid_until.as_millis() as u64, Ordering::SeqCst);
     }
 
-    fn end_trust(&self) {
+    fn revoke_leases(&self) {
         self.generation.fetch_add(1, Ordering::SeqCst);
     }
 }
@@ -130,18 +131,18 @@ impl Node {
     ) -> Node {
         let (sender, state) = watch::channel(State::Connecting);
         let generation = AtomicU64::new(0);
-        let trusted_ms = AtomicU64::new(0);
-        let pulse = Arc::new(Pulse { generation, start: Instant::now(), trusted_ms });
-        let keeper = Keeper {
+        let valid_until_ms = AtomicU64::new(0);
+        let liveness = Arc::new(Liveness { generation, start: Instant::now(), valid_until_ms });
+        let connection_task = ConnectionTask {
             server: server.clone(),
             topology: topology.clone(),
             role: role.clone(),
             changes: changes.clone(),
             state: sender,
-            pulse: pulse.clone(),
+            liveness: liveness.clone(),
         };
-        let task = topology.runtime.spawn(keeper.run()).abort_handle();
-        Node { state, pulse, task }
+        let task = topology.runtime.spawn(connection_task.run()).abort_handle();
+        Node { state, liveness, task }
     }
 
     pub(super) fn is_down(&self) -> bool {
@@ -154,9 +155,9 @@ impl Node {
 
     /// Returns a handle for checking that a read's invalidations still arrive. Call this before
     /// [`Node::connection`], so that the handle cannot belong to a later connection than the read.
-    pub(super) fn trust(&self) -> Trust {
-        let generation = self.pulse.generation.load(Ordering::SeqCst);
-        Trust { pulse: self.pulse.clone(), generation }
+    pub(super) fn tracking_lease(&self) -> TrackingLease {
+        let generation = self.liveness.generation.load(Ordering::SeqCst);
+        TrackingLease { liveness: self.liveness.clone(), generation }
     }
 
     /// Returns the open connection, or the reason why there is none.
@@ -178,21 +179,21 @@ impl Live {
 }
 
 /// The background task of a node.
-struct Keeper {
+struct ConnectionTask {
     server: Arc<Server>,
     topology: Arc<Topology>,
     role: Role,
     changes: watch::Sender<()>,
     state: watch::Sender<State>,
-    pulse: Arc<Pulse>,
+    liveness: Arc<Liveness>,
 }
 
-impl Keeper {
+impl ConnectionTask {
     async fn run(self) {
         let mut map = self.topology.changes();
         let following = async {
             while map.changed().await.is_ok() && map.borrow_and_update().has(&self.server) {
-                self.pulse.end_trust();
+                self.liveness.revoke_leases();
                 self.changes.send_replace(());
             }
         };
@@ -201,7 +202,7 @@ impl Keeper {
             () = self.keep_connected() => {}
         }
         self.state.send_replace(State::Closed);
-        self.pulse.end_trust();
+        self.liveness.revoke_leases();
         self.changes.send_replace(());
     }
 
@@ -218,8 +219,8 @@ impl Keeper {
                         self.changes.send_replace(());
                     }
                     let opened = Instant::now();
-                    let next = self.until_cut(live).await;
-                    if opened.elapsed() > PING_EVERY {
+                    let next = self.until_disconnected(live).await;
+                    if opened.elapsed() > PING_INTERVAL {
                         backoff = Backoff::up_to(REDIAL_MAX);
                     }
                     next
@@ -229,10 +230,10 @@ impl Keeper {
                     State::Down(error)
                 }
             };
-            // The state changes first: see `Node::trust`.
+            // The state changes first: see `Node::tracking_lease`.
             self.state.send_replace(next);
-            self.pulse.end_trust();
-            self.topology.doubt();
+            self.liveness.revoke_leases();
+            self.topology.request_refresh();
             is_first = false;
             sleep(backoff.next()).await;
         }
@@ -266,16 +267,16 @@ impl Keeper {
         let sent = Instant::now();
         let reply = live.connection.req_packed_command(command);
         let reply = timeout(self.topology.reply_timeout, reply).await.map_err(|_| no_reply())??;
-        self.pulse.heard(sent);
+        self.liveness.record_reply(sent);
         Ok(reply)
     }
 
     /// Returns the next state when the connection is cut or silent.
-    async fn until_cut(&self, mut live: Live) -> State {
+    async fn until_disconnected(&self, mut live: Live) -> State {
         let cut = live.cut.clone();
         let pinging = async {
             loop {
-                sleep(PING_EVERY).await;
+                sleep(PING_INTERVAL).await;
                 if let Err(error) = self.probe(&mut live, &redis::cmd("PING")).await {
                     return error;
                 }

@@ -24,15 +24,15 @@ use super::topology::{Map, Publisher};
 use crate::error::{no_reply, unavailable};
 
 /// Interval at which each sentinel is polled if it sends no event.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which an unresponsive sentinel's last report stays valid, in addition to two reply
 /// timeouts.
-const VIEW_LIVES: Duration = Duration::from_secs(3);
+const VIEW_TTL: Duration = Duration::from_secs(3);
 
 /// Time for which a lower epoch than the last one is ignored. Only sentinels that were set up anew
 /// stay behind for so long.
-const EPOCH_LIVES: Duration = Duration::from_secs(120);
+const EPOCH_TTL: Duration = Duration::from_secs(120);
 
 /// Maximum wait for the reports of all sentinels before the first primary is chosen.
 const FIRST_VIEWS: Duration = Duration::from_millis(300);
@@ -75,7 +75,7 @@ pub(super) async fn follow(mut client: SentinelClient, publisher: Publisher) {
             Err(error) => error,
         };
         publisher.fail(error);
-        publisher.rest().await;
+        publisher.wait_for_refresh().await;
     }
 }
 
@@ -117,7 +117,7 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
     let mut watched: HashMap<Address, AbortHandle> = HashMap::new();
     let mut views: HashMap<String, View> = HashMap::new();
     let started = Instant::now();
-    let lives = VIEW_LIVES + 2 * publisher.reply_timeout;
+    let lives = VIEW_TTL + 2 * publisher.reply_timeout;
     while !views.is_empty() || started.elapsed() < lives {
         if let Ok(Some((sentinel, view))) = timeout(FIRST_VIEWS, reports.recv()).await {
             views.insert(sentinel, view);
@@ -135,7 +135,7 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
         // The address breaks ties between sentinels that were configured differently.
         let best = views.values().max_by_key(|view| (view.epoch, view.is_promoting, &view.primary));
         let has_heard_all = views.len() > watched.len() || started.elapsed() > FIRST_VIEWS;
-        let is_current = |view: &&View| view.epoch >= newest.0 || newest.1.elapsed() > EPOCH_LIVES;
+        let is_current = |view: &&View| view.epoch >= newest.0 || newest.1.elapsed() > EPOCH_TTL;
         if let Some(view) = best.filter(is_current)
             && has_heard_all
         {
@@ -173,13 +173,13 @@ async fn watch(
         }
         while reports.send((sentinel.address().into(), session.view(&name).await?)).await.is_ok() {
             // Both outcomes mean the same.
-            let _ = timeout(ASK_EVERY, events.notified()).await;
+            let _ = timeout(POLL_INTERVAL, events.notified()).await;
         }
         Ok(())
     };
     while let Err(error) = report().await {
         tracing::debug!(%error, address = sentinel.address(), "failed to ask a sentinel; retrying");
-        sleep(ASK_EVERY / 4).await;
+        sleep(POLL_INTERVAL / 4).await;
     }
 }
 

@@ -21,18 +21,18 @@ use crate::error::{Recovery, recovery, unavailable};
 use crate::shard::{SLOTS, slot};
 
 /// Interval at which the slot map is refreshed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two refreshes of the slot map, however many requests fail.
-const LOOK_MIN: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A server to connect to, made from the `redis` crate's `Client`, `SentinelClientBuilder` or
 /// `ClusterClientBuilder`.
 #[derive(Debug)]
-pub struct Target(Way);
+pub struct Target(Deployment);
 
 #[derive(Debug)]
-enum Way {
+enum Deployment {
     Server(Box<Client>),
     Sentinel(Box<SentinelClientBuilder>),
     Cluster(Box<ClusterClientBuilder>),
@@ -40,19 +40,19 @@ enum Way {
 
 impl From<Client> for Target {
     fn from(client: Client) -> Target {
-        Target(Way::Server(Box::new(client)))
+        Target(Deployment::Server(Box::new(client)))
     }
 }
 
 impl From<SentinelClientBuilder> for Target {
     fn from(builder: SentinelClientBuilder) -> Target {
-        Target(Way::Sentinel(Box::new(builder)))
+        Target(Deployment::Sentinel(Box::new(builder)))
     }
 }
 
 impl From<ClusterClientBuilder> for Target {
     fn from(builder: ClusterClientBuilder) -> Target {
-        Target(Way::Cluster(Box::new(builder)))
+        Target(Deployment::Cluster(Box::new(builder)))
     }
 }
 
@@ -111,7 +111,7 @@ impl Map {
 #[derive(Clone)]
 pub(super) struct Publisher {
     map: watch::Sender<Map>,
-    doubts: Arc<Notify>,
+    refresh_requests: Arc<Notify>,
     pub(super) reply_timeout: Duration,
 }
 
@@ -134,10 +134,11 @@ impl Publisher {
     }
 
     /// Waits until the next lookup is due.
-    pub(super) async fn rest(&self) {
-        sleep(LOOK_MIN).await;
+    pub(super) async fn wait_for_refresh(&self) {
+        sleep(REFRESH_INTERVAL_MIN).await;
         // Both outcomes mean the same.
-        let _ = timeout(LOOK_EVERY - LOOK_MIN, self.doubts.notified()).await;
+        let _ = timeout(REFRESH_INTERVAL - REFRESH_INTERVAL_MIN, self.refresh_requests.notified())
+            .await;
     }
 }
 
@@ -145,7 +146,7 @@ impl Publisher {
 pub(crate) struct Topology {
     name: String,
     map: watch::Sender<Map>,
-    doubts: Arc<Notify>,
+    refresh_requests: Arc<Notify>,
     /// Present for a cluster.
     directory: Option<Arc<Directory>>,
     task: Option<AbortHandle>,
@@ -170,18 +171,18 @@ impl Topology {
         drop(rustls::crypto::ring::default_provider().install_default());
         let mut topology = Topology::empty(reply_timeout);
         let map = topology.map.clone();
-        let doubts = topology.doubts.clone();
-        let publisher = Publisher { map, doubts, reply_timeout };
+        let refresh_requests = topology.refresh_requests.clone();
+        let publisher = Publisher { map, refresh_requests, reply_timeout };
         let task = match target.0 {
-            Way::Server(client) => {
+            Deployment::Server(client) => {
                 let server = Server::new(client.get_connection_info().clone());
                 return Ok(Topology::single(server, reply_timeout));
             }
-            Way::Sentinel(builder) => {
+            Deployment::Sentinel(builder) => {
                 topology.name = "the primary that the sentinels name".into();
                 tokio::spawn(sentinel::follow(builder.build()?, publisher))
             }
-            Way::Cluster(builder) => {
+            Deployment::Cluster(builder) => {
                 let directory = Arc::new(Directory::new(builder.build()?)?);
                 topology.name = format!("the cluster of {}", directory.seeds()[0].address());
                 topology.directory = Some(directory.clone());
@@ -203,7 +204,7 @@ impl Topology {
         Topology {
             name: String::new(),
             map: watch::Sender::new(Map::Pending),
-            doubts: Arc::default(),
+            refresh_requests: Arc::default(),
             directory: None,
             task: None,
             reply_timeout,
@@ -262,8 +263,8 @@ impl Topology {
     }
 
     /// Requests an early refresh of the slot map.
-    pub(super) fn doubt(&self) {
-        self.doubts.notify_one();
+    pub(super) fn request_refresh(&self) {
+        self.refresh_requests.notify_one();
     }
 
     /// Takes note of a request that failed at `server`. After a redirection, returns its target and
@@ -274,7 +275,7 @@ impl Topology {
         server: Option<&Server>,
     ) -> Option<(Arc<Server>, bool)> {
         if recovery(error) == Recovery::Soon {
-            self.doubt();
+            self.request_refresh();
         }
         let (host, port) = error.redirect_node()?.0.rsplit_once(':')?;
         let target = self.directory.as_ref()?.server(host, port.parse().ok()?, server?).ok()?;

@@ -21,10 +21,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::guard::Share;
 use super::target::{Left, Taken};
-use super::{PATIENCE, Part, Wait};
-use crate::clock::{Moment, reliable};
+use super::{Part, TIMEOUT_FACTOR, Wait};
+use crate::clock::{Timestamp, validity};
 use crate::error::{Error, Result};
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use crate::metrics::{count, took};
 use crate::random::request_id;
 
@@ -41,7 +41,7 @@ pub(crate) struct Hold {
 #[derive(Debug)]
 struct State {
     /// Start time of the current lease.
-    since: Moment,
+    since: Timestamp,
     /// Number of guards that share the held lock. The lock is released when this reaches 0.
     users: usize,
     /// Channel on which the result of the release is reported.
@@ -56,7 +56,7 @@ impl Hold {
 
     /// Time for which the lock may still be relied on.
     fn left(&self) -> Duration {
-        reliable(self.lease).saturating_sub(self.state().since.elapsed())
+        validity(self.lease).saturating_sub(self.state().since.elapsed())
     }
 
     pub(super) fn is_held(&self) -> bool {
@@ -104,7 +104,7 @@ pub(super) async fn start(part: Part, wait: Wait) -> Result<Option<Share>> {
 
 async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<Share>>>) {
     let id = request_id();
-    let started = Moment::now();
+    let started = Timestamp::now();
     // A failover between the grant and the start of the renewals must not be missed.
     let changes = part.target.kits[0].shared.urgent.changes();
     let taken = tokio::select! {
@@ -124,11 +124,12 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
             release(&part, &id, &hold).await;
         }
         // The server refused the lock, so there is nothing to clean up.
-        Ok(None) if wait.end.is_none() && !part.target.is_red() => drop(caller.send(Ok(None))),
+        Ok(None) if wait.end.is_none() && !part.target.is_redlock() => drop(caller.send(Ok(None))),
         other => {
             drop(caller.send(other.map(|_| None)));
             // A command may still be in flight, or this waiter may still be queued.
-            if let Err(error) = part.target.leave(&id, Patience::in_background(part.lease)).await {
+            if let Err(error) = part.target.leave(&id, RetryPolicy::in_background(part.lease)).await
+            {
                 tracing::debug!(%error, name = part.target.name, "failed to cancel a lock attempt; it expires with its lease");
             }
         }
@@ -136,12 +137,12 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
 }
 
 /// Retries until the lock is acquired or the waiting time is over.
-async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Moment)>> {
+async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Timestamp)>> {
     let target = &part.target;
     let mut ticket = 0;
     let kit = &target.kits[0];
-    let patience = Patience::until(wait.replies_end);
-    let first = target.take(id, part.lease, wait.end.is_some(), &mut ticket, patience).await?;
+    let retry_policy = RetryPolicy::until(wait.replies_end);
+    let first = target.take(id, part.lease, wait.end.is_some(), &mut ticket, retry_policy).await?;
     let end = match (first, wait.end) {
         (Taken::Held { token, since }, _) => return Ok(Some((token, since))),
         (Taken::Busy { .. }, None) => return Ok(None),
@@ -161,7 +162,7 @@ async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Momen
         if left.is_zero() {
             return Ok(None);
         }
-        match target.take(id, part.lease, true, &mut ticket, Patience::until(end)).await {
+        match target.take(id, part.lease, true, &mut ticket, RetryPolicy::until(end)).await {
             Ok(Taken::Held { token, since }) => return Ok(Some((token, since))),
             Ok(Taken::Busy { look_in }) => drop(timeout_at(end, listeners[0].wait(look_in)).await),
             // The waiting time ended during an attempt, which says nothing about the server.
@@ -173,7 +174,7 @@ async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Momen
 
 /// Renews the lease until the last reference to the held lock is dropped.
 async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<()>) {
-    let taken = Moment::now();
+    let taken = Timestamp::now();
     loop {
         let left = hold.left();
         if left.is_zero() {
@@ -199,7 +200,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
         tokio::select! {
             biased;
             () = hold.leave.notified() => return,
-            renewed = part.target.renew(id, part.lease, Patience::in_background(hold.left())) => match renewed {
+            renewed = part.target.renew(id, part.lease, RetryPolicy::in_background(hold.left())) => match renewed {
                 Ok(Some(since)) => hold.state().since = since,
                 Ok(None) => {
                     tracing::warn!(name = part.target.name, "lock lost: no longer held on the server; stopping guarded work");
@@ -224,8 +225,8 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
 async fn release(part: &Part, id: &str, hold: &Hold) {
     let target = &part.target;
     // A release on a Redlock's servers may find the key that a renewal has set again.
-    let was_lost = *hold.lost.borrow() && target.is_red();
-    let result = match target.leave(id, target.kits[0].patience(PATIENCE)).await {
+    let was_lost = *hold.lost.borrow() && target.is_redlock();
+    let result = match target.leave(id, target.kits[0].retry_policy(TIMEOUT_FACTOR)).await {
         Ok(Left::Had) if !was_lost => Ok(()),
         // A retried release also finds no hold. The lock was not lost if the lease is valid and no
         // newer token exists.
@@ -245,7 +246,7 @@ async fn release(part: &Part, id: &str, hold: &Hold) {
         // The caller may have been cancelled.
         drop(caller.send(result));
     }
-    if retries && let Err(error) = target.leave(id, Patience::in_background(hold.left())).await {
+    if retries && let Err(error) = target.leave(id, RetryPolicy::in_background(hold.left())).await {
         tracing::warn!(%error, name = target.name, "failed to release a lock; it expires with its lease");
     }
 }

@@ -26,7 +26,7 @@ pub(crate) use owner::Owners;
 use crate::clock::LONGEST;
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use guard::Share;
 use target::{Kind, LockTarget};
 
@@ -37,7 +37,7 @@ const LEASE: Duration = Duration::from_secs(30);
 const WAIT_MIN: Duration = Duration::from_millis(100);
 
 /// Time limit of a non-waiting lock attempt, including retries, as a multiple of the reply timeout.
-const PATIENCE: u32 = 3;
+const TIMEOUT_FACTOR: u32 = 3;
 
 /// A lock of any kind, not yet taken. Settings return a changed copy.
 #[derive(Debug, Clone)]
@@ -210,7 +210,7 @@ impl Lock {
     /// Takes the lock if it is free, or returns `None`.
     pub async fn try_acquire(&self) -> Result<Option<Guard>> {
         let timeouts = self.parts.iter().flat_map(|part| &part.target.kits).map(Kit::reply_timeout);
-        let replies_end = Instant::now() + PATIENCE * timeouts.max().unwrap_or_default();
+        let replies_end = Instant::now() + TIMEOUT_FACTOR * timeouts.max().unwrap_or_default();
         self.take(Wait { end: None, replies_end }).await
     }
 
@@ -231,10 +231,12 @@ impl Lock {
         let token = shares.iter().map(Share::token).max().unwrap_or_default();
         if shares.len() > 1 {
             // The last lock may have become free at the very end of the waiting time.
-            let patience = Patience::until(wait.replies_end.max(Instant::now() + WAIT_MIN));
+            let retry_policy = RetryPolicy::until(wait.replies_end.max(Instant::now() + WAIT_MIN));
             let parts = self.parts.iter();
-            try_join_all(parts.map(|part| part.target.raise_token(token, part.lease, patience)))
-                .await?;
+            try_join_all(
+                parts.map(|part| part.target.raise_token(token, part.lease, retry_policy)),
+            )
+            .await?;
         }
         Ok(Some(Guard::new(shares, token)))
     }

@@ -15,10 +15,10 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use super::target::{Left, Taken, free_in, raise_call};
-use crate::clock::{Moment, millis, reliable};
+use crate::clock::{Timestamp, millis, validity};
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use crate::random;
 use crate::script::{self, Call, Script};
 
@@ -49,17 +49,17 @@ impl Redlock<'_> {
         &self,
         call: impl Fn(&Kit) -> Call,
         grace: Duration,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Vec<Vec<i64>> {
         let ask = |kit: &Kit| {
             let call = call(kit);
             let kit = kit.clone();
             async move {
                 let link = &kit.shared.urgent;
-                let patience = patience.at_most(kit.reply_timeout());
-                let patience =
-                    if link.is_down(call.first_key()) { patience.once() } else { patience };
-                let (reply, _) = link.run(&call, patience).await?;
+                let retry_policy = retry_policy.at_most(kit.reply_timeout());
+                let retry_policy =
+                    if link.is_down(call.first_key()) { retry_policy.once() } else { retry_policy };
+                let (reply, _) = link.run(&call, retry_policy).await?;
                 match reply {
                     redis::Value::Int(number) => Ok(vec![number]),
                     list => script::parse::<Vec<i64>>(list),
@@ -97,12 +97,13 @@ impl Redlock<'_> {
         &self,
         id: &str,
         lease: Duration,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<Taken> {
-        let Round { taken, .. } = self.take_most(&script::RED_TAKE, id, lease, patience).await?;
+        let Round { taken, .. } =
+            self.take_most(&script::RED_TAKE, id, lease, retry_policy).await?;
         if matches!(taken, Taken::Busy { .. }) {
             // Release partial grants, or contenders without a majority would block each other.
-            self.leave_all(id, false, patience).await;
+            self.leave_all(id, false, retry_policy).await;
         }
         Ok(taken)
     }
@@ -112,13 +113,13 @@ impl Redlock<'_> {
         &self,
         id: &str,
         lease: Duration,
-        patience: Patience,
-    ) -> Result<Option<Moment>> {
-        let round = self.take_most(&script::RED_RENEW, id, lease, patience).await?;
+        retry_policy: RetryPolicy,
+    ) -> Result<Option<Timestamp>> {
+        let round = self.take_most(&script::RED_RENEW, id, lease, retry_policy).await?;
         // If most servers lacked the lock, another holder may have had it since the last renewal.
         if round.lacked >= self.majority() {
             // The renewal may have set the key again on some servers.
-            self.leave_all(id, false, patience).await;
+            self.leave_all(id, false, retry_policy).await;
             return Ok(None);
         }
         match round.taken {
@@ -135,14 +136,14 @@ impl Redlock<'_> {
         script: &'static Script,
         id: &str,
         lease: Duration,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<Round> {
-        let since = Moment::now();
+        let since = Timestamp::now();
         let call = |kit: &Kit| {
             let call = Call::new(script).key(kit.names().main_key("lock", self.name));
             call.key(kit.names().key("token", self.name)).arg(id).arg(millis(lease))
         };
-        let replies = self.ask_all(call, grace(lease), patience).await;
+        let replies = self.ask_all(call, grace(lease), retry_policy).await;
         let mut granted = 0;
         let mut lacked = 0;
         let mut token = 0;
@@ -166,8 +167,8 @@ impl Redlock<'_> {
         }
         let token = token.unsigned_abs();
         if granted >= self.majority() {
-            self.raise_token(token, lease, patience).await?;
-            if since.elapsed() < reliable(lease) {
+            self.raise_token(token, lease, retry_policy).await?;
+            if since.elapsed() < validity(lease) {
                 return Ok(Round { taken: Taken::Held { token, since }, granted, lacked });
             }
         }
@@ -180,10 +181,10 @@ impl Redlock<'_> {
         &self,
         token: u64,
         lease: Duration,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<()> {
         let call = |kit: &Kit| raise_call(kit, self.name, token, lease);
-        let granted = self.ask_all(call, grace(lease), patience).await.len();
+        let granted = self.ask_all(call, grace(lease), retry_policy).await.len();
         if granted < self.majority() {
             return Err(Error::NoQuorum { granted, of: self.kits.len() });
         }
@@ -191,8 +192,8 @@ impl Redlock<'_> {
     }
 
     /// Releases the lock. A server that does not answer forgets it when its lease ends.
-    pub(super) async fn leave(&self, id: &str, patience: Patience) -> Result<Left> {
-        let replies = self.leave_all(id, true, patience).await;
+    pub(super) async fn leave(&self, id: &str, retry_policy: RetryPolicy) -> Result<Left> {
+        let replies = self.leave_all(id, true, retry_policy).await;
         let most_say =
             |number| replies.iter().filter(|it| **it == [number]).count() >= self.majority();
         if most_say(1) {
@@ -208,13 +209,13 @@ impl Redlock<'_> {
         }
     }
 
-    async fn leave_all(&self, id: &str, wakes: bool, patience: Patience) -> Vec<Vec<i64>> {
+    async fn leave_all(&self, id: &str, wakes: bool, retry_policy: RetryPolicy) -> Vec<Vec<i64>> {
         let call = |kit: &Kit| {
             let call = Call::new(&script::RED_LEAVE).key(kit.names().main_key("lock", self.name));
             let publish = if wakes { kit.publish() } else { "" };
             call.arg(id).arg(kit.names().lock_channel(self.name)).arg(publish)
         };
-        self.ask_all(call, GRACE, patience).await
+        self.ask_all(call, GRACE, retry_policy).await
     }
 }
 

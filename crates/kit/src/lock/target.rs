@@ -8,20 +8,20 @@ use redis::Value;
 use tokio::sync::Notify;
 
 use super::redlock::Redlock;
-use crate::clock::{Moment, millis};
+use crate::clock::{Timestamp, millis};
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::{Link, Patience, Request};
+use crate::link::{Link, Request, RetryPolicy};
 use crate::random;
 use crate::script::{self, Call, parse, unexpected};
 use crate::wake::Listener;
 
 /// A queued waiter that is silent for this long is skipped.
-const WAITER_LIVES: Duration = Duration::from_secs(3);
+const WAITER_TTL: Duration = Duration::from_secs(3);
 
 /// Time for which the server keeps a token beyond the lease. Later tokens start from the server's
 /// clock.
-const TOKEN_OUTLIVES: Duration = Duration::from_secs(60);
+const TOKEN_RETENTION: Duration = Duration::from_secs(60);
 
 /// The sharing and ordering rules of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +58,7 @@ pub(super) struct LockTarget {
 /// The result of an attempt to acquire a lock.
 pub(super) enum Taken {
     /// The lock was granted, with a lease that starts at `since`.
-    Held { token: u64, since: Moment },
+    Held { token: u64, since: Timestamp },
     /// The lock is busy. Retry after `look_in`, or earlier on a wake-up message.
     Busy { look_in: Duration },
 }
@@ -108,17 +108,17 @@ impl LockTarget {
         &self.kits[0].shared.urgent
     }
 
-    fn is_line(&self) -> bool {
+    fn has_wait_queue(&self) -> bool {
         matches!(self.kind, Kind::Read | Kind::Permits(_))
     }
 
-    pub(super) fn is_red(&self) -> bool {
+    pub(super) fn is_redlock(&self) -> bool {
         self.kind == Kind::Red
     }
 
     /// Whether only one waiter per process should contact the server. True for unordered locks.
     pub(super) fn has_gate(&self) -> bool {
-        !self.is_line()
+        !self.has_wait_queue()
     }
 
     fn member(&self, id: &str) -> String {
@@ -142,7 +142,7 @@ impl LockTarget {
     fn channels(&self, kit: &Kit) -> (String, String) {
         let line = kit.names().channel(&self.name);
         let plain = kit.names().lock_channel(&self.name);
-        if self.is_line() { (line, plain) } else { (plain, line) }
+        if self.has_wait_queue() { (line, plain) } else { (plain, line) }
     }
 
     fn redlock(&self) -> Redlock<'_> {
@@ -165,33 +165,33 @@ impl LockTarget {
         lease: Duration,
         waits: bool,
         ticket: &mut u64,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<Taken> {
         let kit = &self.kits[0];
-        let token_ms = millis(lease + TOKEN_OUTLIVES);
+        let token_ms = millis(lease + TOKEN_RETENTION);
         let (call, look_in_most) = match self.kind {
-            Kind::Red => return self.redlock().take(id, lease, patience).await,
+            Kind::Red => return self.redlock().take(id, lease, retry_policy).await,
             Kind::Plain => {
                 let call = Call::new(&script::LOCK_TAKE).key(self.lock_key());
                 let call = call.key(self.key("token")).key(self.key("held"));
-                let look = random::between(Duration::from_secs(1), Duration::from_secs(5));
-                (call.arg(id).arg(millis(lease)).arg(token_ms), look)
+                let poll_interval = random::between(Duration::from_secs(1), Duration::from_secs(5));
+                (call.arg(id).arg(millis(lease)).arg(token_ms), poll_interval)
             }
             Kind::Read | Kind::Permits(_) => {
                 let member = self.member(id);
                 let kind = member.split(':').next().unwrap_or_default();
-                let lives = if waits { millis(WAITER_LIVES) } else { 0 };
+                let lives = if waits { millis(WAITER_TTL) } else { 0 };
                 let call = self.line_call(&script::LINE_ENTER).key(self.lock_key());
                 let call = call.arg(kind).arg(id).arg(millis(lease)).arg(token_ms).arg(lives);
                 let call = call.arg(*ticket).arg(self.channels(kit).0).arg(kit.publish());
-                (call, WAITER_LIVES / 3)
+                (call, WAITER_TTL / 3)
             }
         };
-        let (reply, since) = self.link().run(&call, patience).await?;
+        let (reply, since) = self.link().run(&call, retry_policy).await?;
         match *parse::<Vec<i64>>(reply)? {
             [1, token] => {
                 if self.replicas > 0 {
-                    self.await_replicas(id, lease, patience).await?;
+                    self.await_replicas(id, lease, retry_policy).await?;
                 }
                 Ok(Taken::Held { token: token.unsigned_abs(), since })
             }
@@ -212,7 +212,12 @@ impl LockTarget {
 
     /// Waits until enough replicas have the lock. WAIT blocks, so it uses a separate connection. A
     /// renewal is sent with it, because WAIT covers only its own connection's writes.
-    async fn await_replicas(&self, id: &str, lease: Duration, patience: Patience) -> Result<()> {
+    async fn await_replicas(
+        &self,
+        id: &str,
+        lease: Duration,
+        retry_policy: RetryPolicy,
+    ) -> Result<()> {
         let renewal = self.renewal(id, lease);
         let wait_ms = millis(self.kits[0].reply_timeout() * 4 / 5);
         let commands = &[redis::cmd("WAIT").arg(self.replicas).arg(wait_ms).take()];
@@ -222,10 +227,10 @@ impl LockTarget {
             commands,
             is_tracked: false,
         };
-        let Some(link) = patience.bound(self.kits[0].shared.patient.lock()).await else {
+        let Some(link) = retry_policy.bound(self.kits[0].shared.blocking.lock()).await else {
             return Err(Error::NoQuorum { granted: 0, of: self.replicas as usize });
         };
-        let replies = link.send(&request, patience).await?.replies;
+        let replies = link.send(&request, retry_policy).await?.replies;
         let (is_held, replicas): (bool, usize) = parse(Value::Array(replies))?;
         let granted = if is_held { replicas } else { 0 };
         let of = self.replicas as usize;
@@ -242,7 +247,7 @@ impl LockTarget {
             _ => Call::new(&script::LINE_RENEW).key(self.key("held")),
         };
         let call = call.key(self.key("token")).arg(self.member(id));
-        call.arg(millis(lease)).arg(millis(lease + TOKEN_OUTLIVES))
+        call.arg(millis(lease)).arg(millis(lease + TOKEN_RETENTION))
     }
 
     /// Renews the lease. Returns `None` if the lock was lost.
@@ -250,20 +255,20 @@ impl LockTarget {
         &self,
         id: &str,
         lease: Duration,
-        patience: Patience,
-    ) -> Result<Option<Moment>> {
-        if self.is_red() {
-            return self.redlock().renew(id, lease, patience).await;
+        retry_policy: RetryPolicy,
+    ) -> Result<Option<Timestamp>> {
+        if self.is_redlock() {
+            return self.redlock().renew(id, lease, retry_policy).await;
         }
-        let (reply, since) = self.link().run(&self.renewal(id, lease), patience).await?;
+        let (reply, since) = self.link().run(&self.renewal(id, lease), retry_policy).await?;
         Ok((reply == Value::Int(1)).then_some(since))
     }
 
     /// Releases the lock, or leaves its queue.
-    pub(super) async fn leave(&self, id: &str, patience: Patience) -> Result<Left> {
+    pub(super) async fn leave(&self, id: &str, retry_policy: RetryPolicy) -> Result<Left> {
         let kit = &self.kits[0];
         let call = match self.kind {
-            Kind::Red => return self.redlock().leave(id, patience).await,
+            Kind::Red => return self.redlock().leave(id, retry_policy).await,
             Kind::Plain => {
                 let call = Call::new(&script::LOCK_LEAVE).key(self.lock_key());
                 call.key(self.key("token")).key(self.key("held")).key(self.key("line"))
@@ -272,7 +277,7 @@ impl LockTarget {
         };
         let (own, other) = self.channels(kit);
         let call = call.arg(self.member(id)).arg(own).arg(kit.publish()).arg(other);
-        let (reply, _) = self.link().run(&call, patience).await?;
+        let (reply, _) = self.link().run(&call, retry_policy).await?;
         match *parse::<Vec<i64>>(reply)? {
             [1] => Ok(Left::Had),
             [0, last] => Ok(Left::Gone { last: last.unsigned_abs() }),
@@ -285,19 +290,19 @@ impl LockTarget {
         &self,
         token: u64,
         lease: Duration,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<()> {
-        if self.is_red() {
-            return self.redlock().raise_token(token, lease, patience).await;
+        if self.is_redlock() {
+            return self.redlock().raise_token(token, lease, retry_policy).await;
         }
         let call = raise_call(&self.kits[0], &self.name, token, lease);
-        self.link().run(&call, patience).await.map(drop)
+        self.link().run(&call, retry_policy).await.map(drop)
     }
 }
 
 pub(super) fn raise_call(kit: &Kit, name: &str, token: u64, lease: Duration) -> Call {
     let call = Call::new(&script::TOKEN_RAISE).key(kit.names().key("token", name));
-    call.arg(token).arg(millis(lease + TOKEN_OUTLIVES))
+    call.arg(token).arg(millis(lease + TOKEN_RETENTION))
 }
 
 /// The time until a lock with this TTL is free. A negative TTL means that it never expires.

@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::PATIENCE;
+use super::TIMEOUT_FACTOR;
 use super::source::{End, Held, LEASE, Source, Taken};
-use crate::clock::{Moment, reliable};
+use crate::clock::{Timestamp, validity};
 use crate::error::{Error, Result};
 
 /// Initial retry delay. It grows to 0.8 s, 3.2 s and so on.
@@ -178,10 +178,10 @@ impl Lease<'_> {
             };
             return self.source.end_quietly(held, end, self.tries).await;
         };
-        let patience = self.source.kit.patience(PATIENCE);
-        let answer = match self.source.end(held, end, self.tries, patience).await {
+        let retry_policy = self.source.kit.retry_policy(TIMEOUT_FACTOR);
+        let answer = match self.source.end(held, end, self.tries, retry_policy).await {
             // A retried command finds the delivery already ended. That is harmless within the lease.
-            Ok(false) if since.elapsed() >= reliable(LEASE) => Err(Error::Lost),
+            Ok(false) if since.elapsed() >= validity(LEASE) => Err(Error::Lost),
             other => other.map(drop),
         };
         let retries = matches!(&answer, Err(error @ Error::Server(_)) if error.is_transient());
@@ -193,7 +193,7 @@ impl Lease<'_> {
     }
 
     /// Renews the lease every third of its duration. `since` is the start of the current one.
-    async fn renew(&self, since: &mut Moment) -> std::convert::Infallible {
+    async fn renew(&self, since: &mut Timestamp) -> std::convert::Infallible {
         loop {
             sleep((LEASE / 3).saturating_sub(since.elapsed()).max(LEASE / 30)).await;
             match self.source.renew(self.id).await {

@@ -21,7 +21,7 @@ use crate::random::request_id;
 const TRIES: u32 = 5;
 
 /// Delay before a worker asks again after a failure.
-const REST: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A consumer of a queue's jobs, or of a topic's messages for one group.
 pub struct Inbox<T> {
@@ -106,7 +106,7 @@ impl<T: Value> Inbox<T> {
                     running.join_next().await;
                 }
                 while running.try_join_next().is_some() {}
-                self.take_patiently().await
+                self.take_with_retries().await
             };
             let delivery = tokio::select! {
                 biased;
@@ -126,12 +126,12 @@ impl<T: Value> Inbox<T> {
     }
 
     /// Takes a job, and waits through transient errors.
-    async fn take_patiently(&self) -> Result<Delivery<T>> {
+    async fn take_with_retries(&self) -> Result<Delivery<T>> {
         loop {
             match self.take().await {
                 Err(error) if error.is_transient() => {
                     tracing::warn!(%error, "failed to fetch a job; retrying");
-                    sleep(REST).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 other => return other,
             }

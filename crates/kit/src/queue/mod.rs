@@ -24,10 +24,10 @@ use crate::random::request_id;
 use crate::script::{self, Call, parse};
 
 /// Time limit of a queue command, including retries, as a multiple of the reply timeout.
-const PATIENCE: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 /// Default time for which the id of a job is remembered, to drop duplicates.
-const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
+const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum length of a job's id, in bytes.
 const ID_MAX: usize = 1024;
@@ -119,7 +119,7 @@ impl Kit {
 impl Sender {
     fn new(kit: &Kit, kind: &str, name: String) -> Sender {
         let key = kit.names().main_key(kind, &name);
-        Sender { kit: kit.clone(), name, key, remembered: REMEMBERED }
+        Sender { kit: kit.clone(), name, key, remembered: RETENTION }
     }
 
     fn key(&self, kind: &str) -> String {
@@ -137,7 +137,7 @@ impl Sender {
             Destination::Delay(delay) => ("DELAY", millis(delay)),
         };
         // A request id must outlive the retries, and a command that a stopped server runs late.
-        let retried = Duration::from_secs(60).max(2 * PATIENCE * self.kit.reply_timeout());
+        let retried = Duration::from_secs(60).max(2 * TIMEOUT_FACTOR * self.kit.reply_timeout());
         let call = Call::new(&script::QUEUE_SEND).key(&self.key).key(self.key("sent"));
         let call = call.key(self.key("job")).key(self.key("due"));
         let call = call.arg(request_id()).arg(json(body)?).arg(how).arg(number);
@@ -147,7 +147,7 @@ impl Sender {
     }
 
     async fn run(&self, call: &Call) -> Result<redis::Value> {
-        Ok(self.kit.shared.values.run(call, self.kit.patience(PATIENCE)).await?.0)
+        Ok(self.kit.shared.values.run(call, self.kit.retry_policy(TIMEOUT_FACTOR)).await?.0)
     }
 }
 

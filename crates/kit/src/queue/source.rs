@@ -5,11 +5,11 @@ use std::time::Duration;
 use redis::Value as Reply;
 use tokio::sync::Mutex;
 
-use super::{PATIENCE, Sender};
-use crate::clock::{LONGEST, Moment, millis};
+use super::{Sender, TIMEOUT_FACTOR};
+use crate::clock::{LONGEST, Timestamp, millis};
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::link::Patience;
+use crate::link::RetryPolicy;
 use crate::metrics::count;
 use crate::random::request_id;
 use crate::script::{self, Call, parse};
@@ -19,7 +19,7 @@ use crate::wake::Listener;
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 
 /// Polling interval, since a plain RPUSH sends no wake-up.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A queue, one group of a topic, or the dead letters of either.
 pub(super) struct Source {
@@ -51,7 +51,7 @@ pub(super) struct Taken {
     pub(super) token: u64,
     pub(super) body: Vec<u8>,
     /// The start of the job's lease.
-    pub(super) since: Moment,
+    pub(super) since: Timestamp,
 }
 
 /// The outcome of a delivery.
@@ -118,23 +118,24 @@ impl Source {
         let _turn = self.turn.lock().await;
         loop {
             let (reply, since) =
-                self.kit.shared.values.run(&call, self.kit.patience(PATIENCE)).await?;
+                self.kit.shared.values.run(&call, self.kit.retry_policy(TIMEOUT_FACTOR)).await?;
             if reply.as_sequence().is_some_and(|items| items.len() == 5) {
                 let (_, attempt, token, body, id): (i64, _, _, _, Vec<u8>) = parse(reply)?;
                 return Ok(Taken { id, attempt, token, body, since });
             }
             let (_, due_in_ms): (i64, i64) = parse(reply)?;
-            let due_in = u64::try_from(due_in_ms).map_or(LOOK, |ms| Duration::from_millis(ms + 1));
-            self.listener.wait(due_in.min(LOOK)).await;
+            let due_in =
+                u64::try_from(due_in_ms).map_or(POLL_INTERVAL, |ms| Duration::from_millis(ms + 1));
+            self.listener.wait(due_in.min(POLL_INTERVAL)).await;
         }
     }
 
     /// Renews a delivery's lease. Returns `None` if the delivery has ended.
-    pub(super) async fn renew(&self, delivery: &str) -> Result<Option<Moment>> {
+    pub(super) async fn renew(&self, delivery: &str) -> Result<Option<Timestamp>> {
         let call = Call::new(&script::QUEUE_RENEW).key(self.key("job")).key(self.key("due"));
         let call = call.arg(delivery).arg(millis(LEASE));
         let (reply, since) =
-            self.kit.shared.urgent.run(&call, Patience::in_background(LEASE / 3)).await?;
+            self.kit.shared.urgent.run(&call, RetryPolicy::in_background(LEASE / 3)).await?;
         Ok((reply == Reply::Int(1)).then_some(since))
     }
 
@@ -144,7 +145,7 @@ impl Source {
         held: Held<'_>,
         end: End,
         tries: u32,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<bool> {
         let Held { delivery, job } = held;
         let (how, delay) = match end {
@@ -157,7 +158,7 @@ impl Source {
         let call = call.key(self.dead_key()).arg(delivery).arg(how).arg(delay.as_millis() as u64);
         let call =
             call.arg(tries).arg(self.kit.names().channel(&self.name)).arg(self.kit.publish());
-        let (reply, _) = self.kit.shared.values.run(&call.arg(job), patience).await?;
+        let (reply, _) = self.kit.shared.values.run(&call.arg(job), retry_policy).await?;
         count!("ochre_kit_jobs_total", "queue" => self.name.clone(), "end" => how.to_ascii_lowercase());
         Ok(reply == Reply::Int(1))
     }
@@ -165,8 +166,9 @@ impl Source {
     /// Requeues any job taken by a fetch that got no reply. A stalled server may still run that
     /// fetch later.
     pub(super) async fn undo_unanswered(&self, delivery: &str, tries: u32) {
-        let patience = Patience::in_background(Duration::from_secs(3600));
-        if let Err(error) = self.end(Held { delivery, job: None }, End::Undo, tries, patience).await
+        let retry_policy = RetryPolicy::in_background(Duration::from_secs(3600));
+        if let Err(error) =
+            self.end(Held { delivery, job: None }, End::Undo, tries, retry_policy).await
         {
             tracing::warn!(%error, "failed to give a job back; it may have lost one attempt");
         }
@@ -175,7 +177,7 @@ impl Source {
     /// Ends a delivery that no caller waits for. If that fails, the job is redelivered after its
     /// lease.
     pub(super) async fn end_quietly(&self, held: Held<'_>, end: End, tries: u32) {
-        if let Err(error) = self.end(held, end, tries, Patience::in_background(LEASE)).await {
+        if let Err(error) = self.end(held, end, tries, RetryPolicy::in_background(LEASE)).await {
             tracing::warn!(%error, "failed to end a job's delivery; the job comes again when its lease expires");
         }
     }

@@ -448,11 +448,11 @@ async fn the_breaker_stops_loads_from_a_source_that_fails_for_all_keys() {
         let source = table.clone();
         kit.cache("user", move |id: u64| source.clone().find(id)).breaker(3, pause).build()
     };
-    let patient = cache(Duration::MAX);
+    let unlimited = cache(Duration::MAX);
     let eager = cache(100 * MS);
-    assert_eq!(patient.warm(0..1).await.failed, 1);
+    assert_eq!(unlimited.warm(0..1).await.failed, 1);
     for id in 1..50 {
-        assert!(patient.get(&id).await.unwrap_err().to_string().contains("the database is down"));
+        assert!(unlimited.get(&id).await.unwrap_err().to_string().contains("the database is down"));
     }
     assert_eq!(table.queries(), 3);
     assert_eq!(eager.warm(0..50).await.failed, 50);

@@ -8,7 +8,7 @@ use ochre_testkit::{Server, login};
 use tokio::time::sleep;
 
 use crate::groups::{Watched, process, says, signal, until_said};
-use crate::{MS, PATIENCE, until};
+use crate::{MS, TIMEOUT, until};
 
 /// What the servers have told the users.
 #[derive(Default)]
@@ -30,7 +30,7 @@ async fn work(kit: Kit, first_job: u32, told: &Told) {
         let highest = told.locks.borrow().last().copied().unwrap_or(0);
         // A lock with an unknown outcome may stay taken, so the step varies.
         for number in [highest, highest + 1 + round % 20] {
-            let lock = kit.lock(format!("lock:{number}")).lease(10 * PATIENCE);
+            let lock = kit.lock(format!("lock:{number}")).lease(10 * TIMEOUT);
             if let Ok(Some(guard)) = lock.try_acquire().await {
                 assert!(told.locks.borrow_mut().insert(number), "lock {number} has two holders");
                 guards.push(guard);

@@ -10,7 +10,7 @@ use ochre_testkit::{Server, login};
 use tokio::time::sleep;
 
 use crate::groups::{Cluster, Watched, says, signal, until_said};
-use crate::{MS, PATIENCE, soon, until};
+use crate::{MS, TIMEOUT, soon, until};
 
 /// Slots 3300 and 15495: on the first and on the last primary of a cluster.
 const FIRST: &str = "{b}";
@@ -31,7 +31,7 @@ async fn warm_row(kit: &Kit) -> (Cache<u8, u64>, Arc<AtomicU64>) {
 /// Stops the primary, and checks that near values, locks and wake-ups follow its replica.
 async fn stop_primary(kit: &Kit, primary: &Server, replica: &Server, subscribers: &str) {
     let (cache, row) = warm_row(kit).await;
-    let lock = kit.lock(FIRST).lease(PATIENCE).wait(PATIENCE);
+    let lock = kit.lock(FIRST).lease(TIMEOUT).wait(TIMEOUT);
     let guard = lock.acquire().await.unwrap();
     let waiter = tokio::spawn(async move { lock.acquire().await });
     let count = format!("PUBSUB {subscribers} redisson_lock__channel:{FIRST}");

@@ -36,7 +36,7 @@ use server::Server;
 const MS: Duration = Duration::from_millis(1);
 
 /// Timeout for conditions that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn connect(server: &Server) -> Kit {
     match Kit::connect(&server.url()).await {
@@ -53,7 +53,7 @@ async fn start() -> (Server, Kit) {
 
 /// Fails the test when the future takes too long.
 async fn soon<T>(future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(done) => done,
         Err(_) => panic!("it takes too long"),
     }
@@ -63,7 +63,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let start = tokio::time::Instant::now();
     while !holds().await {
-        assert!(start.elapsed() < PATIENCE, "it takes too long until {what}");
+        assert!(start.elapsed() < TIMEOUT, "it takes too long until {what}");
         tokio::time::sleep(20 * MS).await;
     }
 }
@@ -77,7 +77,7 @@ async fn until_shown(server: &Server, command: &str, expected: &str) {
         if shown == expected {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "{command}: {shown} instead of {expected}");
+        assert!(start.elapsed() < TIMEOUT, "{command}: {shown} instead of {expected}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

@@ -141,8 +141,8 @@ async fn cancelled_takers_lose_no_job() {
     let mut seen = Vec::new();
     for job in 0..100 {
         queue.send(&job).await.unwrap();
-        let patience = Duration::from_micros(fastrand::u64(0..800));
-        if let Ok(taken) = timeout(patience, inbox.take()).await {
+        let limit = Duration::from_micros(fastrand::u64(0..800));
+        if let Ok(taken) = timeout(limit, inbox.take()).await {
             let taken = taken.unwrap();
             assert_eq!(taken.attempt(), 1, "a cancelled take counts as no try");
             seen.push(*taken);

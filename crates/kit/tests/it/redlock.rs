@@ -124,6 +124,6 @@ async fn releasing_a_lock_taken_by_another_holder_reports_it_lost() {
 async fn a_dead_server_does_not_use_up_a_short_lease() {
     let (mut servers, kits) = five().await;
     servers[4].kill();
-    let lock = Lock::redlock(&kits, "job").lease(500 * MS).wait(crate::PATIENCE);
+    let lock = Lock::redlock(&kits, "job").lease(500 * MS).wait(crate::TIMEOUT);
     drop(lock.acquire().await.unwrap());
 }
