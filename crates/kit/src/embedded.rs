@@ -11,6 +11,9 @@ use crate::kit::{Kit, KitBuilder};
 impl Kit {
     /// Connects to an in-process Ochre server, started by the first call and shared by later calls.
     /// It coordinates only this process, and its data is lost on exit.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if the server cannot start.
     pub async fn embedded() -> Result<Kit> {
         Kit::builder().embedded().await
     }
@@ -18,6 +21,9 @@ impl Kit {
 
 impl KitBuilder {
     /// Like [`Kit::embedded`], with these settings.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if the server cannot start.
     pub async fn embedded(self) -> Result<Kit> {
         static SERVER: OnceCell<Arc<Ochre>> = OnceCell::const_new();
         let start = || async {

@@ -45,6 +45,9 @@ impl Kit {
 
 impl Ids {
     /// Returns an id. One call in a thousand asks the server.
+    ///
+    /// # Errors
+    /// [`Error::Server`] if the server refuses the command, or does not answer in time.
     pub async fn next(&self) -> Result<u64> {
         // The time of a call includes its wait for another call's reservation.
         let retry_policy = self.kit.retry_policy(TIMEOUT_FACTOR);

@@ -86,11 +86,19 @@ impl KitBuilder {
     }
 
     /// Like [`Kit::connect`], with these settings.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if waiting cannot help: the URL, the password or a
+    /// certificate is wrong.
     pub async fn connect(self, url: &str) -> Result<Kit> {
         self.open(Client::open(url)?).await
     }
 
     /// Like [`Kit::open`], with these settings.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if waiting cannot help: the URL, the password or a
+    /// certificate is wrong.
     pub async fn open(self, server: impl Into<Target>) -> Result<Kit> {
         let kit = Kit::new(Topology::new(server.into(), self.reply_timeout)?, self.prefix);
         match kit.handshake().await {
@@ -113,6 +121,10 @@ impl Kit {
 
     /// Connects by URL, in the `redis` crate's syntax: `redis://`, `rediss://`, `redis+unix://`.
     /// Otherwise like [`Kit::open`].
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if waiting cannot help: the URL, the password or a
+    /// certificate is wrong.
     pub async fn connect(url: &str) -> Result<Kit> {
         Kit::builder().connect(url).await
     }
@@ -155,6 +167,10 @@ impl Kit {
     }
 
     /// Checks that every primary answers, within three reply timeouts.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if a primary refuses the command, or does not answer
+    /// in time.
     pub async fn ping(&self) -> Result<()> {
         self.ask_all(&redis::cmd("PING")).await.map(drop)
     }

@@ -31,6 +31,10 @@ impl Kit {
 
 impl Latch {
     /// Counts down by one.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if the server refuses the command, or does not
+    /// answer in time.
     pub async fn count_down(&self) -> Result<()> {
         let kit = &self.kit;
         let call = Call::new(&script::LATCH).key(self.key()).arg(request_id()).arg(self.count);
@@ -39,6 +43,10 @@ impl Latch {
     }
 
     /// Waits until the latch is open, through restarts and failovers of the server.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if the failure is not transient, such as a missing
+    /// permission.
     pub async fn wait(&self) -> Result<()> {
         let kit = &self.kit;
         let key = self.key();

@@ -2,6 +2,7 @@
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
+#![deny(clippy::missing_errors_doc)]
 
 mod cache;
 mod clock;

@@ -58,6 +58,10 @@ impl Kit {
 
 impl Limiter {
     /// Tries to take one request from the key's quota.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] if the quota is zero. [`Error::Server`] if the server refuses the command,
+    /// or does not answer in time.
     pub async fn take(&self, key: impl Display) -> Result<Decision> {
         self.take_many(key, 1).await
     }
@@ -72,6 +76,10 @@ impl Limiter {
 
     /// Waits until the quota allows a request. With [`Algorithm::LeakyBucket`] callers leave one by
     /// one, at the steady rate of the quota.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] if the quota is zero. [`Error::Server`] if the server refuses the command,
+    /// or does not answer in time.
     pub async fn wait(&self, key: impl Display) -> Result<()> {
         let key = key.to_string();
         loop {

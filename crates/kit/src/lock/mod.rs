@@ -208,6 +208,11 @@ impl Lock {
     }
 
     /// Takes the lock if it is free, or returns `None`.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] for a lock that could never be granted, such as a semaphore without
+    /// permits. [`Error::NoQuorum`] if too few servers or replicas acknowledge it.
+    /// [`Error::Server`] if the server refuses the command, or does not answer in time.
     pub async fn try_acquire(&self) -> Result<Option<Guard>> {
         let timeouts = self.parts.iter().flat_map(|part| &part.target.kits).map(Kit::reply_timeout);
         let replies_end = Instant::now() + TIMEOUT_FACTOR * timeouts.max().unwrap_or_default();

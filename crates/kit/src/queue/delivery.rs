@@ -89,6 +89,9 @@ impl<T> Delivery<T> {
     }
 
     /// Schedules a retry after `delay`. A job without attempts left becomes a dead letter.
+    ///
+    /// # Errors
+    /// Fails like [`Delivery::done`].
     pub async fn retry_in(self, delay: Duration) -> Result<()> {
         self.end(End::Retry(delay)).await
     }

@@ -89,6 +89,9 @@ impl<T: Value> Inbox<T> {
 
     /// Like [`Inbox::work`], but takes no more jobs when `stop` is ready, and returns when those in
     /// progress are finished. `handle` also gets each job's id.
+    ///
+    /// # Errors
+    /// Fails like [`Inbox::work`]. An error of `handle` only makes its job run again.
     pub async fn work_until<
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Into<BoxError>,
@@ -139,6 +142,11 @@ impl<T: Value> Inbox<T> {
     }
 
     /// Waits for the next job and takes it.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] if the name of a topic's group is empty. [`Error::Codec`] if no dead
+    /// letter can be decoded: read them through [`Inbox::raw`]. [`Error::Server`] if the server
+    /// refuses the command, or does not answer in time.
     pub async fn take(&self) -> Result<Delivery<T>> {
         let (sender, receiver) = oneshot::channel();
         self.source.kit.spawn(self.clone().deliver(sender));

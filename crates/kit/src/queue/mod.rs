@@ -163,22 +163,40 @@ fn json<T: Value>(body: &T) -> Result<Vec<u8>> {
 impl<T: Value> Queue<T> {
     /// Sends a job. If [the outcome is unknown](Error::is_outcome_unknown), sending it again may
     /// queue it twice: [`Queue::send_with_id`] avoids that.
+    ///
+    /// # Errors
+    /// [`Error::Codec`] if the value cannot be encoded as JSON. [`Error::Server`] if the server
+    /// refuses the command, or does not answer in time.
     pub async fn send(&self, job: &T) -> Result<()> {
         self.sender.send(None, job, Destination::List).await.map(drop)
     }
 
     /// Sends a job, unless one with this `id` was sent within the last day. Workers get the id from
     /// [`Job::id`]. The call can be repeated after any error. Returns false for a duplicate.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] unless `id` has 1 to 1,024 bytes. [`Error::Codec`] if the value cannot be
+    /// encoded as JSON. [`Error::Server`] if the server refuses the command, or does not answer in
+    /// time.
     pub async fn send_with_id(&self, id: &str, job: &T) -> Result<bool> {
         self.sender.send(Some(id), job, Destination::List).await
     }
 
     /// Sends a job that becomes due after `delay`.
+    ///
+    /// # Errors
+    /// [`Error::Codec`] if the value cannot be encoded as JSON. [`Error::Server`] if the server
+    /// refuses the command, or does not answer in time.
     pub async fn send_in(&self, delay: Duration, job: &T) -> Result<()> {
         self.sender.send(None, job, Destination::Delay(delay)).await.map(drop)
     }
 
     /// Like [`Queue::send_with_id`], for a job that becomes due after `delay`.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] unless `id` has 1 to 1,024 bytes. [`Error::Codec`] if the value cannot be
+    /// encoded as JSON. [`Error::Server`] if the server refuses the command, or does not answer in
+    /// time.
     pub async fn send_in_with_id(&self, delay: Duration, id: &str, job: &T) -> Result<bool> {
         self.sender.send(Some(id), job, Destination::Delay(delay)).await
     }
@@ -192,6 +210,11 @@ impl<T: Value> Queue<T> {
 
     /// Schedules a recurring job, first due after `every`. There is one per `id`, so every process
     /// may call this at startup. A zero interval cancels it.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] unless `id` has 1 to 1,024 bytes. [`Error::Codec`] if the value cannot be
+    /// encoded as JSON. [`Error::Server`] if the server refuses the command, or does not answer in
+    /// time.
     pub async fn repeat(&self, id: &str, every: Duration, job: &T) -> Result<()> {
         check_id(id)?;
         let Sender { kit, name, .. } = &self.sender;
@@ -205,11 +228,17 @@ impl<T: Value> Queue<T> {
     }
 
     /// Returns the number of jobs that are not finished: waiting, running or scheduled.
+    ///
+    /// # Errors
+    /// [`Error::Server`] if the server refuses the command, or does not answer in time.
     pub async fn len(&self) -> Result<u64> {
         self.counts().await.map(|counts| counts.waiting + counts.pending)
     }
 
     /// Returns the numbers of jobs by their state.
+    ///
+    /// # Errors
+    /// [`Error::Server`] if the server refuses the command, or does not answer in time.
     pub async fn counts(&self) -> Result<QueueCounts> {
         let sender = &self.sender;
         let call = Call::new(&script::QUEUE_COUNT).key(&sender.key);
@@ -219,6 +248,10 @@ impl<T: Value> Queue<T> {
     }
 
     /// Queues the dead letters again, with their ids and all their attempts. Returns their number.
+    ///
+    /// # Errors
+    /// [`Error::Server`] if the server refuses the command, or does not answer in time. Some
+    /// letters may have been queued by then.
     pub async fn retry_dead_letters(&self) -> Result<u64> {
         let Sender { kit, name, key, .. } = &self.sender;
         // Letters that die again meanwhile stay dead.
@@ -243,11 +276,20 @@ impl<T: Value> Queue<T> {
 
 impl<T: Value> Topic<T> {
     /// Sends a message to all groups.
+    ///
+    /// # Errors
+    /// [`Error::Codec`] if the value cannot be encoded as JSON. [`Error::Server`] if the server
+    /// refuses the command, or does not answer in time.
     pub async fn send(&self, message: &T) -> Result<()> {
         self.sender.send(None, message, Destination::Stream).await.map(drop)
     }
 
     /// Sends a message, unless one with this `id` was sent within the last day. Returns false then.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] unless `id` has 1 to 1,024 bytes. [`Error::Codec`] if the value cannot be
+    /// encoded as JSON. [`Error::Server`] if the server refuses the command, or does not answer in
+    /// time.
     pub async fn send_with_id(&self, id: &str, message: &T) -> Result<bool> {
         self.sender.send(Some(id), message, Destination::Stream).await
     }
