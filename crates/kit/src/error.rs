@@ -6,13 +6,53 @@ use std::sync::Arc;
 use redis::{ErrorKind, RedisError, Value};
 
 /// An error of any type, as loaders and handlers return it.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::BoxError;
+///
+/// fn quantity(text: &str) -> Result<u32, BoxError> {
+///     Ok(text.parse()?)
+/// }
+///
+/// assert!(quantity("many").is_err());
+/// ```
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A result whose error type defaults to [`Error`].
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Kit;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// async fn invoice_number(kit: &Kit) -> ochre_kit::Result<String> {
+///     Ok(format!("INV-{}", kit.ids("invoice").next().await?))
+/// }
+///
+/// assert!(invoice_number(&kit).await?.starts_with("INV-"));
+/// # Ok(()) }
+/// ```
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The error type of this crate. A call that fails has changed nothing, unless
 /// [`is_outcome_unknown`](Error::is_outcome_unknown) is true.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Error;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let error = kit.semaphore("printers", 0).acquire().await.unwrap_err();
+///
+/// assert!(matches!(error, Error::Misuse(_)));
+/// assert!(!error.is_transient());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -13,6 +13,18 @@ use crate::cache::Key;
 const TABLE_FACTOR: usize = 16;
 
 /// Finds the most frequent keys of a stream, such as a log, before a warm-up.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::HotKeys;
+///
+/// let mut hot = HotKeys::new(10);
+/// for page in ["home", "cart", "home"] {
+///     hot.record(&page);
+/// }
+///
+/// assert_eq!(hot.top()[0].0, "home");
+/// ```
 #[derive(Debug, Clone)]
 pub struct HotKeys<K> {
     most: usize,

@@ -29,6 +29,18 @@ const TIMEOUT_FACTOR: u32 = 5;
 
 /// A source of ids that are unique across all processes, up to a million a second. They grow with
 /// time, have gaps, and stay below 2^53, so JavaScript holds them exactly. Clones share one range.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let ids = kit.ids("order");
+/// let first = ids.next().await?;
+///
+/// assert!(ids.next().await? > first);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Ids {
     kit: Kit,

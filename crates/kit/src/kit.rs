@@ -20,6 +20,17 @@ use crate::wake::Hub;
 /// for small urgent messages, for cached values and jobs, and for wake-ups.
 ///
 /// A kit belongs to the tokio runtime that made it.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Kit;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// let kit = Kit::embedded().await?; // or Kit::connect("redis://127.0.0.1")
+/// kit.ping().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Kit {
     pub(crate) shared: Arc<Shared>,
@@ -57,6 +68,19 @@ impl std::fmt::Debug for Kit {
 }
 
 /// The settings of a [`Kit`], made by [`Kit::builder`].
+///
+/// # Examples
+/// ```
+/// # use std::time::Duration;
+/// use ochre_kit::Kit;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// let builder = Kit::builder().prefix("shop:").reply_timeout(Duration::from_secs(5));
+/// let kit = builder.embedded().await?;
+/// kit.ping().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it connects"]
 pub struct KitBuilder {

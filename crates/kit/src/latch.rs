@@ -15,6 +15,19 @@ const TTL: Duration = Duration::from_secs(24 * 3600);
 const TIMEOUT_FACTOR: u32 = 5;
 
 /// A countdown latch shared by all processes. Once open, it stays open for a day.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let ready = kit.latch("workers ready", 2);
+/// ready.count_down().await?;
+/// ready.count_down().await?;
+///
+/// ready.wait().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Latch {
     kit: Kit,

@@ -25,6 +25,22 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(600);
 ///
 /// The record is lost with the server's data, and a failover may lose the latest records. Where the
 /// other system accepts an idempotency key, pass it the id as well.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::BoxError;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let payments = kit.once("payment");
+/// let charge = |receipt: u64| async move { Ok::<_, BoxError>(receipt) };
+///
+/// assert_eq!(payments.run("order 42", || charge(1)).await??, 1);
+/// // The second call returns the stored result.
+/// assert_eq!(payments.run("order 42", || charge(2)).await??, 1);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Once {
     kit: Kit,

@@ -21,6 +21,17 @@ pub(crate) const SLOTS: usize = 16_384;
 const SAMPLE: u32 = 100_000;
 
 /// A rule that maps each key to a server.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Placement, Ring};
+///
+/// fn address(rule: &impl Placement, key: &str) -> String {
+///     format!("cache-{}:6379", rule.place(key.as_bytes()))
+/// }
+///
+/// assert_eq!(address(&Ring::new(1), "ann"), "cache-0:6379");
+/// ```
 pub trait Placement {
     /// Number of servers.
     fn servers(&self) -> usize;
@@ -31,6 +42,14 @@ pub trait Placement {
 }
 
 /// Places a key by its hash modulo the number of servers.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Modulo, moved};
+///
+/// // A fifth server moves most keys.
+/// assert!(moved(&Modulo::new(4), &Modulo::new(5)) > 0.7);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Modulo(usize);
 
@@ -52,6 +71,14 @@ impl Placement for Modulo {
 }
 
 /// Consistent hashing: servers have many points on a ring, and a key belongs to the next point.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Ring, moved};
+///
+/// // A fifth server moves about a fifth of the keys.
+/// assert!(moved(&Ring::new(4), &Ring::new(5)) < 0.3);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Ring {
     /// Ring positions with their server indexes, sorted by position.
@@ -86,6 +113,17 @@ impl Placement for Ring {
 }
 
 /// Highest random weight: each server draws a number for the key, and the highest wins.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Placement, Rendezvous};
+///
+/// let before = Rendezvous::new(4).place(b"ann");
+/// let after = Rendezvous::new(5).place(b"ann");
+///
+/// // A key stays, or moves to the new server.
+/// assert!(after == before || after == 4);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Rendezvous(usize);
 
@@ -108,6 +146,14 @@ impl Placement for Rendezvous {
 }
 
 /// Hash slots as in a Redis cluster, hash tags included: keys belong to slots, slots to servers.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Placement, Slots};
+///
+/// let slots = Slots::new(3);
+/// assert_eq!(slots.place(b"{ann}:cart"), slots.place(b"{ann}:orders"));
+/// ```
 #[derive(Debug, Clone)]
 pub struct Slots {
     /// Server of each slot.
@@ -159,6 +205,21 @@ pub(crate) fn slot(key: &[u8]) -> usize {
 }
 
 /// Several servers with a rule that assigns each key to one.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Kit, Rendezvous, Shards};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// // In production, each kit connects to another server.
+/// let kits = vec![Kit::embedded().await?, Kit::embedded().await?];
+/// let shards = Shards::new(kits, Rendezvous::new(2));
+///
+/// let guard = shards.of("ann").lock("ann").acquire().await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Shards<P> {
     kits: Vec<Kit>,

@@ -28,6 +28,21 @@ type Load<K, V> = Box<dyn Fn(K) -> Loading<V> + Send + Sync>;
 pub(super) type Keys<K> = Box<dyn Fn() -> BoxStream<'static, K> + Send + Sync>;
 
 /// Configures a cache. The defaults suit most uses.
+///
+/// # Examples
+/// ```
+/// # use std::time::Duration;
+/// use ochre_kit::BoxError;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let load = |id: u64| async move { Ok::<_, BoxError>(Some(format!("user {id}"))) };
+/// let users = kit.cache("profile", load).ttl(Duration::from_secs(60)).local(1000).build();
+///
+/// assert!(users.get(&1).await?.is_some());
+/// # Ok(()) }
+/// ```
 #[must_use = "a cache has to be built"]
 pub struct CacheBuilder<K, V> {
     settings: Settings<K, V>,

@@ -23,6 +23,20 @@ const HEAD: usize = 9;
 const VERSION: usize = 16;
 
 /// The serialization format of cached values.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{BoxError, Format};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let load = |id: u64| async move { Ok::<_, BoxError>(Some(format!("user {id}"))) };
+/// let users = kit.cache("json user", load).format(Format::Json).build();
+///
+/// assert!(users.get(&1).await?.is_some());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Format {

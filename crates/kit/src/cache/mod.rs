@@ -50,16 +50,62 @@ use load::Flights;
 use near::Near;
 
 /// A cache key, such as a number or a string. Different keys must have different `Display` output.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::BoxError;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let load = |word: String| async move { Ok::<_, BoxError>(Some(word.len())) };
+/// let lengths = kit.cache("length", load).build();
+///
+/// assert_eq!(lengths.get(&"tea".to_owned()).await?.as_deref(), Some(&3));
+/// # Ok(()) }
+/// ```
 pub trait Key: Display + Clone + Eq + Hash + Send + Sync + 'static {}
 
 impl<T: Display + Clone + Eq + Hash + Send + Sync + 'static> Key for T {}
 
 /// A cached value, job or message: any thread-safe type that `serde` can serialize and deserialize.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Parcel {
+///     grams: u32,
+/// }
+///
+/// kit.queue("parcels").send(&Parcel { grams: 500 }).await?;
+/// # Ok(()) }
+/// ```
 pub trait Value: Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Value for T {}
 
 /// A two-level cache in front of a source. Clones share all state.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::BoxError;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let load = |id: u64| async move { Ok::<_, BoxError>((id == 7).then_some(250_u32)) };
+/// let prices = kit.cache("price", load).build();
+///
+/// assert_eq!(prices.get(&7).await?.as_deref(), Some(&250));
+/// assert_eq!(prices.get(&8).await?, None);
+///
+/// // The next read loads the price again.
+/// prices.invalidate(&7).await?;
+/// # Ok(()) }
+/// ```
 pub struct Cache<K, V> {
     inner: Arc<Inner<K, V>>,
 }
@@ -78,6 +124,21 @@ struct Inner<K, V> {
 }
 
 /// A cache's counters in this process, since it was built.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::BoxError;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let load = |id: u64| async move { Ok::<_, BoxError>(Some(format!("user {id}"))) };
+/// let users = kit.cache("counted user", load).build();
+/// users.get(&1).await?;
+///
+/// assert_eq!(users.stats().loads, 1);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {

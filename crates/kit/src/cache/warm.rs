@@ -5,6 +5,20 @@ use futures_util::{StreamExt, stream};
 use super::{Cache, Key, Value};
 
 /// The result of a warm-up.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::BoxError;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let load = |id: u64| async move { Ok::<_, BoxError>((id < 3).then_some(id)) };
+/// let warmed = kit.cache("article", load).build().warm(0..5).await;
+///
+/// assert_eq!((warmed.found, warmed.absent, warmed.failed), (3, 2, 0));
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Warmed {

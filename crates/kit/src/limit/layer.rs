@@ -31,12 +31,61 @@ impl Limiter {
 type KeyOf<B> = Arc<dyn Fn(&Request<B>) -> String + Send + Sync>;
 
 /// Puts a [`Limiter`] in front of services; made by [`Limiter::layer`].
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Quota;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let limiter = kit.limiter("pages", Quota::per_second(100));
+///
+/// // Each path has its own quota. Pass the layer to axum's `Router::layer`, for example.
+/// let layer = limiter.layer(|request: &http::Request<()>| request.uri().path().to_owned());
+/// # Ok(()) }
+/// ```
 pub struct LimitLayer<B> {
     limiter: Limiter,
     key: KeyOf<B>,
 }
 
 /// A service behind a [`Limiter`].
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Quota;
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// use http::{Request, Response};
+/// use tower_layer::Layer;
+/// use tower_service::Service;
+/// # use std::future::{Ready, ready};
+/// # use std::task::{Context, Poll};
+/// # #[derive(Clone)]
+/// # struct App;
+/// # impl Service<Request<()>> for App {
+/// #     type Response = Response<()>;
+/// #     type Error = std::io::Error;
+/// #     type Future = Ready<std::io::Result<Response<()>>>;
+/// #     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+/// #         Poll::Ready(Ok(()))
+/// #     }
+/// #     fn call(&mut self, _: Request<()>) -> Self::Future {
+/// #         ready(Ok(Response::new(())))
+/// #     }
+/// # }
+///
+/// let limiter = kit.limiter("api", Quota::per_hour(1));
+/// let mut service = limiter.layer(|_: &Request<()>| "all").layer(App);
+///
+/// for status in [200, 429] {
+///     std::future::poll_fn(|context| service.poll_ready(context)).await?;
+///     assert_eq!(service.call(Request::new(())).await?.status(), status);
+/// }
+/// # Ok(()) }
+/// ```
 pub struct Limit<S, B> {
     inner: S,
     limiter: Limiter,

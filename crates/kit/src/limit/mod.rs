@@ -26,6 +26,21 @@ use crate::script::{self, Call, parse};
 const TIMEOUT_FACTOR: u32 = 2;
 
 /// A distributed rate limiter with separate state per key.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Quota;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let logins = kit.limiter("login", Quota::per_hour(1));
+///
+/// assert!(logins.take("ann").await?.allowed);
+/// assert!(!logins.take("ann").await?.allowed);
+/// assert!(logins.take("bob").await?.allowed);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Limiter {
     kit: Kit,
@@ -34,6 +49,22 @@ pub struct Limiter {
 }
 
 /// The answer of a [`Limiter`].
+///
+/// # Examples
+/// ```
+/// # use std::time::Duration;
+/// use ochre_kit::Quota;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let resets = kit.limiter("reset", Quota::per_hour(1));
+/// assert_eq!(resets.take("ann").await?.remaining, 0);
+///
+/// let refused = resets.take("ann").await?;
+/// assert!(!refused.allowed && refused.retry_after > Duration::ZERO);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "a refused request has to be refused by the caller"]
 pub struct Decision {

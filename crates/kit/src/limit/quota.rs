@@ -3,6 +3,19 @@
 use std::time::Duration;
 
 /// A number of requests per period: `Quota::per_minute(5).burst(10)`.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::Quota;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let uploads = kit.limiter("upload", Quota::per_minute(5).burst(10));
+///
+/// assert!(uploads.take_many("ann", 10).await?.allowed);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     count: u32,
@@ -12,6 +25,19 @@ pub struct Quota {
 }
 
 /// The rate-limiting algorithm.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Algorithm, Quota};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let codes = kit.limiter("sms", Quota::per_hour(3).algorithm(Algorithm::SlidingLog));
+///
+/// assert_eq!(codes.take("ann").await?.remaining, 2);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Algorithm {

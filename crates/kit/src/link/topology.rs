@@ -28,6 +28,20 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A server to connect to, made from the `redis` crate's `Client`, `SentinelClientBuilder` or
 /// `ClusterClientBuilder`.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{Kit, Target};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let server = ochre_server::Ochre::start()?;
+/// # let url = server.url();
+/// let target = Target::from(redis::Client::open(url)?);
+/// let kit = Kit::open(target).await?;
+/// kit.ping().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Target(Deployment);
 

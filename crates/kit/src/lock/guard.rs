@@ -12,6 +12,20 @@ use super::hold::Hold;
 use crate::error::{Error, Result};
 
 /// A held lock. Dropping it, on any thread, releases the lock in the background.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let guard = kit.lock("stock").acquire().await?;
+/// let token = guard.token();
+///
+/// // The work is cancelled if the lock is lost.
+/// guard.run(async { println!("writing with fencing token {token}") }).await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a lock is given back as soon as its guard is dropped"]
 pub struct Guard {

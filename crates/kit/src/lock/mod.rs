@@ -40,6 +40,20 @@ const WAIT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_FACTOR: u32 = 3;
 
 /// A lock of any kind, not yet taken. Settings return a changed copy.
+///
+/// # Examples
+/// ```
+/// # use std::time::Duration;
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let lock = kit.lock("report").lease(Duration::from_secs(30));
+/// let guard = lock.acquire().await?;
+///
+/// assert!(kit.lock("report").try_acquire().await?.is_none());
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a lock does nothing until it is acquired"]
 pub struct Lock {

@@ -22,6 +22,26 @@ const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// A job with its id. It dereferences to the job's value.
+///
+/// # Examples
+/// ```
+/// use ochre_kit::{BoxError, Job};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let mail = kit.queue::<u64>("mail");
+/// mail.send_with_id("welcome", &42).await?;
+///
+/// let stop = tokio::sync::Notify::new();
+/// let handle = |job: Job<u64>| {
+///     assert_eq!((job.id(), *job), ("welcome", 42));
+///     stop.notify_one();
+///     async { Ok::<_, BoxError>(()) }
+/// };
+/// mail.inbox().work_until(stop.notified(), 1, handle).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Job<T> {
     pub(super) value: Arc<T>,
@@ -31,6 +51,24 @@ pub struct Job<T> {
 }
 
 /// A job that a worker owns until [`done`](Delivery::done). If dropped, the job is redelivered.
+///
+/// # Examples
+/// ```
+/// # use std::time::Duration;
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let exports = kit.queue::<u64>("exports");
+/// exports.send(&7).await?;
+///
+/// let inbox = exports.inbox();
+/// inbox.take().await?.retry_in(Duration::from_millis(1)).await?;
+///
+/// let again = inbox.take().await?;
+/// assert_eq!(again.attempt(), 2);
+/// again.done().await?;
+/// # Ok(()) }
+/// ```
 #[must_use = "a job that is dropped comes again"]
 pub struct Delivery<T> {
     pub(super) job: Job<T>,

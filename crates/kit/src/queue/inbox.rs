@@ -24,6 +24,21 @@ const TRIES: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A consumer of a queue's jobs, or of a topic's messages for one group.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let thumbnails = kit.queue::<u64>("thumbnails");
+/// thumbnails.send(&7).await?;
+///
+/// let inbox = thumbnails.inbox().tries(3);
+/// let picture = inbox.take().await?;
+/// assert_eq!(*picture, 7);
+/// picture.done().await?;
+/// # Ok(()) }
+/// ```
 pub struct Inbox<T> {
     source: Arc<Source>,
     tries: u32,

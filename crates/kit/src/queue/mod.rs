@@ -37,18 +37,62 @@ const STREAM_MAX: u32 = 1_000_000;
 
 /// A job queue in which one worker processes each job. A plain `RPUSH` of JSON from any language is
 /// a job, too, and is seen within a second.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let invoices = kit.queue::<u64>("invoices");
+///
+/// assert!(invoices.send_with_id("order 42", &42).await?);
+/// assert!(!invoices.send_with_id("order 42", &42).await?); // a duplicate
+/// assert_eq!(invoices.len().await?, 1);
+/// # Ok(()) }
+/// ```
 pub struct Queue<T> {
     sender: Sender,
     jobs: PhantomData<fn(T)>,
 }
 
 /// A topic whose messages each group receives once. The last million are kept for lagging groups.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let orders = kit.topic::<u64>("orders");
+/// orders.send(&42).await?;
+///
+/// for group in ["kitchen", "billing"] {
+///     let order = orders.inbox(group).take().await?;
+///     assert_eq!(*order, 42);
+///     order.done().await?;
+/// }
+/// # Ok(()) }
+/// ```
 pub struct Topic<T> {
     sender: Sender,
     messages: PhantomData<fn(T)>,
 }
 
 /// The numbers of a queue's jobs at one moment.
+///
+/// # Examples
+/// ```
+/// # use std::time::Duration;
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), ochre_kit::BoxError> {
+/// # let kit = ochre_kit::Kit::embedded().await?;
+/// let reminders = kit.queue::<u64>("reminders");
+/// reminders.send(&1).await?;
+/// reminders.send_in(Duration::from_secs(3600), &2).await?;
+///
+/// let counts = reminders.counts().await?;
+/// assert_eq!((counts.waiting, counts.pending, counts.dead), (1, 1, 0));
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueCounts {
