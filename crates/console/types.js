@@ -1,14 +1,16 @@
 // The types that the console's scripts share. Only `tsc` reads this file; the page does not load it.
 
-/** @typedef {string | number | Uint8Array} Word An argument of a command. */
+/** @typedef {string | number | bigint | Uint8Array} Word An argument of a command. */
 /** @typedef {Word[]} Command */
-/** @typedef {any} Reply A reply of the server. Its shape depends on the command, and is not checked. */
-/** @typedef {Record<string, Reply>} Fields The fields of INFO, or of one of its lines. */
+/** @typedef {Record<string, string>} Fields The fields of INFO, or of one of its lines. */
 /** @typedef {string[]} Phrase A sentence of the server: its English text, its template, and the values. */
 
-/** @typedef {Node | string | number | boolean | null | Contents} Content False, null and '' show nothing. */
+/** @typedef {Node | string | number | boolean | null | undefined | Contents} Content False, null and '' show nothing. */
 /** @typedef {Content[]} Contents */
-/** @typedef {Record<string, any>} Props The attributes, styles and listeners of an element. */
+/**
+ * The attributes, styles and listeners of an element.
+ * @typedef {{ css?: Fields, [on: `on${string}`]: (event: Event) => unknown, [name: string]: unknown }} Props
+ */
 /** @typedef {string | string[]} Column A title, or a title and a class. */
 /** @typedef {HTMLDivElement & { reload: () => Promise<void>, due: number }} Region */
 
@@ -37,14 +39,16 @@
 /** @typedef {Origin & { id: number, time: number, kind: string, text: Phrase }} ServerEvent */
 /** @typedef {{ rule: string, severity: string, title: Phrase, detail: Phrase, link: string }} Finding */
 /**
- * @typedef {object} Deletion A row of RECOVER LIST.
+ * @typedef {object} DeletionFacts
  * @property {number} id
  * @property {number} keys
  * @property {number} memory The bytes that a recovery needs.
  * @property {'aof' | 'interrupted-aof' | 'snapshot' | 'none'} source
  * @property {string} folder The directory of the held files.
- * @property {Reply} [job] The last preview or recovery.
+ * @property {Phrase} text
+ * @property {?RecoveryJob} [job] The last preview or recovery.
  */
+/** @typedef {DeletionFacts & Origin & Record<'time' | 'as-of' | 'held-until', number>} Deletion A row of RECOVER LIST. */
 
 /** @typedef {'commands' | 'writes' | 'hits' | 'misses' | 'netIn' | 'netOut' | 'evicted' | 'errors'} Counter */
 /**
@@ -88,27 +92,15 @@
  * @property {number} bytes
  */
 /** @typedef {{ keys: number, visited: number, complete: boolean, groups: KeyGroup[], largest: KeyGroup[] }} Usage */
+/** @typedef {{ prefix: string, groups: KeyGroup[], bytes: number }} PrefixGroup */
+/** @typedef {{ x: number, y: number, width: number, height: number }} Box */
 /** @typedef {(box: { prefix?: ?string, pattern?: Uint8Array }) => void} ChooseBox */
 /** @typedef {(key: ?Uint8Array) => void} OnKey */
 
-/** @typedef {Reply[]} Row An element of a collection. */
-/** @typedef {[Row[], Reply]} Page Rows, and the cursor of the next page or null. */
-/** @typedef {[Command, ?Word]} Check A read of the key, and the reply that the user has seen. */
+/** @typedef {[Command, Word | null | undefined]} Check A read of the key, and the reply that the user has seen. */
 /** @typedef {{ checks?: Check[], writes: Command[] }} Change Each command has the key as its first argument. */
 /** @typedef {[Content, () => Change]} Form Fields, and the change that stores them. */
 /** @typedef {(title: string, form: Form, action?: string) => Promise<boolean>} Edit Opens an editor of one key. */
-/**
- * @typedef {object} Collection The viewer and the editor of one type.
- * @property {string} [count] The command that counts the elements.
- * @property {boolean} [isAppendOnly] Whether an element cannot be edited.
- * @property {(key: Uint8Array, cursor: Reply) => Command} read The command that reads a page.
- * @property {(reply: Reply, key: Uint8Array, cursor: Reply) => Page | Promise<Page>} rows
- * @property {() => Column[]} columns
- * @property {(row: Row, page: Row[]) => Content[]} cells
- * @property {(key: Uint8Array, row?: Row) => Form} form The editor of a row, or of a new one.
- * @property {(key: Uint8Array, row: Row) => Command[]} remove
- * @property {(key: Uint8Array, row: Row) => Check} [check] The check that a row is as it was read.
- */
 /**
  * @typedef {object} JsonPart A value inside a JSON document.
  * @property {?JsonPart} parent
@@ -119,6 +111,9 @@
  * @property {string} [source] The text, unless the part is large.
  */
 
-/** @typedef {string | { title?: string, brackets: string, items: Shape[][] }} Shape An item is a value, or a name and a value. */
+/** @typedef {{ title?: string, brackets: string, items: Shape[][] }} Container An item is a value, or a name and a value. */
+/** @typedef {string | Container} Shape */
+/** @typedef {{ name: string, flags: number, fields: string[][], parent: JavaItem }} JavaClass */
+/** @typedef {Shape | JavaClass | Uint8Array | null} JavaItem An item of a Java stream. */
 /** @typedef {{ format: string, text: string, bytes: Uint8Array }} Decoded `bytes` is the value as it is stored. */
 /** @typedef {{ bytes: number }} Budget The bytes that may still be decoded. */

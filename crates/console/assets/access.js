@@ -7,10 +7,16 @@ import { S, t } from './state.js';
 /**
  * A line of ACL LIST, in words. Password hashes are left out.
  * @param {string} line
+ * @returns {[string, ...Content[]]}
  */
 function describe(line) {
   const [, name, ...rules] = line.split(' ');
   const own = rules.slice(0, rules.findIndex(it => it.startsWith('(')) >>> 0);
+  /**
+   * @param {RegExp} pattern
+   * @param {string} everything
+   * @param {string} words
+   */
   const all = (pattern, everything, words) => {
     const found = own.filter(it => pattern.test(it));
     return found.join() === everything ? words : found.length ? mono(found.join(' ')) : dim(t('none'));
@@ -44,6 +50,7 @@ function setUser(name = '') {
 async function refusals() {
   const entries = plain((await ask(['ACL', 'LOG', 50]))[0]);
   if (!entries.length) return notice(t('Nobody was refused'));
+  /** @type {Fields} */
   const reasons = { auth: t('login'), command: t('command'), key: t('key'), channel: t('channel') };
   return wide(
     t('Refusals'),
@@ -64,18 +71,21 @@ async function certificate() {
   return h(
     'p',
     {},
-    expiry > S.now
-      ? t('The TLS certificate expires in {0}', duration(expiry - S.now))
+    Number(expiry) > S.now
+      ? t('The TLS certificate expires in {0}', duration(Number(expiry) - S.now))
       : t('The TLS certificate has expired'),
   );
 }
 
 export function access() {
-  const changed = isDone => isDone && users.reload();
+  /** @param {boolean} isDone */
+  const changed = isDone => (isDone ? users.reload() : undefined);
+  /** @param {string} name */
   const remove = name =>
     dialog(t('Delete user {0}?', name), h('p', {}, t('Its connections are closed.')), t('Delete'), () =>
       ask(['ACL', 'DELUSER', name]),
     );
+  /** @type {Region} */
   const users = region(async () =>
     wide(
       t('Users'),

@@ -7,49 +7,77 @@ const encoder = new TextEncoder();
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
 
 /**
+ * Asserts that a value is neither null nor undefined.
+ * @template T
+ * @param {T} value
+ */
+export function present(value) {
+  if (value == null) throw new TypeError('a value is missing');
+  return value;
+}
+
+/**
  * @param {Word} word
  * @returns {Uint8Array}
  */
 export const bytesOf = word => (word instanceof Uint8Array ? word : encoder.encode(String(word)));
 
 /**
- * @param {Reply} value
- * @returns {Reply}
+ * @template T
+ * @param {T} value
  */
-export const text = value => (value instanceof Uint8Array ? lenient.decode(value) : value);
+export const text = value => /** @type {AsText<T>} */ (value instanceof Uint8Array ? lenient.decode(value) : value);
 
 // An error reply, or a refusal by the HTTP server. `command` is the command that failed.
 export class Failure extends Error {
+  /** @param {string} message */
   constructor(message, status = 0) {
     super(message);
     this.status = status;
+    /** @type {Command} */
     this.command = [];
+    /** @type {Content} A dialog shows this below the message. */
+    this.detail = null;
   }
 }
 
-// A map, as a list of [key, value].
+/**
+ * A reply, or null for an error.
+ * @template T
+ * @param {T | Failure} reply
+ */
+export const orNull = reply => (reply instanceof Failure ? null : reply);
+
+/**
+ * A map, as a list of [key, value].
+ * @extends {Array<[Reply, Reply]>}
+ */
 export class Pairs extends Array {}
 
 /**
  * A reply with texts for bytes and objects for maps.
- * @param {Reply} value
- * @returns {Reply}
+ * @template T
+ * @param {T} value
+ * @returns {Plain<T>}
  */
 export function plain(value) {
-  if (value instanceof Pairs) return Object.fromEntries(Array.from(value, ([key, it]) => [text(key), plain(it)]));
-  return Array.isArray(value) ? value.map(plain) : text(value);
+  if (value instanceof Pairs)
+    return Object.fromEntries(Array.from(value, ([key, it]) => [text(key), plain(/** @type {unknown} */ (it))]));
+  return /** @type {Plain<T>} */ (Array.isArray(value) ? value.map(plain) : text(value));
 }
 
 /**
  * A map as an object. Unlike with `plain`, its values stay as they are.
- * @param {Pairs} pairs
- * @returns {Fields}
+ * @template T
+ * @param {MapReply<T>} pairs
+ * @returns {T}
  */
 export const fieldsOf = pairs => Object.fromEntries(Array.from(pairs, ([name, value]) => [text(name), value]));
 
 /** @param {Command[]} commands */
 function encode(commands) {
-  const word = bytes => [`$${bytes.length}\r\n`, bytes, '\r\n'];
+  /** @param {Uint8Array} bytes */
+  const word = bytes => [`$${bytes.length}\r\n`, /** @type {BlobPart} */ (bytes), '\r\n'];
   return new Blob(commands.flatMap(words => [`*${words.length}\r\n`, ...words.map(bytesOf).flatMap(word)]));
 }
 
@@ -62,6 +90,7 @@ const INCOMPLETE = Symbol('incomplete');
  */
 function parse(bytes) {
   let at = 0;
+  /** @returns {Reply} */
   function next() {
     const end = bytes.indexOf(10, at);
     if (end < 0) throw INCOMPLETE;
@@ -79,8 +108,9 @@ function parse(bytes) {
       return kind === '!' ? new Failure(text(body)) : body;
     }
     if ('*~>%|'.includes(kind)) {
+      /** @type {Reply[]} */
       const items = '%|'.includes(kind) ? new Pairs() : [];
-      while (items.length < count) items.push(items instanceof Pairs ? [next(), next()] : next());
+      while (items.length < count) items.push('%|'.includes(kind) ? [next(), next()] : next());
       return kind === '|' ? next() : items;
     }
     if (kind === ':' || kind === '(') return Number.isSafeInteger(count) ? count : BigInt(line);
@@ -104,6 +134,7 @@ export const hooks = { loggedOut() {}, locked: async () => false };
 
 // The page's half of the session's token. Other ports of this host get the cookie, but not this.
 const TOKEN = 'ochre-token';
+/** @type {?string} */
 let unstoredToken = null;
 
 function token() {
@@ -131,7 +162,7 @@ export async function logIn(user, password) {
  * Sends one request. A lost connection throws a TypeError, any other refusal a Failure.
  * @param {string} action
  * @param {Command[]} commands
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  * @returns {Promise<Response>}
  */
 export async function post(action, commands = [], signal = undefined) {
@@ -148,32 +179,36 @@ export async function post(action, commands = [], signal = undefined) {
 export const repliesOf = async response => parse(new Uint8Array(await response.arrayBuffer()))[0];
 
 // Commands that the user may not run. Asking again every second would flood the ACL log.
+/** @type {Map<string, Failure>} */
 export const denied = new Map();
 
 /**
  * Runs commands on one connection. Each reply may be a Failure.
- * @param {Command[]} commands
- * @returns {Promise<Reply[]>}
+ * @template {Command[]} const C
+ * @param {C} commands
  */
 export async function run(commands) {
   const replies = await repliesOf(await post('commands', commands));
-  return commands.map((command, at) => {
+  const all = commands.map((command, at) => {
     const reply = at < replies.length ? replies[at] : new Failure('CUT');
     return reply instanceof Failure ? Object.assign(reply, { command }) : reply;
   });
+  return /** @type {Replies<C, Failure>} */ (all);
 }
 
 /**
  * Like `run`, but throws the first Failure.
- * @param {...Command} commands
+ * @template {Command[]} const C
+ * @param {C} commands
  */
 export async function ask(...commands) {
+  /** @param {Command} command */
   const nameOf = command => command.slice(0, 2).map(text).join(' ');
   const known = commands.map(command => denied.get(nameOf(command))).find(Boolean);
   if (known) throw known;
-  const replies = await run(commands);
+  const replies = await run(/** @type {Command[]} */ (commands));
   const failure = replies.flatMap(it => (Array.isArray(it) ? it : [it])).find(it => it instanceof Failure);
-  if (!failure) return replies;
+  if (!failure) return /** @type {Replies<C>} */ (replies);
   if (/^NOPERM.* command$/.test(failure.message)) denied.set(nameOf(failure.command), failure);
   throw failure;
 }
@@ -185,7 +220,7 @@ export async function ask(...commands) {
  * @param {(reply: Reply) => void} onReply
  */
 export async function listen(command, signal, onReply) {
-  const reader = (await post('listen', [command], signal)).body.getReader();
+  const reader = present((await post('listen', [command], signal)).body).getReader();
   /** @type {Uint8Array} */
   let rest = new Uint8Array();
   for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
@@ -212,7 +247,7 @@ export const partsOf = (line, separator = ',') =>
 
 /**
  * Parses the text of INFO into an object.
- * @param {Reply} reply
+ * @param {string} reply
  * @returns {Fields}
  */
 export const infoOf = reply =>
@@ -229,6 +264,10 @@ export const infoOf = reply =>
  */
 export function split(line) {
   const words = line.match(/"(?:\\.|[^"\\])*"|'[^']*'|\S+/gs) ?? [];
+  /**
+   * @param {string} word
+   * @param {string} quote
+   */
   const isQuoted = (word, quote) => word.length > 1 && word[0] === quote && word.at(-1) === quote;
   return words.map(word => {
     if (isQuoted(word, '"')) return unescaped(word.slice(1, -1));

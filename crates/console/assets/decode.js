@@ -21,8 +21,9 @@ const INDENT_MAX = 40;
 async function gunzip(bytes, most) {
   const stream = new Blob([bytes.slice()]).stream().pipeThrough(new DecompressionStream('gzip'));
   const reader = stream.getReader();
+  /** @type {Uint8Array<ArrayBuffer>[]} */
   const chunks = [];
-  for (let length = 0; length <= most; length += chunks.at(-1).length) {
+  for (let length = 0; length <= most; length += chunks[chunks.length - 1].length) {
     const chunk = await reader.read();
     if (chunk.done) break;
     chunks.push(chunk.value);
@@ -55,11 +56,15 @@ function extension(reader, length) {
  */
 function readPacked(reader) {
   const next = () => reader.nested(() => readPacked(reader));
+  /** @param {number} count */
   const array = count => ({ brackets: '[]', items: reader.times(count, () => [next()]) });
+  /** @param {number} count */
   const map = count => ({ brackets: '{}', items: reader.times(count, () => [next(), next()]) });
+  /** @param {number} length */
   const string = length => quoted(new TextDecoder('utf-8', { fatal: true }).decode(reader.bytes(length)));
   const tag = reader.count(1);
   // The families with several widths have them in rising order.
+  /** @param {number} first */
   const width = first => 2 ** (tag - first);
   if (tag < 0x80) return String(tag);
   if (tag < 0x90) return map(tag - 0x80);
@@ -85,6 +90,7 @@ function readPacked(reader) {
  */
 function print(whole) {
   let out = '';
+  /** @type {Set<Shape>} */
   const outer = new Set();
   /** @param {Shape} shape */
   function put(shape) {
@@ -105,7 +111,7 @@ function print(whole) {
         put(item[0]);
         out += ': ';
       }
-      put(item.at(-1));
+      put(item[item.length - 1]);
     }
     outer.delete(shape);
     out += `${shape.items.length ? `\n${'  '.repeat(outer.size)}` : ''}${shape.brackets[1]}`;

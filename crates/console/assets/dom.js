@@ -1,13 +1,14 @@
 // Elements, numbers, tables, dialogs and regions. Text only ever becomes text nodes.
 
-import { Failure, escaped, shown } from './api.js';
+import { Failure, escaped, present, shown } from './api.js';
 import { S, t } from './state.js';
 
 /**
+ * An element that must be on the page.
  * @param {string} selector
  * @returns {HTMLElement}
  */
-export const $ = selector => document.querySelector(selector);
+export const $ = selector => present(/** @type {?HTMLElement} */ (document.querySelector(selector)));
 
 /**
  * @param {Content} child
@@ -33,9 +34,9 @@ export function h(tag, props, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(props ?? {})) {
     if (value == null || value === false) continue;
-    if (name.startsWith('on')) element.addEventListener(name.slice(2), value);
+    if (name.startsWith('on')) element.addEventListener(name.slice(2), /** @type {EventListener} */ (value));
     else if (name === 'css') Object.entries(value).forEach(([key, it]) => element.style.setProperty(key, it));
-    else element.setAttribute(name, value === true && !name.startsWith('aria') ? '' : value);
+    else element.setAttribute(name, value === true && !name.startsWith('aria') ? '' : String(value));
   }
   fill(element, children);
   return element;
@@ -81,6 +82,7 @@ export function duration(seconds) {
 /**
  * A time in the browser's zone, as 2026-12-31 08:00:00.000; null if it is out of range.
  * @param {number} ms
+ * @returns {?string}
  */
 export function moment(ms) {
   const local = new Date(ms - 60000 * new Date(ms).getTimezoneOffset());
@@ -95,7 +97,7 @@ export function zone() {
 }
 
 /** @param {number} unix */
-const iso = unix => moment(unix * 1000);
+const iso = unix => present(moment(unix * 1000));
 
 /**
  * @param {number} unix
@@ -160,6 +162,7 @@ export function table(columns, rows) {
   const all = columns.map(column => [column].flat());
   /** @param {string[]} column */
   const head = ([title, kind]) => (title ? h('th', { scope: 'col', class: kind }, title) : h('td', { class: kind }));
+  /** @param {Content[]} cells */
   const row = cells =>
     h(
       'tr',
@@ -220,7 +223,7 @@ export function failed(error) {
 function advice(error) {
   const command = error.message.match(/'([^']+)' command/)?.[1];
   const key = error.command.find(word => word instanceof Uint8Array);
-  const isRead = key && /key/.test(error.message) && !['EVAL', 'UNLINK', 'RENAMENX'].includes(error.command[0]);
+  const isRead = key && /key/.test(error.message) && !['EVAL', 'UNLINK', 'RENAMENX'].includes(String(error.command[0]));
   const rule = command ? `+${command}` : isRead && `"%R~${escaped(key.subarray(0, 200))}"`;
   return (
     rule && [
@@ -233,14 +236,16 @@ function advice(error) {
 /** @param {Error} error */
 export const isOffline = error => error instanceof TypeError && /fetch|network|load failed/i.test(error.message);
 
-/** @param {Error} error */
+/** @param {unknown} error */
 export function explain(error) {
+  if (!(error instanceof Error)) return String(error);
   const [code, , address] = error.message.split(' ');
   if (code === 'CUT') return t('The reply was larger than 8 MB, or took longer than a minute.');
   if (code === 'MOVED' || code === 'ASK') return t('Node {0} has this key.', address);
   return isOffline(error) ? t('The server does not answer') : error.message.replace(/ script: \w{40}, on @.*/, '');
 }
 
+/** @type {Set<Region>} */
 const regions = new Set();
 
 /**
@@ -262,9 +267,9 @@ export function region(load, seconds = 0) {
       return isOffline(error) && !element.hasAttribute('aria-busy') ? [...element.childNodes] : failed(error);
     });
     if (mine !== turn) return;
-    const focus = element.contains(document.activeElement) && document.activeElement.id;
+    const focus = element.contains(document.activeElement) && document.activeElement?.id;
     const scroller = () => element.querySelector('pre, .box, .scroll');
-    const { scrollLeft, scrollTop } = scroller() ?? {};
+    const { scrollLeft = 0, scrollTop = 0 } = scroller() ?? {};
     fill(element, content);
     scroller()?.scrollTo(scrollLeft, scrollTop);
     if (focus) document.getElementById(focus)?.focus({ preventScroll: true });
@@ -280,10 +285,11 @@ export function region(load, seconds = 0) {
 export function refreshRegions() {
   for (const element of regions) {
     const active = document.activeElement;
+    const selection = getSelection();
     const isInUse =
-      (element.contains(active) && !active.id) ||
+      (element.contains(active) && !active?.id) ||
       element.querySelector('td details[open]') ||
-      (!getSelection().isCollapsed && element.contains(getSelection().anchorNode));
+      (selection && !selection.isCollapsed && element.contains(selection.anchorNode));
     if (!element.isConnected) regions.delete(element);
     else if (element.due <= performance.now() && !isInUse) element.reload();
   }
@@ -292,13 +298,12 @@ export function refreshRegions() {
 /**
  * A labelled input. `props.tag` selects a textarea or a select.
  * @param {string} label
- * @param {Props} props
+ * @param {Props & { tag?: 'input' | 'textarea' | 'select' }} props
  * @param {...Content} children
- * @returns {HTMLLabelElement & { input: HTMLInputElement }}
  */
 export const field = (label, { tag = 'input', value = '', ...props } = {}, ...children) => {
   const input = h(tag, { spellcheck: 'false', autocomplete: 'off', autocapitalize: 'off', ...props }, children);
-  if (tag !== 'select') input.value = value;
+  if (tag !== 'select') input.value = String(value ?? '');
   return Object.assign(h('label', { class: 'field' }, h('span', {}, label), input), { input });
 };
 
@@ -318,6 +323,7 @@ export function dialog(title, content, action, act = async () => {}, { canStop =
   const detail = h('div');
   const confirm = h('button', { class: 'act' }, action);
   const cancel = button(t('Cancel'), () => box.close());
+  /** @param {Event} event */
   async function onsubmit(event) {
     event.preventDefault();
     confirm.disabled = true;
@@ -328,7 +334,10 @@ export function dialog(title, content, action, act = async () => {}, { canStop =
       box.close('done');
     } catch (failure) {
       Object.assign(error, { hidden: false, textContent: explain(failure) });
-      fill(detail, failure.message.startsWith('NOPERM') ? advice(failure) : failure.detail);
+      fill(
+        detail,
+        failure instanceof Failure && (failure.message.startsWith('NOPERM') ? advice(failure) : failure.detail),
+      );
       confirm.disabled = false;
       cancel.disabled = false;
     }

@@ -10,20 +10,23 @@ const REFRESH = 5;
 
 /**
  * The replies of FT.INFO, in the order of their names. `name` has the bytes of each.
- * @returns {Promise<Fields[]>}
+ * @returns {Promise<Index[]>}
  */
 async function loadIndexes() {
   const [names] = await ask(['FT._LIST']);
   names.sort((a, b) => byName(text(a), text(b)));
-  const infos = names.length ? await ask(...names.map(name => ['FT.INFO', name])) : [];
+  const infos = names.length
+    ? /** @type {MapReply<IndexInfo>[]} */ (await ask(...names.map(name => ['FT.INFO', name])))
+    : [];
   return infos.map((info, at) => ({ ...plain(info), name: names[at] }));
 }
 
 /**
- * @param {Fields[]} indexes
- * @param {(index: Fields) => void} choose
+ * @param {Index[]} indexes
+ * @param {(index: Index) => void} choose
  */
 function indexTable(indexes, choose) {
+  /** @param {Index} it */
   const row = it => [
     h('button', { class: 'go m', id: `index-${shown(it.name)}`, onclick: () => choose(it) }, shown(it.name)),
     [`${it.index_definition.key_type} `, mono(it.index_definition.prefixes.map(prefix => `${prefix}*`).join(' '))],
@@ -45,19 +48,22 @@ function indexTable(indexes, choose) {
 
 /**
  * One page of results. Each field of the index but a vector is a column.
- * @param {Fields} index
+ * @param {Index} index
  * @param {string} query
  * @param {number} start
  * @param {(start: number) => void} turnTo
  */
 async function results(index, query, start, turnTo) {
   const names = index.attributes.filter(it => it.type !== 'VECTOR').map(it => it.attribute);
+  /** @type {['FT.SEARCH', ...Command]} */
   const command = ['FT.SEARCH', index.name, query, 'RETURN', names.length, ...names, 'LIMIT', start, PAGE];
   const reply = fieldsOf((await ask(command))[0]);
+  /** @param {SearchResult} result */
   const row = result => {
     const { id, extra_attributes: pairs } = fieldsOf(result);
-    const values = fieldsOf(pairs ?? []);
+    const values = pairs ? fieldsOf(pairs) : {};
     const link = `#keys?${new URLSearchParams({ db: '0', key: escaped(id) })}`;
+    /** @param {string} name */
     const cell = name => Object.hasOwn(values, name) && mono(shown(values[name] ?? '', 200));
     return [h('a', { class: 'go m whole', href: link }, shown(id)), ...names.map(cell)];
   };
@@ -80,16 +86,18 @@ async function results(index, query, start, turnTo) {
 
 /**
  * The query field of an index, and its results.
- * @param {Fields} index
+ * @param {Index} index
  */
 function querying(index) {
   let query = '*';
   let start = 0;
   const input = h('input', { class: 'm', value: query, 'aria-label': t('Query'), spellcheck: 'false' });
+  /** @param {number} first */
   function turnTo(first) {
     start = first;
     found.reload();
   }
+  /** @param {Event} event */
   function onsubmit(event) {
     event.preventDefault();
     query = input.value.trim() || '*';
@@ -106,6 +114,7 @@ function querying(index) {
 // The screen.
 export function indexes() {
   const lower = h('section');
+  /** @param {Index} index */
   const choose = index => fill(lower, querying(index));
   const list = region(async () => {
     const all = await loadIndexes();

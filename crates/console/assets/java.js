@@ -2,6 +2,7 @@
 //
 // Source: Java Object Serialization Specification, chapter 6, and the "Serialized Form" of the JDK's classes.
 
+import { present } from './api.js';
 import { Reader, dateOf, hex, quoted } from './reader.js';
 
 const TAGS = {
@@ -56,6 +57,7 @@ function timeOf(block) {
   const kind = reader.count(1);
   if (kind === 2) return dateOf(Number(reader.signed(8)) * 1000 + Math.floor(reader.count(4) / 1e6));
   if (kind !== 3 && kind !== 5) return null;
+  /** @param {number} value */
   const two = value => String(value).padStart(2, '0');
   const date = [reader.signed(4), two(reader.count(1)), two(reader.count(1))].join('-');
   if (kind === 3) return date;
@@ -69,22 +71,41 @@ function timeOf(block) {
   return `${date}T${time.map(two).join(':')}${nanos}`;
 }
 
+/** @param {JavaItem} item */
+const isClass = item => item instanceof Object && 'fields' in item;
+
+/** @param {JavaItem} item */
+function asClass(item) {
+  if (!isClass(item)) throw new RangeError('not a class');
+  return item;
+}
+
+/** @param {JavaItem} item */
+function asBlock(item) {
+  if (!(item instanceof Uint8Array)) throw new RangeError('not a block');
+  return item;
+}
+
 /**
  * The text of an object that stands for one value, such as a Long or a date. Null for all others.
  * @param {string} name
- * @param {Map<string, any>} fields
- * @param {any[]} more
- * @returns {?string}
+ * @param {Map<string, Shape>} fields
+ * @param {JavaItem[]} more
+ * @returns {?Shape}
  */
 function simpleValue(name, fields, more) {
-  if (BOXES.test(name)) return fields.get('value');
-  if (name === 'java.util.Date') return dateOf(Number(new Reader(more[0]).signed(8)));
-  if (name === 'java.time.Ser') return timeOf(more[0]);
-  if (name === 'java.math.BigInteger' && /^0x[0-9a-f]*$/.test(fields.get('magnitude'))) {
-    return String(BigInt(fields.get('signum')) * BigInt(`0x0${fields.get('magnitude').slice(2)}`));
+  if (BOXES.test(name)) return fields.get('value') ?? null;
+  if (name === 'java.util.Date') return dateOf(Number(new Reader(asBlock(more[0])).signed(8)));
+  if (name === 'java.time.Ser') return timeOf(asBlock(more[0]));
+
+  const magnitude = String(fields.get('magnitude'));
+  if (name === 'java.math.BigInteger' && /^0x[0-9a-f]*$/.test(magnitude)) {
+    return String(BigInt(String(fields.get('signum'))) * BigInt(`0x0${magnitude.slice(2)}`));
   }
-  if (name === 'java.math.BigDecimal' && typeof fields.get('intVal') === 'string') {
-    const [, sign, digits] = fields.get('intVal').match(/^(-?)(\d{1,200})$/);
+
+  const unscaled = fields.get('intVal');
+  if (name === 'java.math.BigDecimal' && typeof unscaled === 'string') {
+    const [, sign, digits] = present(unscaled.match(/^(-?)(\d{1,200})$/));
     const scale = Number(fields.get('scale'));
     if (scale <= 0 || scale > 100) return `${sign}${digits}${scale ? `E${-scale}` : ''}`;
     const padded = digits.padStart(scale + 1, '0');
@@ -99,20 +120,25 @@ function simpleValue(name, fields, more) {
  * @returns {Shape}
  */
 export function readJava(reader) {
-  /** @type {any[]} Shapes and class descriptions, by their handles. */
+  /** @type {JavaItem[]} Shapes and class descriptions, by their handles. */
   const handles = [];
   const name = () => quoted(utf(reader.bytes(reader.count(2)).subarray(0, NAME_MAX))).slice(1, -1);
+  /** @param {number} tag */
   const isAt = tag => reader.all[reader.at] === tag;
 
+  /**
+   * @template {JavaItem} T
+   * @param {T} item
+   */
   function remember(item) {
     handles.push(item);
     return item;
   }
 
-  /** @returns {Shape} */
+  /** @param {JavaItem} item */
   function shapeOf(item) {
     if (item instanceof Uint8Array) return hex(item);
-    if (item?.fields) return `class ${item.name}`;
+    if (isClass(item)) return `class ${item.name}`;
     return item ?? 'null';
   }
 
@@ -136,6 +162,7 @@ export function readJava(reader) {
 
   /** @param {boolean} isProxy */
   function description(isProxy) {
+    /** @type {JavaClass} */
     const it = remember({ name: 'Proxy', flags: 0, fields: [], parent: null });
     if (isProxy) {
       reader.times(reader.count(4), name);
@@ -154,13 +181,15 @@ export function readJava(reader) {
     return it;
   }
 
+  /** @returns {Shape} */
   function object() {
     const classes = [];
-    for (let it = content(); it; it = it.parent) {
-      if (classes.unshift(it) > ANCESTORS_MAX) throw new RangeError('too many ancestors');
+    for (let it = content(); it; it = asClass(it).parent) {
+      if (classes.unshift(asClass(it)) > ANCESTORS_MAX) throw new RangeError('too many ancestors');
     }
-    const own = classes.at(-1);
+    const own = present(classes.at(-1));
     const handle = handles.length;
+    /** @type {Container} */
     const shape = remember({ title: own.name, brackets: '{}', items: [] });
     for (const it of own.flags & EXTERNAL ? [own] : classes) {
       const fields = new Map(it.fields.map(([type, field]) => [field, value(type)]));
@@ -185,18 +214,21 @@ export function readJava(reader) {
   }
 
   function array() {
-    const type = content().name[1];
+    const type = asClass(content()).name[1];
     const count = reader.count(4);
     if (type === 'B') return remember(hex(reader.bytes(count)));
+    /** @type {Container} */
     const shape = remember({ brackets: '[]', items: [] });
     shape.items = reader.times(count, () => [value(type)]);
     return shape;
   }
 
   function constant() {
-    const type = content().name;
+    const type = asClass(content()).name;
     const handle = handles.push(null) - 1;
-    return (handles[handle] = `${type}.${content().slice(1, -1).slice(0, NAME_MAX)}`);
+    const label = content();
+    if (typeof label !== 'string') throw new RangeError('not a string');
+    return (handles[handle] = `${type}.${label.slice(1, -1).slice(0, NAME_MAX)}`);
   }
 
   function reference() {
@@ -205,6 +237,7 @@ export function readJava(reader) {
     return item;
   }
 
+  /** @type {Record<number, () => JavaItem>} */
   const READERS = {
     [TAGS.null]: () => null,
     [TAGS.reference]: reference,
@@ -220,7 +253,7 @@ export function readJava(reader) {
     [TAGS.longBlock]: () => reader.bytes(reader.count(4)),
   };
 
-  /** @returns {any} A shape, a class description, a block of bytes, or null. */
+  /** @returns {JavaItem} */
   function content() {
     const read = READERS[reader.count(1)];
     if (!read) throw new RangeError('unknown tag');

@@ -6,7 +6,7 @@
 // An edit checks only the part that it replaces, so it leaves other clients' writes to other parts alone.
 // Inside an array it checks the whole element, because an insertion gives the index to another element.
 
-import { Failure, bytesOf, shown, text } from './api.js';
+import { Failure, bytesOf, present, shown, text } from './api.js';
 import { branch, button, dim, field, h, mono, number, region, size } from './dom.js';
 import { askDb, t } from './state.js';
 
@@ -18,7 +18,7 @@ const OPEN_DEPTH = 2;
 const REFRESH = 3;
 
 /** @param {string} source */
-const tokensOf = source => source.match(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g);
+const tokensOf = source => source.match(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g) ?? [];
 
 /**
  * Indents JSON without parsing its numbers. Returns null for anything but an object or an array.
@@ -31,6 +31,7 @@ export function prettyJson(source) {
     return null;
   }
   let depth = 0;
+  /** @param {number} change */
   const newLine = change => `\n${'  '.repeat(Math.min(20, (depth += change)))}`;
   const tokens = tokensOf(source);
   return tokens.map((token, at) => {
@@ -47,13 +48,14 @@ export function prettyJson(source) {
  * @returns {[string | number, string][]}
  */
 function split(source) {
+  /** @type {string[][]} */
   const parts = [[]];
   let depth = 0;
-  for (const token of tokensOf(source.slice(1, -1)) ?? []) {
+  for (const token of tokensOf(source.slice(1, -1))) {
     if (token === '{' || token === '[') depth++;
     if (token === '}' || token === ']') depth--;
     if (token === ',' && depth === 0) parts.push([]);
-    else parts.at(-1).push(token);
+    else parts[parts.length - 1].push(token);
   }
   return parts
     .filter(part => part.length > 0)
@@ -92,6 +94,7 @@ function smallPart(parent, name, source) {
  */
 async function readParts(key, parent, names) {
   const paths = names.map(name => (parent ? childPath(parent.path, name) : '$'));
+  /** @param {Reply} reply */
   const first = reply => text([reply].flat(2)[0]);
   const facts = await askDb(
     ...paths.flatMap(path => [
@@ -102,19 +105,21 @@ async function readParts(key, parent, names) {
   const all = names.map((name, at) => ({
     name,
     path: paths[at],
-    type: first(facts[2 * at]),
-    bytes: first(facts[2 * at + 1]),
+    type: String(first(facts[2 * at]) ?? ''),
+    bytes: Number(first(facts[2 * at + 1])),
   }));
-  const found = all.filter(it => it.type != null);
+  const found = all.filter(it => it.type);
+  /** @type {Fields} */
   const lengths = { object: 'JSON.OBJLEN', array: 'JSON.ARRLEN', string: 'JSON.STRLEN' };
+  /** @param {(typeof all)[0]} it */
   const read = it => [it.bytes > SMALL_BYTES ? lengths[it.type] : 'JSON.GET', key, it.path];
   const replies = found.length ? (await askDb(...found.map(read))).map(first) : [];
   return found.flatMap((it, at) => {
     const reply = replies[at];
     if (reply == null || reply === '[]') return [];
     // The reply to a path that begins with `$` is a list of the matches.
-    if (it.bytes <= SMALL_BYTES) return [smallPart(parent, it.name, reply.slice(1, -1))];
-    return [{ ...it, parent, type: it.type === 'string' ? 'value' : it.type, count: reply }];
+    if (it.bytes <= SMALL_BYTES) return [smallPart(parent, it.name, String(reply).slice(1, -1))];
+    return [{ ...it, parent, type: it.type === 'string' ? 'value' : it.type, count: Number(reply) }];
   });
 }
 
@@ -144,7 +149,7 @@ async function childrenOf(key, part, start) {
  */
 function checkOf(key, part, isReplaced) {
   let guarded = isReplaced ? part : null;
-  for (let it = part; it?.source != null; it = it.parent) {
+  for (let it = /** @type {?JsonPart} */ (part); it?.source != null; it = it.parent) {
     if (typeof it.name === 'number') guarded = it;
   }
   if (!guarded) return [['JSON.TYPE', key, part.path], part.type];
@@ -153,7 +158,7 @@ function checkOf(key, part, isReplaced) {
 
 /**
  * The text of an editor's field. Throws unless it is JSON.
- * @param {{ input: HTMLInputElement }} value
+ * @param {{ input: { value: string } }} value
  */
 function jsonIn({ input }) {
   try {
@@ -172,9 +177,10 @@ function jsonIn({ input }) {
  */
 function partTools(key, part, edit) {
   const { path, source } = part;
+  /** @param {string} value */
   const valueField = value => field(t('Value, as JSON'), { tag: 'textarea', class: 'm', required: true, value });
   function replace() {
-    const value = valueField(h('pre', {}, prettyJson(source) ?? source).textContent);
+    const value = valueField(h('pre', {}, prettyJson(present(source)) ?? source).textContent);
     const writes = () => [['JSON.SET', key, path, jsonIn(value)]];
     edit(shown(path), [value, () => ({ checks: [checkOf(key, part, true)], writes: writes() })]);
   }
@@ -195,7 +201,11 @@ function partTools(key, part, edit) {
   }
   function remove() {
     const change = () => ({ checks: [checkOf(key, part, true)], writes: [['JSON.DEL', key, path]] });
-    edit(t('Remove this element?'), [h('p', {}, mono(`${shown(path)} = ${shown(source)}`)), change], t('Remove'));
+    edit(
+      t('Remove this element?'),
+      [h('p', {}, mono(`${shown(path)} = ${shown(present(source))}`)), change],
+      t('Remove'),
+    );
   }
   /**
    * @param {string} label
@@ -237,6 +247,7 @@ export function jsonTree(key, edit) {
   /** @param {JsonPart} part */
   function pager({ path, count }) {
     const start = starts.get(path) ?? 0;
+    /** @param {number} index */
     function turnTo(index) {
       starts.set(path, Math.max(0, Math.min(count - 1, index)));
       element.reload();
@@ -258,6 +269,7 @@ export function jsonTree(key, edit) {
   /**
    * @param {JsonPart} part
    * @param {number} levels The levels that are open unless the user has closed them.
+   * @returns {Promise<Content>}
    */
   async function item(part, levels) {
     const tools = partTools(key, part, edit);
@@ -272,6 +284,7 @@ export function jsonTree(key, edit) {
     return branch(`part-${part.path}`, labelOf(part), tools, inner, toggle);
   }
 
+  /** @type {Region} */
   const element = region(async () => {
     const [root] = await readParts(key, null, ['']);
     return root && h('ul', { class: 'tree json' }, await item(root, root.source == null ? 1 : OPEN_DEPTH));

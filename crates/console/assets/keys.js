@@ -1,6 +1,6 @@
 // Keys: the tree or the search, memory by prefix, and the largest keys.
 
-import { Failure, escaped, fieldsOf, plain, shown, text, unescaped } from './api.js';
+import { Failure, escaped, fieldsOf, orNull, present, shown, text, unescaped } from './api.js';
 import {
   big,
   button,
@@ -43,7 +43,8 @@ const SHOWN_MAX = 1000;
 
 /**
  * Lays items with `bytes` out as a squarified treemap.
- * @param {{ bytes: number }[]} items
+ * @template {{ bytes: number }} Item
+ * @param {Item[]} items
  * @param {number} x
  * @param {number} y
  * @param {number} width
@@ -51,11 +52,13 @@ const SHOWN_MAX = 1000;
  */
 function squarify(items, x, y, width, height) {
   let rest = items.filter(it => it.bytes > 0).sort((a, b) => b.bytes - a.bytes);
+  /** @param {Item[]} list */
   const sum = list => list.reduce((total, it) => total + it.bytes, 0);
   const boxes = [];
   while (rest.length && width > 1 && height > 1) {
     const scale = (width * height) / sum(rest);
     const side = Math.min(width, height);
+    /** @param {Item[]} row */
     const worst = row =>
       Math.max(...row.map(it => (side * side * it.bytes) / (sum(row) ** 2 * scale)).map(it => Math.max(it, 1 / it)));
     let count = 1;
@@ -84,7 +87,7 @@ function squarify(items, x, y, width, height) {
   return boxes;
 }
 
-/** @param {{ x: number, y: number, width: number, height: number }} box */
+/** @param {Box} box */
 const place = box => ({ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` });
 
 /**
@@ -95,6 +98,10 @@ const place = box => ({ left: `${box.x}px`, top: `${box.y}px`, width: `${box.wid
  */
 function treemap(groups, prefix, choose) {
   const map = h('div', { class: 'map', role: 'group', 'aria-label': t('Memory by prefix') });
+  /**
+   * @param {Box & { item: KeyGroup }} box
+   * @param {boolean} isButton
+   */
   function cell(box, isButton) {
     const { item } = box;
     const css = {
@@ -113,6 +120,7 @@ function treemap(groups, prefix, choose) {
       ? h('button', { ...props, onclick: () => choose({ pattern: item.pattern }) }, lines)
       : h('span', props, isLegible && lines);
   }
+  /** @param {Box & { item: PrefixGroup }} box */
   function outer(box) {
     const head = box.height > 44 ? 17 : 0;
     const cells = squarify(box.item.groups, 0, head, box.width, box.height - head).map(it => cell(it, false));
@@ -132,15 +140,19 @@ function treemap(groups, prefix, choose) {
     bytes: members.reduce((sum, it) => sum + it.bytes, 0),
   }));
   new ResizeObserver(() => {
-    const items = prefix == null ? firsts : groups.filter(it => it.prefix === prefix);
-    const boxes = squarify(items, 0, 0, map.clientWidth, map.clientHeight);
-    fill(map, prefix == null ? boxes.map(outer) : boxes.map(it => cell(it, true)));
+    const { clientWidth: width, clientHeight: height } = map;
+    const members = groups.filter(it => it.prefix === prefix);
+    const cells =
+      prefix == null
+        ? squarify(firsts, 0, 0, width, height).map(outer)
+        : squarify(members, 0, 0, width, height).map(it => cell(it, true));
+    fill(map, cells);
   }).observe(map);
   return map;
 }
 
 /**
- * @param {Reply[]} reply
+ * @param {PrefixRow} reply
  * @returns {KeyGroup}
  */
 function groupOf([pattern, type, keys, bytes]) {
@@ -168,19 +180,22 @@ function wordsOf(pattern) {
 
 /** @param {() => void} changed */
 export function dbChooser(changed) {
-  const known = new Map([[0, { keys: 0 }], [S.db, { keys: 0 }], ...databases(S.info)]);
+  const known = new Map([[0, { keys: '0' }], [S.db, { keys: '0' }], ...databases(S.info)]);
+  /** @param {[number, Fields]} entry */
   const option = ([db, it]) =>
     h('option', { value: db, selected: db === S.db }, `${t('db')} ${db} (${big(Number(it.keys))})`);
-  const onchange = ({ target }) =>
-    chooseDb(Number(target.value)).then(changed, error => {
-      target.value = S.db;
-      target.after(failed(error));
+  const onchange = () =>
+    chooseDb(Number(select.value)).then(changed, error => {
+      select.value = String(S.db);
+      select.after(failed(error));
     });
-  return h(
+  /** @type {HTMLSelectElement} */
+  const select = h(
     'select',
     { id: 'db', 'aria-label': t('Database'), onchange },
     [...known].sort((a, b) => a[0] - b[0]).map(option),
   );
+  return select;
 }
 
 /**
@@ -196,13 +211,13 @@ async function keyTable(names, onOpen) {
   ]);
   const replies = names.length ? await runDb(commands) : [];
   // A key that the user may not read still gets its row.
-  const facts = replies.map(it => (it instanceof Failure ? null : it));
+  const facts = replies.map(orNull);
   const rows = [];
   for (const [at, name] of names.entries()) {
-    const [type, bytes, ttl] = facts.slice(3 * at, 3 * at + 3);
+    const [type, bytes, ttl] = /** @type {[?string, ?number, ?number]} */ (facts.slice(3 * at, 3 * at + 3));
     if (type === 'none') continue;
-    const expiry = ttl < 0 ? t('never') : duration(ttl);
-    rows.push([keyButton(name, type, onOpen), bytes == null ? '-' : size(bytes), ttl == null ? '-' : expiry]);
+    const expiry = ttl == null ? '-' : ttl < 0 ? t('never') : duration(ttl);
+    rows.push([keyButton(name, type, onOpen), bytes == null ? '-' : size(bytes), expiry]);
   }
   return table([t('Key'), [t('Size'), 'num'], [t('Expires in'), 'num']], rows);
 }
@@ -231,7 +246,7 @@ async function continueSearch(search, type, isWanted) {
  * @param {OnKey} onOpen
  */
 async function foundKeys(view, list, onOpen) {
-  const search = view.search;
+  const search = present(view.search);
   if (search.wantsMore) await continueSearch(search, view.type, () => view.search === search && list.isConnected);
   const isDone = isFinished(search);
   const count = number(search.found.size);
@@ -259,8 +274,9 @@ async function foundKeys(view, list, onOpen) {
 async function loadUsage(wantedType) {
   const [pairs] = await askDb(['MEMORY', 'PREFIXES']);
   const reply = fieldsOf(pairs);
+  /** @param {PrefixRow[]} rows */
   const ofType = rows => rows.filter(([, type]) => !wantedType || text(type) === wantedType).map(groupOf);
-  return { ...plain(reply), groups: ofType(reply.prefixes), largest: ofType(reply.largest) };
+  return { ...reply, complete: reply.complete > 0, groups: ofType(reply.prefixes), largest: ofType(reply.largest) };
 }
 
 /**
@@ -273,7 +289,8 @@ async function allKeys(view, list, onOpen) {
   // The tree also works for a user who may not run MEMORY PREFIXES.
   const usage = await loadUsage(view.type).catch(error => (error instanceof Failure ? null : Promise.reject(error)));
   const tree = await keyTree(view, usage?.groups ?? [], list, onOpen);
-  if (view.tree.scans.get('')?.found.size === 0 && isFinished(view.tree.scans.get(''))) {
+  const root = view.tree.scans.get('');
+  if (root?.found.size === 0 && isFinished(root)) {
     const example = h('code', { class: 'sh' }, 'SET greeting hello');
     if (view.type) return notice(t('No key matches'));
     return notice(t('No keys yet'), h('p', {}, t('Try this in the command line:')), example);
@@ -317,9 +334,16 @@ function usageMap(usage, prefix, choose) {
  * @param {(type: string) => void} onChoose
  */
 function typeChooser(onChoose) {
-  const props = { 'aria-label': t('Type'), onchange: event => onChoose(event.target.value) };
   const others = Object.entries(otherNames()).map(([value, name]) => h('option', { value }, name));
-  return h('select', props, h('option', { value: '' }, t('All types')), typeOptions(), others);
+  const select = h(
+    'select',
+    { 'aria-label': t('Type') },
+    h('option', { value: '' }, t('All types')),
+    typeOptions(),
+    others,
+  );
+  select.onchange = () => onChoose(select.value);
+  return select;
 }
 
 /**
@@ -336,7 +360,7 @@ function showKey(side, key, onChange) {
   history.replaceState(null, '', `#keys?${S.query}`);
   fill(side, key ? viewer(key, onChange) : notice(t('Choose a key to see its value')));
   for (const opener of document.querySelectorAll('button.k')) {
-    opener.closest('tr, li').classList.toggle('on', key != null && opener.getAttribute('name') === escaped(key));
+    opener.closest('tr, li')?.classList.toggle('on', key != null && opener.getAttribute('name') === escaped(key));
   }
 }
 
@@ -359,6 +383,7 @@ export function keys(redraw) {
   };
   const side = h('section', { class: 'view', 'aria-label': t('Value') }, notice(t('Choose a key to see its value')));
 
+  /** @param {?Uint8Array} key */
   function open(key) {
     showKey(side, key, changed);
     // On a narrow screen, the value is below the list.
@@ -369,6 +394,7 @@ export function keys(redraw) {
     map.reload();
     startSearch();
   }
+  /** @param {?Uint8Array} key */
   function changed(key) {
     showKey(side, key, changed);
     refresh();
@@ -404,7 +430,7 @@ export function keys(redraw) {
   });
   const list = region(element => (view.search ? foundKeys(view, element, open) : allKeys(view, element, open)));
   if (S.query.has('key')) {
-    showKey(side, unescaped(S.query.get('key')), changed);
+    showKey(side, unescaped(present(S.query.get('key'))), changed);
     // The list above the value must have its height first.
     list.reload().then(() => innerWidth <= 1000 && side.scrollIntoView());
   }

@@ -1,6 +1,6 @@
 // Latency: a heat map of all commands, and one lane for each group of slow ones.
 
-import { ask, escaped, plain, shown, text } from './api.js';
+import { ask, escaped, fieldsOf, plain, shown } from './api.js';
 import { by, commandLine, date, h, micros, region, size } from './dom.js';
 import { S, t } from './state.js';
 import { colour, label, lane, latencyScale, paint, range, series } from './timeline.js';
@@ -88,14 +88,20 @@ function advice(name) {
 
 /**
  * @param {string} name
- * @param {Reply} worst
+ * @param {SlowCall} worst
  */
 function details(name, worst) {
   const { hasKey, why, remedy } = advice(name);
-  const parts = [
+  /** @type {[number, string, string][]} */
+  const phases = [
     [worst['waited-usec'], 'cool', t('waiting for another command')],
     [worst.usec, 'l3', t('execution')],
-  ].filter(([us]) => us > 0);
+  ];
+  const parts = phases.filter(([us]) => us > 0);
+  /**
+   * @param {string} href
+   * @param {string} words
+   */
   const link = (href, words) => h('a', { class: 'go', href }, words);
   return h(
     'div',
@@ -133,7 +139,10 @@ function details(name, worst) {
         { class: 'more' },
         hasKey &&
           worst.words[1] &&
-          link(`#keys?${new URLSearchParams({ db: worst.db, key: escaped(worst.words[1]) })}`, t('Open the key')),
+          link(
+            `#keys?${new URLSearchParams({ db: String(worst.db), key: escaped(worst.words[1]) })}`,
+            t('Open the key'),
+          ),
         name.startsWith('FLUSH') && link('#recovery', t('Open recovery')),
         link('#nodes', t('See nodes and clients')),
       ),
@@ -146,9 +155,10 @@ async function slowGroups() {
   const [from, to] = S.selection ?? range();
   const entries = (await ask(['RECORDER', 'SLOW', 1000]))[0].map(it => ({
     ...plain(it),
-    words: it.find(([name]) => text(name) === 'args')[1],
+    words: fieldsOf(it).args,
   }));
   // Numbers in a name are IDs, so such keys share a group.
+  /** @param {SlowCall} it */
   const groupOf = it =>
     `${shown(it.words[0], 30).toUpperCase()} ${it.words[1] ? shown(it.words[1], 60).replace(/\d+/g, '{id}') : ''}`;
   return [
@@ -163,6 +173,7 @@ async function slowGroups() {
 }
 
 export function latency() {
+  /** @type {string | null | undefined} */
   let open;
   const slow = region(async element => {
     const groups = await slowGroups();
@@ -176,6 +187,7 @@ export function latency() {
         open = open === key ? null : key;
         element.reload();
       };
+      /** @param {Pen} pen */
       const ticks = ({ g, height, x }) =>
         calls.forEach(it => {
           const length = 6 + ((height - 12) * it.usec) / groups[0].worst.usec;

@@ -5,7 +5,7 @@
 // server are regions (dom.js), so a screen is never redrawn under the user's hands.
 
 import { access } from './access.js';
-import { Failure, ask, denied, hooks, infoOf, logIn, plain, post, repliesOf, text } from './api.js';
+import { Failure, ask, denied, hooks, infoOf, logIn, plain, post, present, repliesOf, text } from './api.js';
 import { $, button, clock, dialog, duration, explain, field, fill, h, isOffline, refreshRegions } from './dom.js';
 import { indexes } from './indexes.js';
 import { keys } from './keys.js';
@@ -42,7 +42,7 @@ const screens = () => [
   ['more', more, t('More')],
 ];
 
-const changesLeft = () => Math.max(0, (S.session.changesUntil - performance.now()) / 1000);
+const changesLeft = () => Math.max(0, (present(S.session).changesUntil - performance.now()) / 1000);
 const changesLabel = () => (changesLeft() ? t('Changes allowed: {0}', duration(changesLeft())) : t('Allow changes'));
 const toggleChanges = () =>
   loadSession(changesLeft() ? 'forbid-changes' : 'allow-changes').then(
@@ -57,7 +57,7 @@ function more() {
   const actions = [
     button(t('Command line'), () => prompt(), ''),
     button(changesLabel(), toggleChanges, ''),
-    button(t('Log out {0}', S.session.user), () => post('logout').then(() => login(), showLost), ''),
+    button(t('Log out {0}', present(S.session).user), () => post('logout').then(() => login(), showLost), ''),
   ];
   return h(
     'div',
@@ -123,11 +123,12 @@ function choice(name, value, words, props = {}) {
 
 // The part of the header that needs a session.
 function serverAndTabs() {
-  const { role, uptime_in_seconds: uptime, tcp_port: port } = S.info;
+  const { role, tcp_port: port } = S.info;
+  const uptime = Number(S.info.uptime_in_seconds);
   const address = port ? `${location.hostname}:${port}` : location.hostname;
   const state = role === 'master' ? t('primary, up {0}', duration(uptime)) : t('replica, up {0}', duration(uptime));
   return [
-    S.session.label && h('span', { class: 'label' }, S.session.label),
+    S.session?.label && h('span', { class: 'label' }, S.session.label),
     h('div', { class: 'who' }, h('b', {}, address), role && h('span', {}, state)),
     h('nav', { class: 'tabs', 'aria-label': t('Sections') }, screenLinks(false)),
     h('span', { class: 'sp hide' }),
@@ -166,7 +167,7 @@ function header() {
 }
 
 function drawScreen() {
-  const [, render, name] = screens().find(([id]) => id === S.screen);
+  const [, render, name] = present(screens().find(([id]) => id === S.screen));
   document.title = `${name} - ${location.hostname} - Ochre`;
   fill($('#main'), h('p', { class: 'lost', id: 'lost', role: 'alert', hidden: true }), render(draw));
   showLost();
@@ -202,7 +203,7 @@ async function route() {
   document.querySelectorAll('dialog').forEach(it => it.close());
   S.screen = screens().some(([known]) => known === id) ? id : 'overview';
   S.query = new URLSearchParams(query);
-  const [from, to, db] = ['from', 'to', 'db'].map(name => parseInt(S.query.get(name)));
+  const [from, to, db] = ['from', 'to', 'db'].map(name => parseInt(S.query.get(name) ?? ''));
   if (from < to && from > S.now - 172800 && from < S.now) {
     const span = [900, 3600, 86400, 172800].find(it => it >= S.now - from);
     Object.assign(S, { selection: [from, Math.min(to, S.now)] }, span !== S.span && { span, samples: [] });
@@ -220,7 +221,7 @@ function showLost(error) {
   if (error && !isOffline(error) && !(error instanceof Failure)) throw error;
   if (error) S.isLost = true;
   document.body.classList.toggle('is-lost', S.isLost);
-  const banner = $('#lost');
+  const banner = document.getElementById('lost');
   const words = S.isLost
     ? t('The server does not answer. Showing data from {0}, and trying again.', clock(S.now))
     : (S.refusal ?? '');
@@ -233,6 +234,7 @@ async function pollRecorder(isFull) {
   const span = S.span;
   const kept = S.samples.slice(0, -1);
   const since = Math.floor(kept.at(-1)?.time ?? (S.samples.length ? 0 : Math.max(0, S.now - span - 3600)));
+  /** @type {[['RECORDER', 'FINDINGS'], ['RECORDER', 'EVENTS', number]] | []} */
   const slow = isFull
     ? [
         ['RECORDER', 'FINDINGS'],
@@ -242,9 +244,9 @@ async function pollRecorder(isFull) {
   const [{ now, samples }, findings, events] = plain(await ask(['RECORDER', 'SAMPLES', step(), since], ...slow));
   S.now = now;
   if (span === S.span) S.samples = [...kept, ...samples.map(sampleOf)].filter(it => it.time >= now - span - 60);
-  if (isFull) {
+  if (findings && events) {
     S.findings = findings;
-    const older = S.events.filter(it => it.id < events.at(-1)?.id);
+    const older = S.events.filter(it => it.id < (events.at(-1)?.id ?? 0));
     S.events = [...events, ...older].slice(0, 2000);
   }
 }
@@ -288,9 +290,9 @@ async function poll(isFull) {
 // Returns false if nobody is logged in, and then whether the server needs no password.
 async function loadSession(action = 'session') {
   const response = await post(action);
-  if (response.headers.get('Content-Type').startsWith('text/'))
+  if (response.headers.get('Content-Type')?.startsWith('text/'))
     return [false, (await response.text()).trim() === 'open'];
-  const [[user, label, seconds]] = await repliesOf(response);
+  const [[user, label, seconds]] = /** @type {[Bulk, Bulk, number][]} */ (await repliesOf(response));
   S.session = { user: text(user), label: text(label), changesUntil: performance.now() + 1000 * seconds };
   return [true];
 }
@@ -309,6 +311,7 @@ function login(message = '') {
   const user = field(t('User'), { value: 'default', autocomplete: 'username' });
   const password = field(t('Password'), { type: 'password', autocomplete: 'current-password' });
   const error = h('p', { class: 'red', role: 'alert' }, message);
+  /** @param {Event} event */
   async function onsubmit(event) {
     event.preventDefault();
     try {
@@ -317,9 +320,9 @@ function login(message = '') {
       await enter();
     } catch (failure) {
       error.textContent =
-        failure.status === 429
+        failure instanceof Failure && failure.status === 429
           ? t('Too many logins have failed. Wait for a minute.')
-          : /password is wrong/.test(failure.message)
+          : /password is wrong/.test(String(failure))
             ? t('The user or the password is wrong, or the user is disabled.')
             : explain(failure);
     }
@@ -362,7 +365,7 @@ addEventListener('keydown', event => {
     event.metaKey ||
     event.altKey ||
     /** @type {Element} */ (event.target).matches('input, select, textarea') ||
-    $('dialog')
+    document.querySelector('dialog')
   )
     return;
   if (event.key === '/' || event.key === ':') {

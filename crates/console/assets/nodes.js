@@ -1,6 +1,6 @@
 // Nodes and clients: what a failure of this server would mean, the slots, and who is connected.
 
-import { Failure, ask, infoOf, partsOf, plain, run, text } from './api.js';
+import { ask, infoOf, orNull, partsOf, plain, present, run, text } from './api.js';
 import { big, chip, date, dim, duration, h, heading, mono, number, region, size, table, wide } from './dom.js';
 import { S, say, t } from './state.js';
 import { canvas, chart, colour, label, lane, paint, readout } from './timeline.js';
@@ -18,6 +18,7 @@ function nodeOf(line) {
     .filter(it => !it.startsWith('['))
     .map(it => it.split('-').map(Number))
     .map(([a, b = a]) => [a, b]);
+  /** @param {string} flag */
   const has = flag => flags.split(',').includes(flag);
   return {
     id,
@@ -39,9 +40,9 @@ async function load() {
     .map(name => partsOf(info[name]))
     .map(it => ({
       state: it.state,
-      lag: it.lag,
+      lag: Number(it.lag),
       address: `${it.ip}:${it.port}`,
-      behind: Math.max(0, info.master_repl_offset - it.offset),
+      behind: Math.max(0, Number(info.master_repl_offset) - Number(it.offset)),
     }))
     .sort((a, b) => Number(b.state === 'online') - Number(a.state === 'online') || a.behind - b.behind);
   if (info.cluster_enabled !== '1') return { info, replicas };
@@ -49,13 +50,13 @@ async function load() {
     .trim()
     .split('\n')
     .map(nodeOf);
-  const extras = [
+  const [stats, moves, config] = await run([
     ['CLUSTER', 'SLOT-STATS', 'SLOTSRANGE', 0, SLOTS - 1],
     ['CLUSTER', 'GETSLOTMIGRATIONS'],
     ['CONFIG', 'GET', 'cluster-node-timeout'],
-  ];
-  const [stats, moves, config] = (await run(extras)).map(it => (it instanceof Failure ? [] : plain(it)));
-  return { info, replicas, nodes, stats, moves, timeout: config['cluster-node-timeout'] / 1000 };
+  ]);
+  const timeout = Number(plain(orNull(config))?.['cluster-node-timeout']) / 1000;
+  return { info, replicas, nodes, stats: plain(orNull(stats)) ?? [], moves: plain(orNull(moves)) ?? [], timeout };
 }
 
 /**
@@ -74,7 +75,7 @@ function verdict({ info, replicas, nodes, timeout }) {
   }
   if (!best) {
     const lines = nodes
-      ? `CLUSTER REPLICATE ${nodes.find(it => it.isMe).id}`
+      ? `CLUSTER REPLICATE ${present(nodes.find(it => it.isMe)).id}`
       : `replicaof ${location.hostname} ${S.info.tcp_port}`;
     return [
       t('Nothing takes over if this server fails'),
@@ -82,7 +83,7 @@ function verdict({ info, replicas, nodes, timeout }) {
     ];
   }
   const loss = t('It has not confirmed the last {0} of writes.', size(best.behind));
-  if (nodes && info.cluster_other_voters * 2 <= info.cluster_size)
+  if (nodes && Number(info.cluster_other_voters) * 2 <= Number(info.cluster_size))
     return [t('No majority can vote for a replica of this node'), loss];
   if (nodes && timeout)
     return [t('If this server fails now, {0} takes over in about {1}', best.address, duration(timeout + 1)), loss];
@@ -96,21 +97,27 @@ function verdict({ info, replicas, nodes, timeout }) {
 }
 
 /** @param {Topology} topology */
-function slotMap({ nodes, stats, moves }) {
+function slotMap({ nodes = [], stats = [], moves = [] }) {
   const primaries = nodes
     .filter(it => it.primary === '-')
     .sort((a, b) => (a.ranges[0]?.[0] ?? SLOTS) - (b.ranges[0]?.[0] ?? SLOTS));
   const keys = new Map(stats.map(([slot, it]) => [slot, it['key-count']]));
   const most = Math.max(1, ...keys.values());
   const running = moves.filter(it => !/^(success|failed|cancelled)$/.test(it.state));
-  const open = nodes.find(it => it.isMe).open;
+  const open = present(nodes.find(it => it.isMe)).open;
   const moving = [
     ...running.flatMap(it => it.slot_ranges.split(' ').map(ends => ends.split('-').map(Number))),
     ...open.map(it => parseInt(it.slice(1))).map(it => [it, it]),
   ];
+  /** @param {Pen} pen */
   function draw({ g, width, height }) {
+    /** @param {number} slot */
     const cell = slot =>
       g.fillRect(((slot % 256) * width) / 256, ((slot >> 8) * height) / 64, width / 256 + 0.3, height / 64 + 0.3);
+    /**
+     * @param {number[][]} ranges
+     * @param {(slot: number) => void} visit
+     */
     const each = (ranges, visit) =>
       ranges.forEach(([first, last]) => {
         for (let slot = first; slot <= last; slot++) visit(slot);
@@ -118,13 +125,14 @@ function slotMap({ nodes, stats, moves }) {
     primaries.forEach((node, at) => {
       g.fillStyle = colour(node.isUp ? SHADES[at % SHADES.length] : 'red');
       each(node.ranges, slot => {
-        g.globalAlpha = keys.has(slot) ? 0.45 + (0.55 * keys.get(slot)) / most : 0.7;
+        g.globalAlpha = keys.has(slot) ? 0.45 + (0.55 * present(keys.get(slot))) / most : 0.7;
         cell(slot);
       });
     });
     Object.assign(g, { globalAlpha: 1, fillStyle: colour('ink') });
     each(moving, cell);
   }
+  /** @param {ReturnType<typeof nodeOf>} node */
   const name = node =>
     h(
       'span',
@@ -133,6 +141,7 @@ function slotMap({ nodes, stats, moves }) {
       node.isMe && dim(` ${t('this node')}`),
       !node.isUp && ` ${t('does not answer')}`,
     );
+  /** @param {string} id */
   const address = id => nodes.find(it => it.id === id)?.address ?? id;
   return [
     heading('h2', t('Slot map'), t('16,384 slots, row by row. On this node, stronger colour means more keys.')),
@@ -158,7 +167,7 @@ function slotMap({ nodes, stats, moves }) {
 }
 
 /** @param {Topology} topology */
-function readiness({ info, replicas, nodes, timeout }) {
+function readiness({ info, replicas, nodes, timeout = 0 }) {
   const change = S.events.find(it => it.text[1].startsWith('This server became'));
   return [
     heading('h2', t('Failover readiness')),
@@ -170,7 +179,7 @@ function readiness({ info, replicas, nodes, timeout }) {
           : [t('Sentinels'), info.sentinels_watching],
         timeout > 0 && [t('Time to detect'), `${duration(timeout)} (cluster-node-timeout)`],
         [t('Last change of role'), change ? `${date(change.time)} ${say(change.text)}` : t('none since the start')],
-      ].filter(Boolean),
+      ].filter(row => row !== false),
     ),
     replicas.length > 0 && [
       heading('h2', t('Replicas')),
@@ -181,7 +190,7 @@ function readiness({ info, replicas, nodes, timeout }) {
           mono(it.address),
           it.state,
           size(it.behind),
-          h('span', { class: it.lag >= 10 && 'red' }, duration(Number(it.lag))),
+          h('span', { class: it.lag >= 10 && 'red' }, duration(it.lag)),
         ]),
       ),
     ],
@@ -189,17 +198,25 @@ function readiness({ info, replicas, nodes, timeout }) {
 }
 
 function clients() {
+  /** @type {Map<string, Fields>} */
   let before = new Map();
   return region(async () => {
     const all = text((await ask(['CLIENT', 'LIST']))[0])
       .trim()
       .split('\n')
       .map(line => partsOf(line, ' '));
+    /** @param {Fields} it */
     const nameOf = it => it.name.replace(/^(sentinel-\w+)-.*/, '$1') || it.addr.replace(/:\d+$/, '');
+    /**
+     * @param {Fields[]} list
+     * @param {(client: Fields) => number} value
+     */
     const total = (list, value) => list.reduce((sum, it) => sum + value(it), 0);
+    /** @param {Fields} it */
     const speed = it => {
-      const old = before.get(it.id) ?? { 'tot-cmds': 0, age: 0 };
-      return (it['tot-cmds'] - old['tot-cmds']) / Math.max(1, it.age - old.age);
+      /** @param {string} name */
+      const growth = name => Number(it[name]) - Number(before.get(it.id)?.[name] ?? 0);
+      return growth('tot-cmds') / Math.max(1, growth('age'));
     };
     const hasSpeed = 'tot-cmds' in all[0];
     const rows = [...Map.groupBy(all, nameOf)]
@@ -215,7 +232,7 @@ function clients() {
           number(list.length),
           ...(hasSpeed ? [big(total(list, speed))] : []),
           h('span', { class: pending >= 16e6 && 'red' }, size(pending)),
-          duration(list.reduce((least, it) => Math.min(least, it.idle), Infinity)),
+          duration(list.reduce((least, it) => Math.min(least, Number(it.idle)), Infinity)),
         ];
       });
     before = new Map(all.map(it => [it.id, it]));
@@ -232,9 +249,11 @@ function clients() {
 
 export function nodes() {
   // Two regions show one answer.
+  /** @type {(Promise<Topology> & { until: number }) | undefined} */
   let latest;
   const fresh = () =>
-    (latest = latest?.until > performance.now() ? latest : Object.assign(load(), { until: performance.now() + 2000 }));
+    (latest =
+      latest && latest.until > performance.now() ? latest : Object.assign(load(), { until: performance.now() + 2000 }));
   const sentence = region(async () => {
     const [title, note] = verdict(await fresh());
     return [h('h2', {}, title), h('p', { class: 'dim' }, note)];

@@ -1,6 +1,6 @@
 // Overview: findings, the lanes, commands by time, databases and events.
 
-import { ask, infoOf, partsOf } from './api.js';
+import { ask, infoOf, partsOf, present } from './api.js';
 import {
   bar,
   big,
@@ -26,6 +26,7 @@ import { chart, colour, label, lane, line, note, rate, readout, series } from '.
 async function findings() {
   if (S.recorderFailure) return failed(S.recorderFailure);
   const found = S.findings ?? [];
+  /** @param {string} link */
   const remedy = link =>
     ({
       recovery: t('Open recovery'),
@@ -34,6 +35,7 @@ async function findings() {
       nodes: t('See nodes and clients'),
       access: t('Open access'),
     })[link.split('?')[0]];
+  /** @param {Finding} it */
   const item = it =>
     h(
       'li',
@@ -65,7 +67,7 @@ async function findings() {
 }
 
 /** @param {Sample} it */
-const hitRatio = it => (it.hits + it.misses > 0 ? (100 * it.hits) / (it.hits + it.misses) : null);
+const hitRatio = ({ hits = 0, misses = 0 }) => (hits + misses > 0 ? (100 * hits) / (hits + misses) : null);
 
 /** @param {Sample} it */
 const busy = it => it.busy.map(ms => Math.min(1, ms / it.ms));
@@ -73,11 +75,12 @@ const busy = it => it.busy.map(ms => Math.min(1, ms / it.ms));
 /** @param {Pen} pen */
 function hitRatios(pen) {
   const data = series(pen.width).filter(it => hitRatio(it) != null);
-  const low = Math.min(90, Math.floor(Math.min(...data.map(hitRatio)) / 10) * 10);
+  const low = Math.min(90, Math.floor(Math.min(...data.map(it => present(hitRatio(it)))) / 10) * 10);
+  /** @param {number} percent */
   const y = percent => 6 + ((100 - percent) / (100 - low)) * (pen.height - 12);
   line(
     pen,
-    data.map(it => [pen.x(it.time), y(hitRatio(it))]),
+    data.map(it => [pen.x(it.time), y(present(hitRatio(it)))]),
     'trace',
   );
   note(pen, `${low} %`, pen.height - 4);
@@ -97,8 +100,13 @@ function loops({ g, width, height, x }) {
 }
 
 function lanes() {
+  /**
+   * @param {string} value
+   * @param {string} name
+   */
   const unit = (value, name) => [value, h('small', {}, ` ${name}`)];
   const limit = Number(S.info.maxmemory);
+  /** @param {Sample} it */
   const traffic = it => rate(it, 'netIn') + rate(it, 'netOut');
   return [
     label(
@@ -117,7 +125,7 @@ function lanes() {
     lane(chart([it => it.memory], size, limit > 0 && [limit, `maxmemory ${size(limit)}`])),
     label(
       t('Hit ratio'),
-      readout(it => (hitRatio(it) == null ? '-' : unit(number(hitRatio(it), 1), '%'))),
+      readout(it => (hitRatio(it) == null ? '-' : unit(number(present(hitRatio(it)), 1), '%'))),
       readout(it => t('{0} misses/s', big(rate(it, 'misses')))),
     ),
     lane(hitRatios),
@@ -145,11 +153,13 @@ function lanes() {
 // The first table is the average since the start. Later ones show the time since the one before.
 function commands() {
   // The server's histogram of a command ends at a second.
+  /** @param {number} us */
   const percentile = us => (us >= 1e6 ? `≥ ${micros(1e6)}` : micros(us));
+  /** @type {Fields} */
   let before = {};
   return region(async () => {
     const now = infoOf((await ask(['INFO', 'server', 'commandstats', 'latencystats']))[0]);
-    const seconds = Math.max(1, now.uptime_in_seconds - (before.uptime_in_seconds ?? 0));
+    const seconds = Math.max(1, Number(now.uptime_in_seconds) - Number(before.uptime_in_seconds ?? 0));
     const rows = Object.keys(now)
       .filter(name => name.startsWith('cmdstat_'))
       .map(name => {
@@ -157,8 +167,8 @@ function commands() {
         const p99 = partsOf(now[`latency_percentiles_usec_${name.slice(8)}`] ?? '').p99;
         return {
           name: name.slice(8).replace('|', ' ').toUpperCase(),
-          calls: is.calls - was.calls,
-          us: is.usec - was.usec,
+          calls: Number(is.calls) - Number(was.calls),
+          us: Number(is.usec) - Number(was.usec),
           p99,
         };
       })
@@ -182,7 +192,7 @@ function commands() {
           mono(it.name),
           number(it.calls / seconds, Number(it.calls < 10 * seconds)),
           micros(it.us / it.calls),
-          it.p99 ? h('span', { class: it.p99 > 10000 && 'red' }, percentile(Number(it.p99))) : '-',
+          it.p99 ? h('span', { class: Number(it.p99) > 10000 && 'red' }, percentile(Number(it.p99))) : '-',
           bar(it.us / total),
         ]),
     );
@@ -206,9 +216,9 @@ async function keyspace() {
     [t('db'), [t('Keys'), 'num'], [t('Expiring'), 'num'], [t('Mean TTL'), 'num']],
     dbs.map(([db, it]) => [
       db,
-      number(it.keys),
-      number(it.expires),
-      it.avg_ttl > 0 ? duration(it.avg_ttl / 1000) : '-',
+      number(Number(it.keys)),
+      number(Number(it.expires)),
+      Number(it.avg_ttl) > 0 ? duration(Number(it.avg_ttl) / 1000) : '-',
     ]),
   );
 }

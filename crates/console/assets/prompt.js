@@ -1,16 +1,21 @@
 // The command line over any screen. Its hints come from the server's COMMAND DOCS.
 
-import { Failure, Pairs, ask, escaped, infoOf, plain, readable, run, split, text } from './api.js';
+import { Failure, Pairs, ask, escaped, infoOf, plain, present, readable, run, split, text } from './api.js';
 import { $, dialog, explain, fill, h, number } from './dom.js';
 import { databases } from './overview.js';
 import { S, chooseDb, go, runDb, t } from './state.js';
 
 const ELEMENTS_MAX = 100;
 const BYTES_MAX = 4096;
+/** @type {Parameters<typeof entry>[0][]} */
 const log = [];
+/** @type {string[]} */
 const typed = [];
+/** @type {Map<string, Promise<ArgumentDoc[]>>} */
 const syntaxes = new Map();
+/** @type {?string[]} */
 let names = null;
+/** @type {?Command[]} */
 let transaction = null;
 
 /**
@@ -38,14 +43,15 @@ function format(value, limit, indent = '') {
       return lines.join(`\n${indent}`);
     }
     const label = `${at + 1}${value instanceof Pairs ? '#' : ')'} `;
+    /** @param {Reply} it */
     const inner = it => format(it, limit, indent + ' '.repeat(label.length));
-    lines.push(label + (value instanceof Pairs ? `${inner(item[0])} => ${inner(item[1])}` : inner(item)));
+    lines.push(label + (value instanceof Pairs ? `${inner(value[at][0])} => ${inner(value[at][1])}` : inner(item)));
   }
   return lines.join(`\n${indent}`) || '(empty)';
 }
 
 /**
- * @param {Reply} reply
+ * @param {ArgumentDoc} reply
  * @returns {string}
  */
 function syntaxOf({ type, name, display_text: display = name, token, flags = [], arguments: inner = [] }) {
@@ -72,7 +78,7 @@ async function hint(line) {
   );
   const upper = line.toUpperCase();
   const name =
-    names.findLast(it => upper.startsWith(`${it} `) && !names.some(other => other.startsWith(`${it} `))) ??
+    names.findLast(it => upper.startsWith(`${it} `) && !names?.some(other => other.startsWith(`${it} `))) ??
     (upper.trim() && names.find(it => it.startsWith(upper)));
   if (!name) return ['', ''];
   const full = name.replace(' ', '|').toLowerCase();
@@ -84,7 +90,7 @@ async function hint(line) {
         () => [],
       ),
     );
-  const words = (await syntaxes.get(name)).map(it => [syntaxOf(it), !it.flags?.length]);
+  const words = (await present(syntaxes.get(name))).map(it => [syntaxOf(it), !it.flags?.length]);
   const required = words.findIndex(([, isPlain]) => !isPlain) >>> 0;
   const missing = words
     .slice(Math.min(required, split(line.slice(name.length)).length))
@@ -109,7 +115,7 @@ async function confirmFlush(name) {
         );
   return dialog(
     t('{0} removes {1} keys', name, keys),
-    h('p', {}, [S.session.label, location.host].filter(Boolean).join(', ')),
+    h('p', {}, [S.session?.label, location.host].filter(Boolean).join(', ')),
     t('Delete'),
   );
 }
@@ -138,7 +144,7 @@ async function execute(words) {
   const commands = transaction ? [['MULTI'], ...transaction, words] : [words];
   transaction = null;
   const replies = await runDb(commands);
-  const reply = replies.find(it => it instanceof Failure) ?? replies.at(-1);
+  const reply = replies.find(it => it instanceof Failure) ?? replies[replies.length - 1];
   // One word that is no command is a key to look for.
   if (words.length === 1 && reply instanceof Failure && /unknown command/.test(reply.message)) {
     prompt(false);
@@ -213,6 +219,7 @@ export function prompt(isOpen = true) {
   const ghost = h('div', { class: 'ghost', 'aria-hidden': true });
   const input = commandInput(ghost);
   const sign = `${location.hostname}${S.db ? `[${S.db}]` : ''}${transaction ? '(TX)' : ''}>`;
+  /** @param {Event} event */
   async function onsubmit(event) {
     event.preventDefault();
     const line = input.value.trim();

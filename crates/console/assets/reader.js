@@ -84,7 +84,7 @@ export const hex = bytes =>
  * @param {string} words
  */
 export const quoted = words =>
-  JSON.stringify(words).replace(/[\p{Cc}\p{Cf}]/gu, it => `\\u{${it.codePointAt(0).toString(16)}}`);
+  JSON.stringify(words).replace(/[\p{Cc}\p{Cf}]/gu, it => `\\u{${it.codePointAt(0)?.toString(16)}}`);
 
 /** @param {number} ms Since 1970. */
 export const dateOf = ms => new Date(ms).toJSON() ?? `${ms} ms`;

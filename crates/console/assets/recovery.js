@@ -1,18 +1,21 @@
 // Recovery: the mass deletions, what each would bring back, and the three ways to get it.
 
-import { ask, plain, shown } from './api.js';
+import { ask, plain, present, shown } from './api.js';
 import { bar, button, by, date, dialog, explain, h, mono, notice, number, region, size, table } from './dom.js';
 import { S, say, t } from './state.js';
 import { colour, label, lane, mark, note, paint } from './timeline.js';
 
 function lanes() {
   const { info } = S;
+  /** @type {(isChosen: (event: ServerEvent) => boolean, isUrgent: boolean) => (pen: Pen) => void} */
   const marks = (isChosen, isUrgent) => pen =>
     S.events.filter(isChosen).forEach(it => mark(pen, pen.x(it.time), pen.height / 2, isUrgent));
   const isOn = info.aof_enabled === '1';
+  /** @param {Pen} pen */
   function covered(pen) {
     if (!isOn) return;
-    const since = S.events.find(it => it.text[1] === 'The AOF was rewritten')?.time ?? S.now - info.uptime_in_seconds;
+    const since =
+      S.events.find(it => it.text[1] === 'The AOF was rewritten')?.time ?? S.now - Number(info.uptime_in_seconds);
     const start = Math.max(0, pen.x(since));
     pen.g.fillStyle = colour('fill');
     pen.g.fillRect(start, 12, pen.width, pen.height - 24);
@@ -20,18 +23,18 @@ function lanes() {
     pen.g.fillRect(start, 12, pen.width, 2);
     if (pen.width - start > 200) note(pen, t('Has every write'), pen.height / 2 + 5, start + 10);
   }
-  const hasBackup = info.backup_enabled === '1' && info.backup_last_time > 0;
+  const hasBackup = info.backup_enabled === '1' && Number(info.backup_last_time) > 0;
   return h(
     'section',
     { class: 'rec lanes' },
-    label(t('Append-only file'), '', isOn ? size(info.aof_current_size) : t('off')),
+    label(t('Append-only file'), '', isOn ? size(Number(info.aof_current_size)) : t('off')),
     lane(covered, 48),
     h(
       'div',
       { class: 'end dim' },
       !isOn && [t('An exact undo needs it:'), ' ', h('code', {}, 'CONFIG SET appendonly yes')],
     ),
-    label(t('Snapshots'), '', info.rdb_saves > 0 && t('last {0}', date(info.rdb_last_save_time))),
+    label(t('Snapshots'), '', Number(info.rdb_saves) > 0 && t('last {0}', date(Number(info.rdb_last_save_time)))),
     lane(
       marks(it => /^A (snapshot|backup) was/.test(it.text[1]), false),
       48,
@@ -39,7 +42,7 @@ function lanes() {
     h(
       'div',
       { class: 'end dim wrap' },
-      hasBackup ? t('Backup of {0}: {1}', date(info.backup_last_time), info.backup_last_url) : t('No backup'),
+      hasBackup ? t('Backup of {0}: {1}', date(Number(info.backup_last_time)), info.backup_last_url) : t('No backup'),
     ),
     label(t('Mass deletions'), '', t('flushes, 100 keys or 1 MB')),
     lane(
@@ -59,11 +62,14 @@ function source(it) {
       'Only the snapshot of {0} is held. Its values are that old, and keys that were deleted after it return too.',
       date(it['as-of']),
     ),
+    none: '',
   }[it.source];
 }
 
 /** @param {Deletion} deletion */
 function progress({ job, keys }) {
+  if (!job) return null;
+
   const counts = [number(job.restored), number(job.kept)];
   const outcome = {
     running: t('Working: {0} of {1} keys', number(job.restored + job.kept), number(keys)),
@@ -103,7 +109,8 @@ const radio = (name, id, isOn, onchange, title, small, ...rest) =>
   );
 
 // A port that neither this server nor its console has.
-const sparePort = () => ['6399', '6398', '6397'].find(port => port !== S.info.tcp_port && port !== location.port);
+const sparePort = () =>
+  present(['6399', '6398', '6397'].find(port => port !== S.info.tcp_port && port !== location.port));
 
 /**
  * The ways to undo a deletion: title, consequence and command line.
@@ -126,7 +133,7 @@ function waysBack(it) {
       t('Needs a restart, and drops all later writes. This lists the places to go back to.'),
       'ochre-server CONFIG-FILE --recover-list',
     ],
-  ].filter(Boolean);
+  ].filter(way => way !== false);
 }
 
 /**
@@ -148,6 +155,7 @@ function plan(it, view, reload) {
   const ways = waysBack(it);
   const way = Math.min(view.way, ways.length - 1);
   const error = h('p', { class: 'red', role: 'alert' });
+  /** @param {string} verb */
   const start = verb => ask(['RECOVER', verb, it.id]).then(reload);
   const restore = () =>
     dialog(
@@ -162,7 +170,7 @@ function plan(it, view, reload) {
     );
   return [
     h('p', { class: 'dim' }, source(it), ' ', t('The files are held until {0}.', date(it['held-until']))),
-    it.job && progress(it),
+    progress(it),
     h('h3', { id: 'method', class: 'more' }, t('Method')),
     h(
       'div',

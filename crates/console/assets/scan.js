@@ -1,6 +1,6 @@
 // Scans in steps: of the keys, or of the fields of a hash. A Search keeps the cursor and the names found.
 
-import { bytesOf, escaped, readable, text } from './api.js';
+import { bytesOf, escaped, present, readable, text } from './api.js';
 import { button, h } from './dom.js';
 import { askDb, t } from './state.js';
 
@@ -57,6 +57,7 @@ const SPECIAL = bytesOf('*?[]\\');
  * @param {...Word} parts
  */
 export function around(...parts) {
+  /** @param {Word} part */
   const literal = part => [...bytesOf(part)].flatMap(byte => (SPECIAL.includes(byte) ? [92, byte] : [byte]));
   return Uint8Array.from(parts.flatMap((part, at) => (at ? [42, ...literal(part)] : literal(part))));
 }
@@ -89,7 +90,9 @@ export async function scan(search, head, options, wanted, isWanted = () => true)
     const visitsPerName = (search.visited + 1) / (search.found.size + 1);
     const needed = Math.ceil(Math.min(STEP_NAMES, goal - search.found.size) * visitsPerName);
     const count = Math.max(COUNT_MIN, Math.min(COUNT_MAX, needed));
-    const [[cursor, names]] = await askDb([...head, search.cursor ?? 0, 'COUNT', count, ...options]);
+    const [[cursor, names]] = /** @type {[ScanReply]} */ (
+      await askDb([...head, search.cursor ?? 0, 'COUNT', count, ...options])
+    );
     names.forEach(name => search.found.set(escaped(name), name));
     // Another reload of the page may have finished this scan meanwhile.
     if (!isFinished(search)) search.cursor = text(cursor);
@@ -107,7 +110,7 @@ export const sortedNames = (search, most) =>
   [...search.found.keys()]
     .sort(byName)
     .slice(0, most)
-    .map(id => search.found.get(id));
+    .map(id => present(search.found.get(id)));
 
 /**
  * The button that continues an unfinished search, and then reloads `list`.
@@ -129,7 +132,7 @@ export function keepSearching(search, list) {
  * @param {() => void} onPause
  */
 export function searchField(label, props, onPause) {
-  let timer;
+  let timer = 0;
   return h('input', {
     type: 'search',
     placeholder: label,

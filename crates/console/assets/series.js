@@ -29,7 +29,9 @@ function plot(lows, highs, from, to) {
   const values = [...lows, ...highs].map(([, value]) => value);
   const low = Math.min(...values);
   const high = Math.max(...values);
+  /** @param {number} time */
   const x = time => (to > from ? (COLUMNS * (time - from)) / (to - from) : COLUMNS / 2);
+  /** @param {number} value */
   const y = value => (high > low ? (HEIGHT * (high - value)) / (high - low) : HEIGHT / 2);
   const outline = [...highs, ...lows.toReversed()].map(([time, value]) => `${x(time)},${y(value)}`);
   const picture = svg('svg', {
@@ -39,6 +41,7 @@ function plot(lows, highs, from, to) {
     'aria-label': t('Values from {0} to {1}', low, high),
   });
   picture.append(svg('path', { d: `M${outline.join('L')}Z` }));
+  /** @param {number} ms */
   const time = ms => h('span', {}, moment(ms)?.slice(0, 19) ?? String(ms));
   return h(
     'figure',
@@ -69,6 +72,10 @@ export function seriesChart(key) {
     const to = Number(info.lastTimestamp);
     const from = Math.max(Number(info.firstTimestamp), to - span);
     const bucket = BigInt(Math.max(1, Math.ceil((to - from) / COLUMNS)));
+    /**
+     * @param {string} by
+     * @returns {['TS.RANGE', ...Command]}
+     */
     const read = by => ['TS.RANGE', key, String(BigInt(from)), '+', 'ALIGN', '-', 'AGGREGATION', by, String(bucket)];
     const [lows, highs] = (await askDb(read('min'), read('max'))).map(rows =>
       rows.map(row => row.map(Number)).filter(([time, value]) => time <= to && Number.isFinite(value)),

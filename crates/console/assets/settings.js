@@ -10,7 +10,7 @@ const ROWS_MAX = 40;
 
 async function load() {
   const values = plain((await ask(['CONFIG', 'GET', '*']))[0]);
-  const directives = plain((await repliesOf(await post('directives')))[0]);
+  const directives = plain(/** @type {DirectiveRow[]} */ ((await repliesOf(await post('directives')))[0]));
   return directives
     .filter(([name]) => name in values)
     .map(([name, usual, doc, isFixed, isSecret]) => ({
@@ -22,10 +22,12 @@ async function load() {
       value: values[name],
       isChanged: values[name] !== usual,
     }))
-    .sort((a, b) => b.isChanged - a.isChanged || a.name.localeCompare(b.name));
+    .sort((a, b) => Number(b.isChanged) - Number(a.isChanged) || a.name.localeCompare(b.name));
 }
 
-/** @param {{ name: string, value: string, doc: string, isSecret: boolean }} it */
+/** @typedef {Awaited<ReturnType<typeof load>>[0]} Directive */
+
+/** @param {Directive} it */
 function change(it) {
   const value = field(t('Value'), {
     class: 'm',
@@ -52,13 +54,14 @@ export function settings() {
   const list = region(async element => {
     const all = await load();
     const rows = h('div');
+    /** @param {Directive} it */
     const row = it => [
       [h('b', { class: 'm' }, it.name), h('div', { class: 'dim', lang: 'en' }, it.doc.replaceAll('`', ''))],
       [
         mono(it.isSecret && it.value ? '••••••' : it.value || '""'),
         it.isChanged && h('div', {}, dim(t('default {0}', it.usual || '""'))),
       ],
-      !it.isFixed && button(t('Edit'), () => change(it).then(isDone => isDone && element.reload()), ''),
+      !it.isFixed && button(t('Edit'), () => change(it).then(isDone => (isDone ? element.reload() : undefined)), ''),
     ];
     function applyFilter() {
       const words = filter.value.toLowerCase();

@@ -53,7 +53,7 @@ export const S = {
  * @returns {string}
  */
 export const t = (english, ...values) =>
-  ((S.lang === 'zh' && zh[english]) || english).replace(/\{(\d)\}/g, (_, at) => values[at]);
+  ((S.lang === 'zh' && zh[english]) || english).replace(/\{(\d)\}/g, (_, at) => String(values[at]));
 
 /**
  * Translates the unit of a length of time that the server has written.
@@ -74,17 +74,28 @@ const prelude = () => [
   ...(S.info.cluster_enabled === '1' && S.info.role === 'slave' ? [['READONLY']] : []),
 ];
 
+/** @param {Command[]} commands */
+const withPrelude = commands => [...prelude(), ...commands];
+
 /** @param {number} db */
 export async function chooseDb(db) {
   if (db) await ask(['SELECT', db]);
   S.db = db;
 }
 
-/** @param {...Command} commands */
-export const askDb = async (...commands) => (await ask(...prelude(), ...commands)).slice(-commands.length);
+/**
+ * @template {Command[]} const C
+ * @param {C} commands
+ */
+export const askDb = async (...commands) =>
+  /** @type {Replies<C>} */ ((await ask(...withPrelude(commands))).slice(-commands.length));
 
-/** @param {Command[]} commands */
-export const runDb = async commands => (await run([...prelude(), ...commands])).slice(-commands.length);
+/**
+ * @template {Command[]} const C
+ * @param {C} commands
+ */
+export const runDb = async commands =>
+  /** @type {Replies<C, ErrorReply>} */ ((await run(withPrelude(commands))).slice(-commands.length));
 
 /**
  * @param {string} screen

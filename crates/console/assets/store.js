@@ -46,7 +46,7 @@ const DIFFERENCE_MAX = 2000;
 /** @param {Command} command A command whose first argument is the key. */
 const counted = ([name, , ...rest]) => [name, rest.length, ...rest];
 
-/** @param {?Word} expected */
+/** @param {Check[1]} expected */
 function marked(expected) {
   if (expected == null) return '';
   if (typeof expected === 'number') return `#${expected}`.replace('Infinity', 'inf');
@@ -58,18 +58,19 @@ function marked(expected) {
 
 /**
  * Two versions of a value, with the part that differs marked.
- * @param {?Word} before
- * @param {?Word} now
+ * @param {Check[1]} before
+ * @param {Check[1]} now
  */
 function difference(before, now) {
   const [a, b] = [before, now].map(it => bytesOf(it ?? ''));
+  /** @param {number} byte */
   const isInCharacter = byte => byte >> 6 === 2;
   let start = 0;
   while (start < Math.min(a.length, b.length) && a[start] === b[start]) start++;
   while (start > 0 && isInCharacter(a[start])) start--;
   let tail = 0;
   while (start + tail < Math.min(a.length, b.length) && a.at(-1 - tail) === b.at(-1 - tail)) tail++;
-  while (tail > 0 && isInCharacter(a.at(-tail))) tail--;
+  while (tail > 0 && isInCharacter(a[a.length - tail])) tail--;
   let from = Math.max(0, start - CONTEXT);
   while (from > 0 && isInCharacter(a[from])) from--;
   /** @param {Uint8Array} bytes */
@@ -104,7 +105,7 @@ export async function store(key, type, { checks = [], writes }) {
   const words = all.flatMap(([command, expected]) => [marked(expected), ...counted(command)]);
   const [refusal] = await askDb(['EVAL', SCRIPT, 1, key, all.length, ...words, ...writes.flatMap(counted)]);
   if (refusal == null) return;
-  const [at, now] = refusal;
+  const [at, now] = /** @type {[number, ?Word]} */ (refusal);
   if (at === 0) {
     const why = type === 'none' ? t('A key with this name exists.') : t('The key was deleted or replaced meanwhile.');
     throw new Failure(`${why} ${t('Nothing was saved.')}`);
@@ -112,6 +113,7 @@ export async function store(key, type, { checks = [], writes }) {
   const failure = new Failure(`${t('The server has another value than the one you saw.')} ${t('Nothing was saved.')}`);
   const [[name], expected] = all[at];
   // JSON.GET replies with a list of its matches.
-  const bare = it => (name === 'JSON.GET' && it != null ? text(it).slice(1, -1) || null : it);
+  /** @param {Check[1]} it */
+  const bare = it => (name === 'JSON.GET' && it != null ? String(text(it)).slice(1, -1) || null : it);
   throw Object.assign(failure, { detail: difference(bare(expected), bare(now)) });
 }

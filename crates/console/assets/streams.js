@@ -28,10 +28,10 @@ async function stream(key) {
   const groups = plain(reply).slice(0, 50);
   const consumers = groups.length ? await runDb(groups.map(it => ['XINFO', 'CONSUMERS', key, it.name])) : [];
   const dead = consumers
-    .flatMap(it => (it instanceof Failure ? [] : plain(it)))
+    .flatMap(it => (it instanceof Failure ? [] : plain(/** @type {MapReply<Consumer>[]} */ (it))))
     .filter(it => it.pending > 0 && it.idle > DEAD_MS);
   return [
-    heading('h3', title, t('{0} entries', number(length))),
+    heading('h3', title, t('{0} entries', number(Number(length)))),
     groups.length ? groupTable(groups) : h('p', {}, dim(t('No consumer groups'))),
     dead
       .slice(0, 10)
@@ -80,20 +80,26 @@ function tail() {
     { disabled: true },
   );
   let stop = new AbortController();
+  /**
+   * @param {Command} command
+   * @param {(reply: Reply) => string} format
+   */
   async function follow(command, format) {
     stop.abort();
     stop = new AbortController();
     const { signal } = stop;
     let second = 0;
     let count = 0;
+    /** @type {string[]} */
     let waiting = [];
     const timer = setInterval(() => {
       if (!lines.isConnected || document.hidden) stop.abort();
       if (!waiting.length) return;
       lines.append(...waiting.splice(0));
-      while (lines.childNodes.length > LINES_KEPT) lines.firstChild.remove();
+      while (lines.childNodes.length > LINES_KEPT) lines.firstChild?.remove();
       lines.scrollTop = lines.scrollHeight;
     }, 200);
+    /** @param {Reply} reply */
     function print(reply) {
       const now = Math.floor(performance.now() / 1000);
       count = now === second ? count + 1 : 1;
@@ -115,11 +121,15 @@ function tail() {
       stopper.disabled = true;
     }
   }
-  const message = reply =>
-    reply
-      .slice(reply.length === 4 ? 2 : 0)
+  /** @param {Reply} reply */
+  function message(reply) {
+    const words = /** @type {Word[]} */ (reply);
+    return words
+      .slice(words.length === 4 ? 2 : 0)
       .map(it => shown(it, 500))
       .join(' ');
+  }
+  /** @param {Event} event */
   const onsubmit = event => {
     event.preventDefault();
     follow(['PSUBSCRIBE', unescaped(input.value)], message);

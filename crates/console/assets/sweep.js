@@ -43,7 +43,7 @@ function* batches(names) {
 async function count(words, type) {
   const pattern = field(t('Pattern, such as session:*'), { class: 'm', required: true, value: words });
   const progress = h('p', {});
-  let search;
+  let search = searchFor(words);
   async function act() {
     search = searchFor(pattern.input.value);
     const options = matching(typed(search.words), type);
@@ -68,9 +68,11 @@ async function remove(search, progress) {
   let done = 0;
   for (const batch of batches([...search.found.values()])) {
     if (!progress.isConnected) return;
+    /** @type {Reply[]} */
     let replies = await runDb([['UNLINK', ...batch]]);
     // In a cluster, the keys of one command must share a slot.
-    if (replies[0]?.message?.startsWith('CROSSSLOT')) replies = await runDb(batch.map(name => ['UNLINK', name]));
+    if (replies[0] instanceof Failure && replies[0].message.startsWith('CROSSSLOT'))
+      replies = await runDb(batch.map(name => ['UNLINK', name]));
     const failure = replies.find(it => it instanceof Failure);
     if (failure) throw failure;
     // A second try after an error must not remove a key that has been created again.

@@ -1,12 +1,18 @@
 // The timeline and the lanes under it. All share one time axis and one cursor.
 
+import { present } from './api.js';
 import { $, big, clock, fill, h, micros, zone } from './dom.js';
 import { S, say, t } from './state.js';
 
+/** @type {Set<{ element: HTMLCanvasElement, draw: (pen: Pen) => void, wasShown?: boolean }>} */
 const plots = new Set();
+/** @type {Set<{ element: Element, read: (sample: Sample) => Content, wasShown?: boolean }>} */
 const readouts = new Set();
+/** @type {Sample} */
 const IDLE = { time: 0, ms: 1000, slowest: 0, memory: 0, clients: 0, blocked: 0, lag: 0, buckets: [], busy: [] };
+/** @type {Counter[]} */
 const RATES = ['commands', 'writes', 'hits', 'misses', 'netIn', 'netOut', 'evicted', 'errors'];
+const LEVELS = /** @type {const} */ (['slowest', 'memory', 'clients', 'blocked', 'lag']);
 
 export const range = () => [S.now - S.span, S.now];
 
@@ -18,7 +24,7 @@ export const step = () => (S.span <= 900 ? 1 : S.span <= 10800 ? 10 : 60);
 
 /**
  * A row of RECORDER SAMPLES as an object. Its counts stay counts; `rate` divides them.
- * @param {Reply[]} reply
+ * @param {SampleRow} reply
  * @returns {Sample}
  */
 export function sampleOf([time, ms, slowest, memory, clients, blocked, lag, ...rest]) {
@@ -39,10 +45,14 @@ export const rate = (sample, name) => ((sample[name] ?? 0) * 1000) / sample.ms;
  * @returns {Sample}
  */
 function sum(a, b) {
+  /**
+   * @param {number[]} x
+   * @param {number[]} y
+   */
   const add = (x, y) => Array.from({ length: Math.max(x.length, y.length) }, (_, at) => (x[at] ?? 0) + (y[at] ?? 0));
-  const out = { ...b, buckets: add(a.buckets, b.buckets), busy: add(a.busy, b.busy) };
-  for (const name of ['ms', ...RATES]) out[name] = a[name] + b[name];
-  for (const name of ['slowest', 'memory', 'clients', 'blocked', 'lag']) out[name] = Math.max(a[name], b[name]);
+  const out = { ...b, ms: a.ms + b.ms, buckets: add(a.buckets, b.buckets), busy: add(a.busy, b.busy) };
+  for (const name of RATES) out[name] = (a[name] ?? 0) + (b[name] ?? 0);
+  for (const name of LEVELS) out[name] = Math.max(a[name], b[name]);
   return out;
 }
 
@@ -62,13 +72,15 @@ export function quantile({ buckets, slowest }, share) {
 
 // The sample for the numbers beside the lanes: the selection's sum, the cursor's, or the newest.
 function current() {
-  const selected = S.selection ? S.samples.filter(it => it.time > S.selection[0] && it.time <= S.selection[1]) : [];
+  const { selection, cursor } = S;
+  const selected = selection ? S.samples.filter(it => it.time > selection[0] && it.time <= selection[1]) : [];
   if (selected.length) return selected.reduce(sum);
-  if (S.cursor == null) return S.samples.at(-1) ?? IDLE;
-  return S.samples.find(it => it.time >= S.cursor && it.time - it.ms / 1000 - 1 <= S.cursor) ?? IDLE;
+  if (cursor == null) return S.samples.at(-1) ?? IDLE;
+  return S.samples.find(it => it.time >= cursor && it.time - it.ms / 1000 - 1 <= cursor) ?? IDLE;
 }
 
-let merged = {};
+/** @type {{ of?: Sample[], byKey: Record<string, Sample[]> }} */
+let merged = { byKey: {} };
 
 /**
  * The samples in view, summed so that each takes at least `pixels`. No peak is skipped.
@@ -78,15 +90,16 @@ let merged = {};
  */
 export function series(width, pixels = 2) {
   const key = `${width} ${pixels} ${S.span}`;
-  if (merged.of !== S.samples) merged = { of: S.samples };
-  if (merged[key]) return merged[key];
+  if (merged.of !== S.samples) merged = { of: S.samples, byKey: {} };
+  if (merged.byKey[key]) return merged.byKey[key];
   const seconds = (S.span * pixels) / width;
+  /** @type {Map<number, Sample>} */
   const columns = new Map();
   for (const sample of S.samples) {
     const at = Math.floor(sample.time / seconds);
-    columns.set(at, columns.has(at) ? sum(columns.get(at), sample) : sample);
+    columns.set(at, columns.has(at) ? sum(present(columns.get(at)), sample) : sample);
   }
-  return (merged[key] = [...columns.values()]);
+  return (merged.byKey[key] = [...columns.values()]);
 }
 
 /**
@@ -147,7 +160,7 @@ export function paint() {
     plot.wasShown = true;
     if (!width) continue;
     Object.assign(element, { width: Math.round(width * ratio), height: Math.round(height * ratio) });
-    const g = element.getContext('2d');
+    const g = present(element.getContext('2d'));
     g.scale(ratio, ratio);
     draw({ g, width, height, x: time => ((time - from) / (to - from)) * width });
   }
@@ -170,7 +183,7 @@ function path(g, points) {
  */
 function area({ g, height }, points, name) {
   if (!points.length) return;
-  path(g, [[points[0][0], height], ...points, [points.at(-1)[0], height]]);
+  path(g, [[points[0][0], height], ...points, [present(points.at(-1))[0], height]]);
   g.fillStyle = colour(name);
   g.fill();
 }
@@ -227,14 +240,15 @@ export function mark({ g }, x, y, isUrgent) {
  * Draws values as areas, the largest first. `limit` is a dashed line with its label.
  * @param {((sample: Sample) => number)[]} values
  * @param {(top: number) => string} words
- * @param {[number, string]} limit
+ * @param {[number, string] | false} limit
  * @returns {(pen: Pen) => void}
  */
 export const chart =
-  (values, words, limit = null) =>
+  (values, words, limit = false) =>
   pen => {
     const data = series(pen.width);
     const top = Math.max(0, ...data.map(values[0]));
+    /** @param {number} value */
     const y = value =>
       pen.height - (value / (Math.max(top * 1.25, limit ? limit[0] * 1.09 : 0) || 1)) * (pen.height - 1) - 1;
     values.forEach((value, at) => {
@@ -321,11 +335,18 @@ function slider(changed) {
     'aria-valuenow': 100,
     'aria-label': t('Timeline. Arrow keys move the cursor; hold Shift to select a period.'),
   });
+  /**
+   * @param {number} a
+   * @param {number} b
+   */
   const select = (a, b) => (S.selection = [Math.min(a, b), Math.max(a, b)]);
+  /** @param {number} time */
   const within = time => Math.min(S.now, Math.max(range()[0], time));
+  /** @param {PointerEvent} event */
   const timeOf = event =>
     within(range()[0] + ((event.clientX - plot.getBoundingClientRect().left) / plot.clientWidth) * S.span);
 
+  /** @type {?number} */
   let anchor = null;
   plot.onpointerdown = event => {
     anchor = timeOf(event);
@@ -372,6 +393,7 @@ export function strip(isThin, changed) {
     [86400, t('24 h')],
     [172800, t('2 d')],
   ];
+  /** @param {[number, string]} entry */
   const spanButton = ([span, name]) =>
     h(
       'button',
@@ -425,11 +447,12 @@ export function strip(isThin, changed) {
  */
 function moveCursor(time) {
   S.cursor = time;
-  const plot = $('#line');
+  const plot = document.getElementById('line');
   if (!plot) return;
   const [from, to] = range();
   const width = plot.clientWidth;
   const style = document.body.style;
+  /** @param {number} it */
   const x = it => ((it - from) / (to - from)) * width;
   style.setProperty('--cx', time == null ? '-9px' : `${x(time)}px`);
   style.setProperty('--s0', `${S.selection ? x(S.selection[0]) : 0}px`);
@@ -439,6 +462,10 @@ function moveCursor(time) {
   for (let at = Math.ceil(from / gap) * gap; at < to; at += gap) {
     if (x(at) > 18 && x(at) < width - 18) ticks.push(h('span', { css: { left: `${x(at)}px` } }, clock(at, false)));
   }
+  /**
+   * @param {number} at
+   * @param {number} shift
+   */
   const flag = (at, shift) =>
     h(
       'b',

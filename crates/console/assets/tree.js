@@ -4,7 +4,7 @@
 // folders need no scan of their own. An unfinished one would miss rare prefixes, so the patterns of
 // MEMORY PREFIXES add to it.
 
-import { escaped, shown, unescaped } from './api.js';
+import { escaped, present, shown, unescaped } from './api.js';
 import { big, branch, button, chip, dim, h, mono, number } from './dom.js';
 import { around, byName, isFinished, keepSearching, matching, scan, searchFor } from './scan.js';
 import { runDb, t } from './state.js';
@@ -47,11 +47,13 @@ const firstPart = rest => rest.slice(0, rest.indexOf(':') + 1 || undefined);
 function entriesOf(prefix, search, groups) {
   /** @type {Map<string, { name: string, isFolder: boolean, found: number, estimate: number }>} */
   const entries = new Map();
+  /** @param {string} rest */
   function entry(rest) {
     const name = firstPart(rest);
     if (!entries.has(name)) entries.set(name, { name, isFolder: name.endsWith(':'), found: 0, estimate: 0 });
-    return entries.get(name);
+    return present(entries.get(name));
   }
+  /** @param {string} id */
   const below = id => id.slice(prefix.length);
   const rests = [...search.found.keys()].filter(id => id.startsWith(prefix)).map(below);
   rests.forEach(rest => entry(rest).found++);
@@ -83,7 +85,7 @@ export function keyTree(view, groups, list, onOpen) {
   /** @param {string} prefix */
   async function scanned(prefix) {
     if (!scans.has(prefix)) scans.set(prefix, searchFor(''));
-    const search = scans.get(prefix);
+    const search = present(scans.get(prefix));
     const options = matching(around(unescaped(prefix), ''), view.type);
     if (search.wantsMore) await scan(search, ['SCAN'], options, NAMES, () => list.isConnected && !view.search);
     return search;
@@ -92,6 +94,7 @@ export function keyTree(view, groups, list, onOpen) {
   /**
    * @param {string} prefix
    * @param {?Search} outer
+   * @returns {Promise<Content>}
    */
   async function folder(prefix, outer) {
     const search = outer && isFinished(outer) ? outer : await scanned(prefix);

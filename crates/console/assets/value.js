@@ -1,6 +1,6 @@
 // The viewer and the editors of one key. A value is read in pages of 100 elements or 64 KB.
 
-import { Failure, bytesOf, escaped, plain, readable, shown, split, text, unescaped } from './api.js';
+import { Failure, bytesOf, escaped, orNull, plain, readable, shown, split, text, unescaped } from './api.js';
 import { DECODED_MAX, decode } from './decode.js';
 import {
   bar,
@@ -33,6 +33,7 @@ const LINE_BYTES = 120;
 // The seconds after which an open key is read again.
 const REFRESH = 3;
 
+/** @returns {Fields} */
 export const typeNames = () => ({
   string: t('string'),
   hash: t('hash'),
@@ -44,6 +45,7 @@ export const typeNames = () => ({
 });
 
 // The names of the other types that have a view of their own, by the name that TYPE gives.
+/** @returns {Fields} */
 export const otherNames = () => ({ 'ReJSON-RL': 'JSON', 'TSDB-TYPE': t('time series') });
 
 /** @param {string} type */
@@ -76,18 +78,22 @@ const secondsField = ttl =>
   field(t('Expires in seconds; empty for never'), { type: 'number', min: 1, value: ttl > 0 ? ttl : '' });
 
 /**
- * @param {?Uint8Array} a
+ * @param {Uint8Array | undefined} a
  * @param {Uint8Array} b
  */
 const same = (a, b) => a != null && escaped(a) === escaped(b);
 
-/** @param {Reply[]} flat */
+/**
+ * @template T
+ * @param {T[]} flat
+ */
 const pairs = flat => Array.from({ length: flat.length / 2 }, (_, at) => flat.slice(2 * at, 2 * at + 2));
 
 /**
  * Splits off the row after a page. Its first cell is the next cursor.
- * @param {Row[]} rows
- * @returns {Page}
+ * @template {[Word, Reply]} R
+ * @param {R[]} rows
+ * @returns {Page<R, R[0]>}
  */
 const firstPage = rows => [rows.slice(0, PAGE), rows[PAGE]?.[0] ?? null];
 
@@ -106,11 +112,12 @@ const cell = value => (value instanceof Uint8Array ? mono(shown(value, 500)) : d
 /**
  * Adds its TTL to each pair of a field and its value.
  * @param {Uint8Array} key
- * @param {Row[]} rows
+ * @param {Bulk[][]} rows
+ * @returns {Promise<HashRow[]>}
  */
 async function withTtls(key, rows) {
   const [ttls] = rows.length ? await runDb([['HTTL', key, 'FIELDS', rows.length, ...rows.map(([name]) => name)]]) : [];
-  return rows.map((row, at) => [...row, ttls[at]]);
+  return rows.map(([name, value], at) => [name, value, orNull(ttls)?.[at] ?? null]);
 }
 
 /**
@@ -118,7 +125,7 @@ async function withTtls(key, rows) {
  * @param {Uint8Array} key
  * @param {Search} search
  * @param {number} start
- * @returns {Promise<Page>}
+ * @returns {Promise<Page<HashRow, number>>}
  */
 async function foundFields(key, search, start = 0) {
   // A scan may take long to reach the field with exactly this name.
@@ -127,22 +134,22 @@ async function foundFields(key, search, start = 0) {
   if (search.wantsMore) await scan(search, ['HSCAN', key], ['MATCH', globOf(search.words), 'NOVALUES'], PAGE);
   const names = sortedNames(search, start + PAGE).slice(start);
   const [values] = await askDb(['HMGET', key, ...names]);
-  const rows = names.map((name, at) => [name, values[at]]).filter(([, value]) => value != null);
+  const rows = names.flatMap((name, at) => (values[at] ? [[name, values[at]]] : []));
   return [await withTtls(key, rows), start + PAGE < search.found.size ? start + PAGE : null];
 }
 
-/** @type {Record<string, Collection>} The collections, by the name that TYPE gives. */
+/** @type {Collections} The collections, by the name that TYPE gives. */
 const TYPES = {
   hash: {
     count: 'HLEN',
     read: (key, cursor = 0) => ['HSCAN', key, cursor, 'COUNT', PAGE],
     rows: async ([cursor, flat], key) => [await withTtls(key, pairs(flat)), text(cursor) === '0' ? null : text(cursor)],
     columns: () => [[t('Field'), 'name'], t('Value'), [t('Expires in'), 'num']],
-    cells: ([name, value, ttl]) => [cell(name), cell(value), ttl >= 0 && duration(ttl)],
+    cells: ([name, value, ttl]) => [cell(name), cell(value), ttl != null && ttl >= 0 && duration(ttl)],
     form(key, row) {
       const name = bytesField(t('Field'), row?.[0]);
       const value = bytesField(t('Value'), row?.[1], true);
-      const ttl = secondsField(row?.[2]);
+      const ttl = secondsField(row?.[2] ?? -1);
       const shownTtl = ttl.input.value;
       /** @returns {Change} */
       function change() {
@@ -230,7 +237,7 @@ const TYPES = {
     count: 'XLEN',
     isAppendOnly: true,
     read: (key, end = '+') => ['XREVRANGE', key, end, '-', 'COUNT', PAGE],
-    rows: rows => [rows, rows.length === PAGE ? `(${text(rows.at(-1)[0])}` : null],
+    rows: rows => [rows, rows.length === PAGE ? `(${text(rows[PAGE - 1][0])}` : null],
     columns: () => [t('Entry'), t('Value')],
     cells: ([id, fields]) => [h('span', { class: 'm whole' }, text(id)), mono(commandLine(fields.slice(0, 40)))],
     form(key) {
@@ -282,7 +289,9 @@ const TYPES = {
     isAppendOnly: true,
     read: (key, start) => ['VRANGE', key, start ? new Uint8Array([...bytesOf('['), ...start]) : '-', '+', PAGE + 1],
     async rows(names, key) {
-      const attributes = names.length ? await askDb(...names.map(name => ['VGETATTR', key, name])) : [];
+      const attributes = names.length
+        ? /** @type {(Bulk | null)[]} */ (await askDb(...names.map(name => ['VGETATTR', key, name])))
+        : [];
       return firstPage(names.map((name, at) => [name, attributes[at]]));
     },
     columns: () => [t('Member'), t('Attributes')],
@@ -304,6 +313,7 @@ const TYPES = {
 };
 
 // The sketches, by the name that TYPE gives: the prefix of their commands, and the command that adds.
+/** @type {Record<string, [string, (item: Word) => Command]>} */
 const SKETCHES = {
   'MBbloom--': ['BF', item => ['ADD', item]],
   MBbloomCF: ['CF', item => ['ADD', item]],
@@ -366,6 +376,10 @@ async function decodeString(key, bytes, length) {
 function stringValue(key, edit) {
   let start = 0;
   let isRaw = false;
+  /**
+   * @param {string} name
+   * @param {() => unknown} change
+   */
   function turn(name, change) {
     function onclick() {
       change();
@@ -374,6 +388,7 @@ function stringValue(key, edit) {
     return button(name, onclick, 'go');
   }
   const element = region(async () => {
+    /** @type {['GETRANGE', ...Command]} */
     const command = ['GETRANGE', key, start, start + PAGE_BYTES - 1];
     const [bytes, length] = await askDb(command, ['STRLEN', key]);
     const decoded = start === 0 && (await decodeString(key, bytes, length));
@@ -428,6 +443,7 @@ function stringValue(key, edit) {
  * @param {Budget} budget
  */
 async function tableRow(key, type, row, rows, edit, budget) {
+  /** @type {(Decoded | null)[]} */
   const decoded = [];
   for (const value of row) decoded.push(await decode(value, budget));
   const cells = () =>
@@ -435,8 +451,9 @@ async function tableRow(key, type, row, rows, edit, budget) {
       row.map((it, at) => decoded[at] ?? it),
       rows,
     );
-  const canEdit = !type.isAppendOnly && !decoded.some(Boolean) && !row.some(it => it?.length > PAGE_BYTES);
-  const check = type.check?.(key, row);
+  const isLarge = row.some(it => it instanceof Uint8Array && it.length > PAGE_BYTES);
+  const canEdit = !type.isAppendOnly && !decoded.some(Boolean) && !isLarge;
+  const check = type.check?.(key, row) ?? null;
   function remove() {
     const summary = h(
       'div',
@@ -461,6 +478,7 @@ async function tableRow(key, type, row, rows, edit, budget) {
  * @param {Edit} edit
  */
 function collection(key, type, edit) {
+  /** @type {(Word | undefined)[]} */
   let cursors = [undefined];
   /** @type {?Search} */
   let search = null;
@@ -468,6 +486,7 @@ function collection(key, type, edit) {
     search = input.value ? searchFor(input.value) : null;
     turnTo([undefined]);
   });
+  /** @param {typeof cursors} newCursors */
   function turnTo(newCursors) {
     cursors = newCursors;
     element.reload();
@@ -477,7 +496,7 @@ function collection(key, type, edit) {
     const cursor = cursors.at(-1);
     const command = type.read(key, cursor);
     const [rows, next] = current
-      ? await foundFields(key, current, cursor)
+      ? await foundFields(key, current, Number(cursor ?? 0))
       : await type.rows((await askDb(command))[0], key, cursor);
     const [count] = type.count ? await runDb([[type.count, key]]) : [];
     const budget = { bytes: DECODED_MAX };
@@ -493,7 +512,9 @@ function collection(key, type, edit) {
         button(t('Add'), () => edit(shown(key), type.form(key), t('Add')), 'go'),
         cursors.length > 1 && button(t('Previous'), () => turnTo(cursors.slice(0, -1)), 'go'),
         next != null && button(t('Next page'), () => turnTo([...cursors, next]), 'go'),
-        rows.length < count && dim(t('{0} of {1} are shown.', number(rows.length), number(count))),
+        typeof count === 'number' &&
+          rows.length < count &&
+          dim(t('{0} of {1} are shown.', number(rows.length), number(count))),
       ),
       !current && h('code', { class: 'sh' }, commandLine(command)),
     ];
@@ -509,7 +530,9 @@ function collection(key, type, edit) {
 async function sketch(key, type, edit) {
   if (!SKETCHES[type]) return notice(t('The console cannot show this type'));
   const [family, add] = SKETCHES[type];
-  const reply = plain((await askDb([`${family}.INFO`, key]))[0]);
+  const reply = plain(
+    /** @type {MapReply<Fields> | (string | number)[]} */ ((await askDb([`${family}.INFO`, key]))[0]),
+  );
   const item = bytesField(t('Value'));
   function change() {
     const [verb, ...rest] = add(item.read());
@@ -533,7 +556,7 @@ async function sketch(key, type, edit) {
 
 /**
  * A stream's consumer groups, with a warning for those that fall behind.
- * @param {Reply[]} groups
+ * @param {ConsumerGroup[]} groups
  */
 export const groupTable = groups =>
   table(
@@ -583,6 +606,11 @@ function keyTools(key, type, ttl, bytes, check, onChange) {
       t('Delete'),
     ).then(isDone => isDone && onChange(null));
   // With an id, a button that has the focus does not stop the refresh.
+  /**
+   * @param {string} id
+   * @param {string} label
+   * @param {() => unknown} onclick
+   */
   const tool = (id, label, onclick) => Object.assign(button(label, onclick), { id });
   return h(
     'div',
@@ -603,7 +631,7 @@ async function measure(key, type) {
     ['MEMORY', 'USAGE', key],
     [TYPES[type]?.count ?? 'EXISTS', key],
   ]);
-  return replies.map(it => (it instanceof Failure ? null : it));
+  return replies.map(it => (typeof it === 'number' ? it : null));
 }
 
 /**
@@ -614,6 +642,10 @@ async function measure(key, type) {
  * @param {() => void} onReplaced
  */
 function facts(key, type, onChange, onReplaced) {
+  /**
+   * @param {string} name
+   * @param {string} value
+   */
   const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
   return region(async () => {
     const [typeNow, ttl] = await askDb(['TYPE', key], ['TTL', key]);
@@ -623,7 +655,7 @@ function facts(key, type, onChange, onReplaced) {
     // A short string may be a lock that has got another holder, so its value must be the one that was shown.
     const [start] = type === 'string' ? await runDb([['GETRANGE', key, 0, PAGE_BYTES]]) : [];
     /** @type {?Check} */
-    const check = start?.length <= PAGE_BYTES ? [['GET', key], start] : null;
+    const check = start instanceof Uint8Array && start.length <= PAGE_BYTES ? [['GET', key], start] : null;
     const kind = kindOf(type);
     return [
       h(
@@ -666,7 +698,7 @@ export function viewer(key, onChange) {
       if (!TYPES[type]) return region(() => sketch(key, type, edit), REFRESH);
       return [type === 'TSDB-TYPE' && seriesChart(key), collection(key, TYPES[type], edit)];
     }
-    const groups = type === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
+    const groups = type === 'stream' ? (plain(orNull((await runDb([['XINFO', 'GROUPS', key]]))[0])) ?? []) : [];
     return [head(), groups.length > 0 && [groupTable(groups), h('br')], h('div', { class: 'value' }, value())];
   });
 }

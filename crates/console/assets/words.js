@@ -1,5 +1,6 @@
 // The Chinese texts, by their English ones. A test of this crate finds missing and unused lines.
 
+/** @type {Record<string, string>} */
 export const zh = {
   // access.js
   'none': '无',
@@ -112,7 +113,8 @@ export const zh = {
   'These are the first {0} keys that the scan has found.': '目前只扫描到 {0} 个键，列表还不完整。',
   'Show more of the other {0}': '显示更多（还有 {0} 项）',
   // latency.js
-  'It returns the whole value in one reply. Other commands on that key wait.': '一次性返回全部数据，会阻塞访问同一个键的其他命令。',
+  'It returns the whole value in one reply. Other commands on that key wait.':
+    '一次性返回全部数据，会阻塞访问同一个键的其他命令。',
   'Read the value in pages, with SSCAN or HSCAN.': '用 SSCAN 或 HSCAN 分页读取。',
   'Its time grows with the number of elements that it returns.': '返回的元素越多，耗时越长。',
   'Ask for a smaller range.': '请缩小范围。',
@@ -122,7 +124,8 @@ export const zh = {
   'Store the result, and reuse it.': '把结果存起来，重复使用。',
   'It visits every key of the database.': '需要遍历整个库的键。',
   'Use SCAN, or keep the names in a set.': '改用 SCAN，或用集合单独维护键名。',
-  'A script that does not declare all its keys makes every other command wait.': '脚本用到的键没有全部声明时，会阻塞其他所有命令。',
+  'A script that does not declare all its keys makes every other command wait.':
+    '脚本用到的键没有全部声明时，会阻塞其他所有命令。',
   'Declare its keys, or split it into shorter calls.': '把用到的键通过 KEYS 传入，或拆成几个小脚本。',
   'It frees all keys before it replies.': '同步删除，所有键释放完才返回。',
   'Add ASYNC to free them in the background.': '加上 ASYNC，在后台释放。',
@@ -166,7 +169,8 @@ export const zh = {
   'Command or key': '命令或键',
   'Light': '浅色',
   'Dark': '深色',
-  'The server does not answer. Showing data from {0}, and trying again.': '服务器没有响应。当前显示的是 {0} 的数据，正在重试。',
+  'The server does not answer. Showing data from {0}, and trying again.':
+    '服务器没有响应。当前显示的是 {0} 的数据，正在重试。',
   'Password': '密码',
   'Too many logins have failed. Wait for a minute.': '登录失败次数过多，请一分钟后再试。',
   'The user or the password is wrong, or the user is disabled.': '用户名或密码错误，或该用户已停用。',
@@ -174,7 +178,8 @@ export const zh = {
   'Use an ACL user of this server.': '请使用本实例的 ACL 账号登录。',
   'The session has ended.': '登录已失效，请重新登录。',
   'Allow changes?': '允许修改？',
-  'The console only reads until you allow changes. That lasts for ten minutes.': '控制台默认只读，确认后十分钟内可以修改。',
+  'The console only reads until you allow changes. That lasts for ten minutes.':
+    '控制台默认只读，确认后十分钟内可以修改。',
   // nodes.js
   'This server is a replica of {0}': '本实例是 {0} 的从节点',
   'The link is up.': '复制连接正常。',
@@ -191,7 +196,8 @@ export const zh = {
   'this node': '本节点',
   'does not answer': '没有响应',
   'Slot map': '槽分布图',
-  '16,384 slots, row by row. On this node, stronger colour means more keys.': '共 16,384 个槽，逐行排列。在本节点上，颜色越深，键越多。',
+  '16,384 slots, row by row. On this node, stronger colour means more keys.':
+    '共 16,384 个槽，逐行排列。在本节点上，颜色越深，键越多。',
   'Node': '节点',
   'Slots': '槽',
   'Replicas': '从节点',
@@ -214,7 +220,8 @@ export const zh = {
   'Idle': '空闲',
   'Clients by name': '客户端（按名称分组）',
   'Replica lag': '主从延迟',
-  'Writes that the slowest replica has not confirmed. Replicas confirm once a second.': '最慢的从节点尚未确认的写入。从节点每秒确认一次。',
+  'Writes that the slowest replica has not confirmed. Replicas confirm once a second.':
+    '最慢的从节点尚未确认的写入。从节点每秒确认一次。',
   // overview.js
   'See that minute': '查看该时段',
   'See what uses the memory': '查看内存分布',
@@ -223,7 +230,8 @@ export const zh = {
   'One thing needs attention': '发现 1 项异常',
   '{0} things need attention': '发现 {0} 项异常',
   'Collecting: this is the first minute.': '数据采集中，目前还不满一分钟。',
-  'The checks cover deletions, latency, memory, replicas, backups, persistence, certificates and connections.': '检查范围包括删除、延迟、内存、从节点、备份、持久化、证书和连接。',
+  'The checks cover deletions, latency, memory, replicas, backups, persistence, certificates and connections.':
+    '检查范围包括删除、延迟、内存、从节点、备份、持久化、证书和连接。',
   'Operations': '操作',
   '{0} reads, {1} writes': '读 {0}，写 {1}',
   'Memory': '内存',
@@ -269,24 +277,31 @@ export const zh = {
   'Mass deletions': '批量删除',
   'flushes, 100 keys or 1 MB': '清空、100 个键或 1 MB',
   'The AOF has each key as it was at the deletion.': 'AOF 保存着每个键被删除时的值。',
-  'The AOF has been off since, so keys that were deleted later may return too.': '此后 AOF 曾被关闭，因此之后删除的键也可能被恢复。',
-  'Only the snapshot of {0} is held. Its values are that old, and keys that were deleted after it return too.': '只保留了 {0} 的快照，只能恢复出当时的值，快照之后删除的键也会一并恢复。',
+  'The AOF has been off since, so keys that were deleted later may return too.':
+    '此后 AOF 曾被关闭，因此之后删除的键也可能被恢复。',
+  'Only the snapshot of {0} is held. Its values are that old, and keys that were deleted after it return too.':
+    '只保留了 {0} 的快照，只能恢复出当时的值，快照之后删除的键也会一并恢复。',
   'Working: {0} of {1} keys': '进行中：{1} 个键已处理 {0} 个',
   'It stopped: {0}': '已中止：{0}',
-  '{0} keys would return. {1} have been written since, and would be kept.': '将恢复 {0} 个键。另有 {1} 个此后被写入过，会保持原样。',
-  '{0} keys were restored. {1} had been written since, and were kept.': '已恢复 {0} 个键。另有 {1} 个此后被写入过，保持原样。',
+  '{0} keys would return. {1} have been written since, and would be kept.':
+    '将恢复 {0} 个键。另有 {1} 个此后被写入过，会保持原样。',
+  '{0} keys were restored. {1} had been written since, and were kept.':
+    '已恢复 {0} 个键。另有 {1} 个此后被写入过，保持原样。',
   'The server refused {0} keys: {1}': '{0} 个键恢复失败：{1}',
   'Prefix': '前缀',
   'No files are held for this deletion': '这次删除没有可用的恢复文件',
-  'The AOF was off, or recovery-hold has passed, or the disk was short of space. A backup may have the keys.': '当时 AOF 未开启，或已超过 recovery-hold，或磁盘空间不足。备份中可能还有这些键。',
+  'The AOF was off, or recovery-hold has passed, or the disk was short of space. A backup may have the keys.':
+    '当时 AOF 未开启，或已超过 recovery-hold，或磁盘空间不足。备份中可能还有这些键。',
   'Only the deleted keys': '只恢复被删除的键',
   'The server keeps running. Keys written since then are kept.': '服务不中断。此后写入的键会保留。',
   'A second server with that data': '用当时的数据另起一台服务器',
   'Look at it on port {0}. Nothing changes here.': '可连接 {0} 端口查看，不影响当前实例。',
   'The whole data set': '整个数据集',
-  'Needs a restart, and drops all later writes. This lists the places to go back to.': '需要重启，并舍弃此后的全部写入。下面的命令列出可以回退到的位置。',
+  'Needs a restart, and drops all later writes. This lists the places to go back to.':
+    '需要重启，并舍弃此后的全部写入。下面的命令列出可以回退到的位置。',
   'Restore the deleted keys': '恢复被删除的键',
-  'A second process loads the held files, and needs about {0} of memory.': '将另起一个进程加载保留的文件，约需 {0} 内存。',
+  'A second process loads the held files, and needs about {0} of memory.':
+    '将另起一个进程加载保留的文件，约需 {0} 内存。',
   'Restore': '恢复',
   'Remove the held files?': '删除保留的文件？',
   'This deletion can then no longer be undone.': '文件删除后，这批键将无法再找回。',
@@ -296,7 +311,8 @@ export const zh = {
   'Preview': '预览',
   'Remove the files': '删除文件',
   'No mass deletion is known': '暂无批量删除记录',
-  'After a FLUSHALL, a FLUSHDB or a DEL of many keys, this screen brings the keys back.': '发生 FLUSHALL、FLUSHDB 或批量 DEL 之后，可以在这里找回键。',
+  'After a FLUSHALL, a FLUSHDB or a DEL of many keys, this screen brings the keys back.':
+    '发生 FLUSHALL、FLUSHDB 或批量 DEL 之后，可以在这里找回键。',
   'Restore point': '恢复点',
   'What will be restored': '将恢复的内容',
   // settings.js
@@ -366,7 +382,8 @@ export const zh = {
   'Score': '分数',
   'Entry': '条目',
   'Fields and values, separated by blanks': '字段和值，用空格分隔',
-  'Bytes {0} to {1} of {2}. A value of this size is not edited here.': '共 {2} 字节，显示第 {0} 到 {1} 字节。值过大，不支持在线编辑。',
+  'Bytes {0} to {1} of {2}. A value of this size is not edited here.':
+    '共 {2} 字节，显示第 {0} 到 {1} 字节。值过大，不支持在线编辑。',
   'Show as text': '按文本显示',
   'Show as JSON': '按 JSON 显示',
   'Previous': '上一页',
@@ -394,10 +411,12 @@ export const zh = {
   'Set expiry': '设置过期时间',
   // The server
   '{0} ago, by user {1} from {2}. They can still be restored.': '{0} 前，用户 {1} 从 {2} 执行。现在仍可恢复。',
-  '{0} ago, by user {1} from {2}. The last snapshot can still be restored.': '{0} 前，用户 {1} 从 {2} 执行。仍可从上一个快照恢复。',
+  '{0} ago, by user {1} from {2}. The last snapshot can still be restored.':
+    '{0} 前，用户 {1} 从 {2} 执行。仍可从上一个快照恢复。',
   '{0} ago, by user {1} from {2}. No files are held for it.': '{0} 前，用户 {1} 从 {2} 执行。没有可用的恢复文件。',
   'Commands were refused with {0}, last {1} s ago': '有命令报 {0} 错误，最近一次在 {1} 秒前',
-  'Memory is at maxmemory, and the policy {0} finds nothing to evict.': '内存已达 maxmemory，淘汰策略 {0} 找不到可以淘汰的键。',
+  'Memory is at maxmemory, and the policy {0} finds nothing to evict.':
+    '内存已达 maxmemory，淘汰策略 {0} 找不到可以淘汰的键。',
   'Fewer replicas answer than min-replicas-to-write requires.': '正常的从节点数量少于 min-replicas-to-write。',
   'Clients write to this replica. Point them at the primary.': '有客户端在写从节点，请改连主节点。',
   'A snapshot or the AOF cannot be written. Do not restart.': 'RDB 或 AOF 文件写入失败，请不要重启。',
@@ -405,46 +424,59 @@ export const zh = {
   'A script has run for longer than busy-reply-threshold.': '有脚本的执行时间超过了 busy-reply-threshold。',
   'This server cannot reach the other nodes that it needs.': '本节点连不上它依赖的其他节点。',
   'A script does not end': '有脚本迟迟不结束',
-  'SCRIPT KILL or FUNCTION KILL ends it, unless it has written.': '只要脚本还没写过数据，就可以用 SCRIPT KILL 或 FUNCTION KILL 终止。',
+  'SCRIPT KILL or FUNCTION KILL ends it, unless it has written.':
+    '只要脚本还没写过数据，就可以用 SCRIPT KILL 或 FUNCTION KILL 终止。',
   'All commands wait in a pause': '所有命令都被暂停了',
   'Writes wait in a pause': '写入被暂停了',
   'Replicas needed {0} full synchronizations in an hour': '一小时内发生了 {0} 次全量同步',
-  'The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica.': '原因见日志。请检查 repl-backlog-size 和 client-output-buffer-limit replica 是否太小。',
+  'The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica.':
+    '原因见日志。请检查 repl-backlog-size 和 client-output-buffer-limit replica 是否太小。',
   'This primary has restarted without writes that a replica had': '主节点重启后丢了数据，比从节点还少',
-  'If it has not synchronized yet, run REPLICAOF NO ONE on it. Otherwise look for dump.rdb.before-resync in its directory.': '从节点还没同步的话，马上在它上面执行 REPLICAOF NO ONE。已经同步了，就到它的数据目录找 dump.rdb.before-resync。',
+  'If it has not synchronized yet, run REPLICAOF NO ONE on it. Otherwise look for dump.rdb.before-resync in its directory.':
+    '从节点还没同步的话，马上在它上面执行 REPLICAOF NO ONE。已经同步了，就到它的数据目录找 dump.rdb.before-resync。',
   'A full synchronization has removed most keys': '全量同步清掉了大部分键',
   'The process holds far more memory than it uses': '内存碎片过多',
-  'It holds {0} and uses {1}. With activedefrag yes, the rest goes back by itself.': '进程占用 {0}，实际只用了 {1}。开启 activedefrag 后会自动整理。',
+  'It holds {0} and uses {1}. With activedefrag yes, the rest goes back by itself.':
+    '进程占用 {0}，实际只用了 {1}。开启 activedefrag 后会自动整理。',
   '{0} wait to be sent. It has no output limit.': '积压了 {0} 没有发出，而且没有设置输出缓冲区上限。',
   'All event loops are busy': '所有事件循环都已跑满',
-  'INFO commandstats shows with what, and ochre-cli --hotkeys with which keys.': '用 INFO commandstats 查命令，用 ochre-cli --hotkeys 查热 key。',
+  'INFO commandstats shows with what, and ochre-cli --hotkeys with which keys.':
+    '用 INFO commandstats 查命令，用 ochre-cli --hotkeys 查热 key。',
   'CLIENT PAUSE lasts for another {0}. CLIENT UNPAUSE ends it.': 'CLIENT PAUSE 还剩 {0}，可用 CLIENT UNPAUSE 解除。',
-  'A failover waits for a replica. FAILOVER ABORT ends the command FAILOVER.': '主从切换正在等待从节点。由 FAILOVER 命令发起的切换可用 FAILOVER ABORT 取消。',
-  'A shutdown waits for the replicas. SHUTDOWN ABORT ends it.': '实例正在关闭，等待从节点追平。可用 SHUTDOWN ABORT 取消。',
+  'A failover waits for a replica. FAILOVER ABORT ends the command FAILOVER.':
+    '主从切换正在等待从节点。由 FAILOVER 命令发起的切换可用 FAILOVER ABORT 取消。',
+  'A shutdown waits for the replicas. SHUTDOWN ABORT ends it.':
+    '实例正在关闭，等待从节点追平。可用 SHUTDOWN ABORT 取消。',
   'The data directory is not writable': '数据目录不可写',
   'Failed nodes: {0}. Primaries without a working replica: {1}.': '故障节点 {0} 个，没有可用从节点的主节点 {1} 个。',
   'The AOF cannot be written': '无法写入 AOF',
   'The last snapshot failed': '上一次快照失败',
   'The last AOF rewrite failed': '上一次 AOF 重写失败',
-  'Check the free space and permissions of the directory. The log has the error.': '请检查目录的剩余空间和权限。错误见日志。',
-  'The error was: {0}. Repair the disk or free space, and do not restart. The server recovers by itself.': '错误为：{0}。请修复磁盘或腾出空间，不要重启。服务器会自行恢复。',
+  'Check the free space and permissions of the directory. The log has the error.':
+    '请检查目录的剩余空间和权限。错误见日志。',
+  'The error was: {0}. Repair the disk or free space, and do not restart. The server recovers by itself.':
+    '错误为：{0}。请修复磁盘或腾出空间，不要重启。服务器会自行恢复。',
   'The error was: {0}': '错误为：{0}',
   'The last backup failed': '上一次备份失败',
   'Another snapshot may be in its way, or the destination is slow.': '可能正在生成其他快照，或备份存储写入太慢。',
   'The backup is {0} late': '备份已延误 {0}',
   '{0} of 16,384 slots have a primary that answers.': '共 16,384 个槽，其中 {0} 个可用。',
   'The cluster is down': '集群不可用',
-  'A failover needs the votes of {0} primaries. Other primaries that answer: {1}.': '故障转移需要 {0} 个主节点投票，目前其他主节点只有 {1} 个在线。',
+  'A failover needs the votes of {0} primaries. Other primaries that answer: {1}.':
+    '故障转移需要 {0} 个主节点投票，目前其他主节点只有 {1} 个在线。',
   'The primary has restarted with less data than a replica': '主节点重启后的数据少于某个从节点',
-  'It refuses writes until that replica takes over, for 30 s at most.': '在该从节点接管之前，主节点拒绝写入，最长 30 秒。',
+  'It refuses writes until that replica takes over, for 30 s at most.':
+    '在该从节点接管之前，主节点拒绝写入，最长 30 秒。',
   'A full synchronization may have dropped writes': '全量同步可能导致部分写入丢失',
   'The data before a full synchronization is kept in {0}': '全量同步之前的数据保存在 {0}',
   'The primary has no majority, and refuses commands on data': '在线节点未过半，主节点已拒绝读写',
-  '{0} Only ochre-cli --restart-group helps if most members are lost for good.': '{0} 如果过半节点已无法恢复，只能使用 ochre-cli --restart-group。',
+  '{0} Only ochre-cli --restart-group helps if most members are lost for good.':
+    '{0} 如果过半节点已无法恢复，只能使用 ochre-cli --restart-group。',
   'The group misses a member': '同步组缺少成员',
   'Missing: {0}. Restart no other member now.': '缺少：{0}。现在请勿重启其他成员。',
   'A replica of the group lacks min-sync-replicas': '同步组的一个从节点没有设置 min-sync-replicas',
-  'It must never be promoted. On Redis and Valkey, set replica-priority 0 or cluster-replica-no-failover yes.': '切勿将该节点提升为主节点。在 Redis 和 Valkey 上，请设置 replica-priority 0 或 cluster-replica-no-failover yes。',
+  'It must never be promoted. On Redis and Valkey, set replica-priority 0 or cluster-replica-no-failover yes.':
+    '切勿将该节点提升为主节点。在 Redis 和 Valkey 上，请设置 replica-priority 0 或 cluster-replica-no-failover yes。',
   'This replica lacks a write of its primary': '主从数据不一致：从节点漏了一条写入',
   '{0}:{1} has not answered for {2}. The log has the reason.': '{0}:{1} 已有 {2} 没有响应。原因见日志。',
   'The link to the primary is down': '与主节点的连接已断开',
@@ -456,7 +488,8 @@ export const zh = {
   'Memory is almost full': '内存即将用尽',
   'Memory reaches its limit in about {0}': '内存约 {0} 后到达上限',
   'It grows by {0} per hour, towards {1}.': '每小时增长 {0}，上限为 {1}。',
-  'Memory reached maxmemory {0} ago. {1} keys were evicted since.': '内存在 {0} 前到达 maxmemory，此后淘汰了 {1} 个键。',
+  'Memory reached maxmemory {0} ago. {1} keys were evicted since.':
+    '内存在 {0} 前到达 maxmemory，此后淘汰了 {1} 个键。',
   'Evictions have begun': '已开始淘汰键',
   'p99 latency rose to {0}': 'p99 延迟升到 {0}',
   '{0} ago. It is usually below {1}.': '{0} 前。平时低于 {1}。',
@@ -470,8 +503,10 @@ export const zh = {
   'maxclients is almost reached': '连接数接近 maxclients 上限',
   'Client {0} reads too slowly': '客户端 {0} 读取过慢',
   '{0} wait to be sent. It is disconnected at {1}.': '有 {0} 等待发送，到 {1} 会被断开。',
-  'Replace the file, and set tls-cert-file again to load it.': '请更换证书文件，再重新设置一次 tls-cert-file 即可生效。',
-  'One is {0} % busy, another {1} %. More connections spread the load.': '有的负载为 {0} %，有的为 {1} %。增加连接数可以分散负载。',
+  'Replace the file, and set tls-cert-file again to load it.':
+    '请更换证书文件，再重新设置一次 tls-cert-file 即可生效。',
+  'One is {0} % busy, another {1} %. More connections spread the load.':
+    '有的负载为 {0} %，有的为 {1} %。增加连接数可以分散负载。',
   'The event loops are unevenly busy': '事件循环的负载不均',
   'DEL removed {0} from db {1}': 'DEL 删掉了 db {1} 的 {0}',
   'DEL removed {0} keys from db {1}, such as {2}': 'DEL 删掉了 db {1} 的 {0} 个键，例如 {2}',
@@ -489,6 +524,7 @@ export const zh = {
   'The slots of this node went from {0} to {1}': '本节点的槽数从 {0} 变为 {1}',
   'Node {0} failed': '节点 {0} 故障',
   'The cluster is up': '集群已恢复可用',
-  'Recovery restored {0} keys, kept {1} newer ones, and was refused {2}': '已恢复 {0} 个键，{1} 个因已有新值而跳过，{2} 个失败',
+  'Recovery restored {0} keys, kept {1} newer ones, and was refused {2}':
+    '已恢复 {0} 个键，{1} 个因已有新值而跳过，{2} 个失败',
   'Recovery failed after {0} keys: {1}': '恢复 {0} 个键后失败：{1}',
 };
