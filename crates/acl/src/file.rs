@@ -171,6 +171,7 @@ impl Users {
         let mut users = Self::new(context, before.next_id);
         let mut seen: Vec<Vec<u8>> = Vec::new();
         let mut problems = Vec::new();
+
         for (at, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let number = at + 1;
             let line = line.trim_ascii();
@@ -178,11 +179,13 @@ impl Users {
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
+
             let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
             let [b"user", name, ref rules @ ..] = words[..] else {
                 problems.push((number, Problem::NoUserKeyword));
                 continue;
             };
+
             let shown = String::from_utf8_lossy(name);
             if !is_valid_name(name) {
                 problems.push((number, Problem::InvalidName(shown.into_owned())));
@@ -193,15 +196,18 @@ impl Users {
                 continue;
             }
             seen.push(name.to_vec());
+
             let mut user = users.fresh(name, context);
             for problem in apply_line(&mut user, rules, context) {
                 problems.push((number, problem));
             }
             users.put(user);
         }
+
         if !problems.is_empty() {
             return Err(FileError { path: path.to_owned(), problems });
         }
+
         // A session whose user has another ID counts as one of a deleted user, and is closed.
         users.keep_ids(before);
         Ok(users)
@@ -236,6 +242,7 @@ impl Users {
             if !is_valid_name(name) {
                 return Err(wrong("Spaces not allowed in ACL usernames".to_owned()));
             }
+
             let in_rule = |rule: &[u8], reason: &str| {
                 let rule = String::from_utf8_lossy(rule);
                 wrong(format!("Error in user declaration '{rule}': {reason}"))
@@ -246,6 +253,7 @@ impl Users {
                 return Err(in_rule(name, reason));
             }
             seen.push(name);
+
             let rules = merged(rules).map_err(|at| in_rule(&rules[at], "Wrong format"))?;
             let mut user = self.fresh(name, context);
             if name == DEFAULT {
@@ -254,12 +262,14 @@ impl Users {
                 let applied = user.apply(b"reset", context);
                 debug_assert!(applied.is_ok());
             }
+
             for rule in rules {
                 let applied = user.apply(&rule, context);
                 applied.map_err(|error| in_rule(&rule, &error.to_string()))?;
             }
             self.put(user);
         }
+
         Ok(())
     }
 }

@@ -56,25 +56,30 @@ fn command(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Result<usize, Record> 
     if count == 0 {
         return Err(Record::Broken("a command has no name"));
     }
+
     for _ in 0..count {
         match bytes.get(at) {
             None => return Err(Record::Incomplete),
             Some(b'$') => {}
             Some(_) => return Err(Record::Broken("an argument does not begin with '$'")),
         }
+
         let (length, start) = number(bytes, at)?;
         if length > ARGUMENT_MAX {
             return Err(Record::Broken("an argument is too long"));
         }
+
         let end = start + length;
         match bytes.get(end..end + 2) {
             Some(b"\r\n") => {}
             Some(_) => return Err(Record::Broken("an argument does not end with CRLF")),
             None => return Err(Record::Incomplete),
         }
+
         args.push(start..end);
         at = end + 2;
     }
+
     Ok(at)
 }
 

@@ -137,11 +137,13 @@ impl Manifest {
         if text.is_empty() {
             return Err(Invalid { line: 0, why: Fault::Empty });
         }
+
         for (at, line) in text.lines().enumerate() {
             let invalid = |why| Invalid { line: at + 1, why };
             if line.len() > LINE_MAX {
                 return Err(invalid(Fault::LongLine));
             }
+
             if line.starts_with('#') {
                 let bytes = line.strip_prefix(OUTDATED).and_then(|bytes| bytes.parse().ok());
                 manifest.outdated_at = manifest.outdated_at.or(bytes);
@@ -149,6 +151,7 @@ impl Manifest {
                 manifest.base_bytes = manifest.base_bytes.or(bytes);
                 continue;
             }
+
             let entry = entry(line).map_err(invalid)?;
             match entry.part {
                 Part::Base if manifest.base.is_some() => {
@@ -166,6 +169,7 @@ impl Manifest {
                 }
             }
         }
+
         Ok(manifest)
     }
 
@@ -274,6 +278,7 @@ fn entry(line: &str) -> Result<Entry, Fault> {
             (name.to_owned(), rest)
         }
     };
+
     let mut seq = None;
     let mut part = None;
     let mut words = rest.split_whitespace();
@@ -295,6 +300,7 @@ fn entry(line: &str) -> Result<Entry, Fault> {
             _ => {}
         }
     }
+
     // A name with a directory could reach files elsewhere.
     if name.is_empty() || name.contains('/') {
         return Err(Fault::Path);

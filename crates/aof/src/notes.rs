@@ -63,9 +63,11 @@ impl Note {
     pub(crate) fn parse(line: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(line.strip_prefix(b"#")?.strip_suffix(b"\r\n")?).ok()?;
         let hex = |word| u64::from_str_radix(word, 16).ok();
+
         if let Some(size) = text.strip_prefix('+') {
             return Some(Self::Announcement(hex(size)?));
         }
+
         if let Some(words) = text.strip_prefix("POS:") {
             let position = words.split_once(' ').and_then(|(id, rest)| {
                 let (offset, lineage) = rest.split_once(' ').unwrap_or((rest, ""));
@@ -77,6 +79,7 @@ impl Note {
             });
             return Some(Self::Position(position));
         }
+
         let mut words = text.splitn(3, ' ');
         let length = hex(words.next()?)?;
         let checksum = hex(words.next().filter(|word| word.len() == 8)?)? as u32;

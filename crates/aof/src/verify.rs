@@ -196,10 +196,12 @@ impl Check {
     fn walk(&mut self, mut walk: Walk<impl Read>) -> io::Result<Stop> {
         let mut part = Sealer::default();
         let mut progress = Progress::default();
+
         loop {
             let step = walk.step(usize::MAX)?;
             let stop = Stop { step, at: walk.offset(), good: walk.good() };
             let size = walk.bytes().len() as u64;
+
             match step {
                 Step::End | Step::Cut | Step::Broken(_) => return Ok(stop),
                 Step::Commands => {
@@ -219,6 +221,7 @@ impl Check {
                         } else if seal.checksum != part.checksum.clone().finalize() {
                             return Ok(stop);
                         }
+
                         part.restart(seal, size);
                         self.sealed = walk.end();
                         self.sealed_length = part.length;
@@ -237,6 +240,7 @@ impl Check {
                     _ => {}
                 },
             }
+
             part.add(walk.bytes());
         }
     }
@@ -262,24 +266,29 @@ impl Check {
             let why = format!("the transaction at offset {} has no EXEC", stop.good);
             return Ok((stop.good, Tail::Damaged(why)));
         }
+
         if let Some(later) = self.later_seals(file)? {
             return self.judge_sealed(file, stop, &later);
         }
+
         if let Step::Note(_) = stop.step {
             // The misplaced bytes may have begun with what looked like an edit.
             let good = self.edited.as_ref().map_or(self.sealed, |part| part.start);
             let why = format!("the note at offset {} is out of order", stop.at);
             return Ok((good, Tail::Damaged(why)));
         }
+
         if let Step::Broken(why) = stop.step
             && !self.has_lost_its_seal(file, stop.at)?
         {
             return Ok((stop.good, broken(stop.at, why)));
         }
+
         // A hole inside a value leaves the syntax intact.
         if self.ends_in_own_write(stop) && first_hole(file, self.sealed..stop.good)?.is_some() {
             return Ok((self.sealed, Tail::Torn));
         }
+
         let tail = if stop.step == Step::End { Tail::Whole } else { Tail::Torn };
         Ok((stop.good, tail))
     }
@@ -305,11 +314,13 @@ impl Check {
             Step::Broken(_) => first_hole(file, stop.at..later.first)?,
             _ => None,
         };
+
         if hole.is_some_and(|hole| hole >= later.synced) {
             // Only an announced part is large enough to hide another hole in a value.
             let may_hide_hole = self.announced.is_some() || matches!(stop.step, Step::Note(_));
             return Ok((if may_hide_hole { self.sealed } else { stop.good }, Tail::Torn));
         }
+
         Ok(match stop.step {
             Step::Broken(why) => (stop.good, broken(stop.at, why)),
             Step::Cut => {

@@ -141,10 +141,12 @@ impl<R: Read> Walk<R> {
         self.from = self.to;
         self.last = self.to;
         let mut count = 0;
+
         loop {
             if self.end() >= self.stop || count == most {
                 return Ok(if count > 0 { Step::Commands } else { Step::End });
             }
+
             let found = record(&self.bytes[self.to..], &mut self.args);
             let is_command = matches!(found, Record::Command(_));
             if count > 0 && !is_command {
@@ -152,6 +154,7 @@ impl<R: Read> Walk<R> {
                 record(&self.bytes[self.last..], &mut self.args);
                 return Ok(Step::Commands);
             }
+
             self.last = self.to;
             match found {
                 Record::Command(length) => {
@@ -162,6 +165,7 @@ impl<R: Read> Walk<R> {
                         }
                         return Ok(Step::Broken(why));
                     }
+
                     // One line has the count, and each argument has two: length and value.
                     self.take(length, 1 + 2 * self.args.len() as u64);
                     self.follow_command();

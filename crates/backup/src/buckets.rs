@@ -142,6 +142,7 @@ impl Store for Bucket<'_> {
         let location = self.path.clone().join(name);
         let bytes = file.metadata()?.bytes;
         let part_bytes = PART_BYTES.max(bytes.div_ceil(PARTS_MAX));
+
         let mut sum = Crc64::default();
         let mut part = next_part(&mut file, part_bytes, &mut sum)?;
         let mut sent = part.len() as u64;
@@ -150,6 +151,7 @@ impl Store for Bucket<'_> {
             self.wait("sending", &location, request)?;
             return Ok(Sent { bytes: sent, sum: sum.sum() });
         }
+
         let begun = self.store.put_multipart(&location);
         let mut upload = self.wait("beginning to send", &location, begun)?;
         let mut parts = || {
@@ -161,6 +163,7 @@ impl Store for Bucket<'_> {
             }
             self.wait("ending", &location, upload.complete()).map(drop)
         };
+
         if let Err(error) = parts() {
             self.give_up(&mut *upload);
             return Err(error);

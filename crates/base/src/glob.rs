@@ -67,10 +67,12 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
     if text.is_empty() {
         return pattern.is_empty();
     }
+
     let mut pattern_at = 0;
     let mut text_at = 0;
     let mut star: Option<Star> = None;
     let mut hash = None;
+
     loop {
         if pattern.get(pattern_at) == Some(&b'*') {
             // `*?` equals `?*`, so these question marks need not be retried.
@@ -78,12 +80,14 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
                 pattern_at += 1;
                 text_at += usize::from(wildcard == b'?');
             }
+
             if text_at > text.len() {
                 return false;
             }
             if pattern_at == pattern.len() {
                 return true;
             }
+
             let literals = long_literals(&pattern[pattern_at..]);
             if case == Case::Sensitive && pattern_at + literals == pattern.len() {
                 return text[text_at..].ends_with(&pattern[pattern_at..]);
@@ -91,6 +95,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
             star = Some(Star { behind: pattern_at, tried: text_at, literals });
             continue;
         }
+
         match text.get(text_at) {
             // Trailing stars were already skipped above.
             None => return pattern_at == pattern.len(),
@@ -102,6 +107,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
                 }
             }
         }
+
         // A mismatch: the last star takes more of the text, and the rest is tried again.
         let Some(last) = &mut star else {
             return false;
@@ -109,6 +115,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
         if !crate::token::goes_on(text_at.saturating_sub(last.tried) / 8) {
             return false;
         }
+
         let rest = &pattern[last.behind..];
         let found = match (case, last.literals) {
             (Case::Sensitive, 1..) => {
@@ -121,6 +128,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
         let Some(from) = found else {
             return false;
         };
+
         last.tried = from;
         pattern_at = last.behind;
         text_at = from;

@@ -159,10 +159,12 @@ fn append_whole(mantissa: u64, exponent: u32, out: &mut Vec<u8>) {
         out.extend_from_slice(itoa.format(u128::from(mantissa) << exponent).as_bytes());
         return;
     }
+
     // Groups of nine decimal digits, lowest first, doubled up to 32 times a step:
     // 10^9 * 2^32 + carry < 2^63.
     const GROUP: u64 = 1_000_000_000;
     let mut groups = vec![mantissa % GROUP, mantissa / GROUP % GROUP, mantissa / GROUP / GROUP];
+
     let mut left = exponent;
     while left > 0 {
         let step = left.min(32);
@@ -178,9 +180,11 @@ fn append_whole(mantissa: u64, exponent: u32, out: &mut Vec<u8>) {
             carry /= GROUP;
         }
     }
+
     while groups.last() == Some(&0) {
         groups.pop();
     }
+
     for (at, group) in groups.iter().rev().enumerate() {
         let digits = itoa.format(*group).as_bytes();
         if at > 0 {

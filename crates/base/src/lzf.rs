@@ -82,11 +82,13 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
         u32::from_le_bytes([text[at], text[at + 1], text[at + 2], text[at + 3]])
     };
     let slot = |four: u32| (four.wrapping_mul(0x9E37_79B1) >> 26) as usize;
+
     // Last position of each four-byte hash. Zero is a harmless initial guess.
     let mut seen = [0_u8; 64];
     let end = out.len() + limit;
     let mut at = 1;
     let mut copied = 0;
+
     while at + 4 <= input.len() {
         let now = four(at);
         let before = usize::from(std::mem::replace(&mut seen[slot(now)], at as u8));
@@ -94,16 +96,19 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
             at += 1;
             continue;
         }
+
         if !push_short(&text, copied..at, out, end) {
             return false;
         }
         let len = common_prefix_len(&text, before, at).min(input.len() - at);
         push_copy(at - before - 1, len, out);
+
         at += len;
         copied = at;
         // Index the end of this match, where the next match is most likely to start.
         seen[slot(four(at - 1))] = at as u8 - 1;
     }
+
     push_short(&text, copied..input.len(), out, end) && out.len() <= end
 }
 
@@ -147,6 +152,7 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
     let end = out.len() + limit;
     let mut at = 0;
     let mut copied = 0;
+
     while let Some(now) = three(input, at) {
         let last = std::mem::replace(&mut seen[slot(now)], at as u32 + 1).checked_sub(1);
         let last = last.map(|last| last as usize).filter(|last| at - last <= DISTANCE_MAX);
@@ -154,6 +160,7 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
             at += 1 + ((at - copied) >> PATIENCE_BITS);
             continue;
         };
+
         push_literals(&input[copied..at], out);
         let most = COPY_MAX.min(input.len() - at);
         let old = &input[before..];
@@ -163,6 +170,7 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
         if out.len() > end {
             return false;
         }
+
         at += len;
         copied = at;
         // Index the end of this match, where the next match is most likely to start.
@@ -172,10 +180,12 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
             }
         }
     }
+
     let rest = &input[copied..];
     if out.len() + rest.len() > end {
         return false;
     }
+
     push_literals(rest, out);
     out.len() <= end
 }
@@ -226,6 +236,7 @@ pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
     if len > input.len().saturating_mul(EXPANSION_MAX) {
         return None;
     }
+
     let mut out = Vec::with_capacity(len);
     let mut rest = input;
     while let Some((&head, tail)) = rest.split_first() {
@@ -239,6 +250,7 @@ pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
             rest = tail;
             continue;
         }
+
         let mut count = usize::from(head >> 5);
         // The largest three-bit count means that another byte of the length follows.
         if count == 7 {
@@ -246,11 +258,13 @@ pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
             count += usize::from(more);
             rest = tail;
         }
+
         let (&low, tail) = rest.split_first()?;
         rest = tail;
         let distance = (usize::from(head & 0x1F) << 8 | usize::from(low)) + 1;
         copy_back(&mut out, distance, count + 2, len)?;
     }
+
     (out.len() == len).then_some(out)
 }
 

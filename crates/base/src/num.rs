@@ -161,6 +161,7 @@ pub(crate) fn parse_hex(text: &[u8]) -> Option<HexNumber> {
     let mut digits = 0usize;
     let mut after_point = false;
     let mut at = 0;
+
     while let Some(&byte) = text.get(at) {
         if byte == b'.' && !after_point {
             after_point = true;
@@ -178,9 +179,11 @@ pub(crate) fn parse_hex(text: &[u8]) -> Option<HexNumber> {
         }
         at += 1;
     }
+
     if digits == 0 {
         return None;
     }
+
     match text.get(at) {
         None => {}
         Some(b'p' | b'P') => exponent += parse_exponent(&text[at + 1..])?,
@@ -309,9 +312,11 @@ fn layout_shortest(value: f64, out: &mut Cursor<'_>) {
     let Decimal { digits, count, power } =
         decompose(shortest.format_finite(value.abs()).as_bytes());
     let digits = &digits[..count];
+
     if value < 0.0 {
         out.put(b"-");
     }
+
     // `power` is the decimal exponent of the last digit, and `first_power` that of the first.
     let first_power = power + count as i32 - 1;
     // The thresholds are those of Redis 7.2: see the table at `format_f64`.
@@ -356,6 +361,7 @@ fn decompose(text: &[u8]) -> Decimal {
     let mut count = 0;
     let mut power = 0i32;
     let mut after_point = false;
+
     for (at, &byte) in text.iter().enumerate() {
         match byte {
             b'.' => after_point = true,
@@ -378,6 +384,7 @@ fn decompose(text: &[u8]) -> Decimal {
             }
         }
     }
+
     while count > 1 && digits[count - 1] == b'0' {
         count -= 1;
         power += 1;

@@ -108,6 +108,7 @@ impl WordLock {
             }
             ochre_os::thread::spin();
         }
+
         let mut began_us = None;
         let mut for_walker = false;
         loop {
@@ -117,10 +118,12 @@ impl WordLock {
             if was == FREE {
                 break;
             }
+
             began_us = began_us.or_else(now_us);
             for_walker |= was & WALKS != 0;
             sleep_on(&self.0, was | AWAITED);
         }
+
         if let (Some(began_us), Some(now_us)) = (began_us, now_us()) {
             let waits = if for_walker { &lock_waits::FOR_WALKER } else { &lock_waits::FOR_OTHERS };
             waits.count(now_us.saturating_sub(began_us));

@@ -54,11 +54,13 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
         |slots: &Vec<(u16, u64)>| slots.iter().map(|(_, weight)| u128::from(*weight)).sum::<u128>();
     let total: u128 = owned.iter().map(sum).sum();
     let all_parts: u128 = parts.iter().copied().map(u128::from).sum();
+
     let mut shares = Vec::from_iter(owned.iter().zip(parts).map(|(slots, part)| {
         let due = (total * u128::from(*part) / all_parts.max(1)) as u64;
         let excess = sum(slots) as i128 - i128::from(due);
         Share { slots: slots.iter().map(|(slot, weight)| (*weight, *slot)).collect(), due, excess }
     }));
+
     let (mut givers, drained): (Vec<usize>, Vec<usize>) =
         (0..owned.len()).partition(|index| parts[*index] > 0);
     let takers = givers.clone();
@@ -68,6 +70,7 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
             .copied()
             .min_by_key(|index| (shares[*index].excess, shares[*index].slots.len()))
     };
+
     for from in drained {
         // One taker is filled before the next, so that neighbours stay together.
         let mut taker = None;
@@ -78,6 +81,7 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
             move_slot(&mut shares, weight, slot, from, to);
         }
     }
+
     let is_near = |share: &Share| {
         share.excess.unsigned_abs() <= u128::from(share.due) * u128::from(tolerance.min(100)) / 100
     };
@@ -92,6 +96,7 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
             None => givers.retain(|index| *index != heavy),
         }
     }
+
     transfers(owned, &shares)
 }
 

@@ -129,11 +129,13 @@ impl Saved {
         } else {
             (node.port, ("tls-port", node.tls_port))
         };
+
         let id = node.id;
         let ip = &node.ip;
         let bus_port = node.bus_port;
         let hostname = &node.hostname;
         let _ = write!(out, "{id} {ip}:{port}@{bus_port},{hostname}");
+
         let number = |port: u16| if port == 0 { String::new() } else { port.to_string() };
         let values = [
             ("availability-zone", node.zone.clone()),
@@ -149,6 +151,7 @@ impl Saved {
             let _ = write!(out, ",{name}={value}");
         }
         let _ = write!(out, "{unknown} ");
+
         let is_myself = id == self.myself;
         push_flags(out, node, is_myself);
         let primary = node.primary.as_ref().map_or("-", |id| id.as_str());
@@ -157,6 +160,7 @@ impl Saved {
         let pong = node.pong_at;
         let epoch = node.config_epoch;
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");
+
         push_ranges(out, &node.ranges);
         if is_myself {
             for (slots, arrow) in [(&self.migrating, "->-"), (&self.importing, "-<-")] {
@@ -227,6 +231,7 @@ impl Parser {
         if let ["vars", vars @ ..] = &words[..] {
             return self.vars(vars);
         }
+
         let [name, place, flags, primary, ping, pong, epoch, state, slots @ ..] = &words[..] else {
             return Err(Fault::TooFewFields);
         };
@@ -234,8 +239,10 @@ impl Parser {
         if self.nodes.iter().any(|entry| entry.node.id == name) {
             return Err(Fault::DuplicateNode { name });
         }
+
         let mut entry = Entry { node: Node::new(name), unknown: String::new() };
         address(&mut entry, place, has_tls)?;
+
         let node = &mut entry.node;
         for flag in flags.split(',') {
             match flag {
@@ -252,6 +259,7 @@ impl Parser {
                 _ => return Err(Fault::Flag { flag: flag.to_owned() }),
             }
         }
+
         if *primary != "-" {
             node.primary = Some(id(primary)?);
         }
@@ -265,6 +273,7 @@ impl Parser {
             "disconnected" => false,
             _ => return Err(Fault::State { state: state.to_string() }),
         };
+
         node.ranges = self.slots(slots)?;
         self.nodes.push(entry);
         Ok(())
@@ -299,16 +308,19 @@ impl Parser {
                 open.insert(slot(number)?, id(other)?);
                 continue;
             }
+
             let (first, last) = word.split_once('-').unwrap_or((word, word));
             let first = slot(first)?;
             let last = slot(last)?;
             if first > last {
                 return Err(Fault::Range { word: word.to_string() });
             }
+
             for slot in first..=last {
                 set.insert(slot);
             }
         }
+
         Ok(set.ranges().into())
     }
 
@@ -347,6 +359,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
     if !is_label(ip) {
         return Err(malformed());
     }
+
     let node = &mut entry.node;
     node.ip = ip.to_owned();
     node.bus_port = bus;
@@ -355,12 +368,14 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
     } else {
         node.port = client;
     }
+
     if let Some(hostname) = parts.next() {
         if !is_label(hostname) {
             return Err(Fault::Hostname { hostname: hostname.to_owned() });
         }
         hostname.clone_into(&mut node.hostname);
     }
+
     for part in parts {
         let Some((name, value)) = part.split_once('=') else {
             return Err(Fault::FieldWithoutValue { part: part.to_owned() });
@@ -369,6 +384,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
         if !is_port && !is_label(value) {
             return Err(Fault::Value { part: part.to_owned() });
         }
+
         match name {
             "shard-id" => node.shard = id(value)?,
             "nodename" => value.clone_into(&mut node.nodename),
@@ -384,6 +400,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
             }
         }
     }
+
     Ok(())
 }
 

@@ -107,6 +107,7 @@ impl SetSlot {
         if me.is_replica {
             return Err(CommandError::SetSlotOnReplica);
         }
+
         let other = match self.action {
             Action::Stable => return Ok(()),
             Action::Migrating(_) if !view.is_mine(slot) => {
@@ -123,9 +124,11 @@ impl SetSlot {
             }
             Action::Node(id) => view.node(&id).ok_or_else(|| unknown_node(id.as_bytes()))?,
         };
+
         if other.is_replica {
             return Err(CommandError::TargetIsReplica);
         }
+
         let gives_away = matches!(self.action, Action::Node(id) if id != me.id);
         if gives_away && view.is_mine(slot) && keys > 0 {
             return Err(CommandError::SlotHasKeys { slot });

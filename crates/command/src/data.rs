@@ -339,17 +339,20 @@ impl<'a> Data<'a> {
             if value.is_empty() {
                 return Ok(Some((result, Left::Nothing)));
             }
+
             let access = self.env.clock.fresh();
             self.locked.db_mut(self.db, key).put(key, None, NewValue::Whole(value), None, access);
             self.announce(key, Class::New, "new");
             return Ok(Some((result, Left::Created)));
         };
+
         let limits = self.env.limits;
         let work = &mut *self.work;
         let db = self.locked.db_mut(self.db, key);
         if matches!(db.entry(entry_ref).kind, Kind::Bytes | Kind::RawBytes | Kind::Int) {
             return Err(WRONG_TYPE);
         }
+
         let (result, edited) = db.edit(entry_ref, |value| change(value, limits, work));
         let result = result?;
         match edited {
@@ -380,6 +383,7 @@ impl<'a> Data<'a> {
             // The string was read into its final place.
             value = NewValue::Whole(Value::Str(std::sync::Arc::clone(&large.bytes)));
         }
+
         let db = self.locked.db_mut(self.db, key);
         let access = match entry_ref {
             // Overwriting a value keeps the key's LFU counter.
@@ -388,6 +392,7 @@ impl<'a> Data<'a> {
             }
             _ => self.env.clock.fresh(),
         };
+
         let old = db.put(key, entry_ref, value, expiry, access);
         if old.is_some() {
             self.env.bin.free(old);

@@ -70,6 +70,7 @@ impl Extent {
             let limit = option("limit").and_then(|at| number(at + 2)).or_else(count);
             limit.is_some_and(|limit| (0..=FEW as i64).contains(&limit))
         };
+
         let asks_for_many = match self {
             Self::Few | Self::Arguments => false,
             Self::Whole => true,
@@ -90,6 +91,7 @@ impl Extent {
                 count().is_some_and(|count| count.unsigned_abs() > FEW)
             }
         };
+
         asks_for_many && is_large()
     }
 }

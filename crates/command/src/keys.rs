@@ -67,10 +67,12 @@ fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlag
     if start >= count {
         return false;
     }
+
     // Without a star, no pattern names a key.
     if keys.flags.contains(KeyFlags::PATTERN) && !args[2..].iter().any(|arg| arg.contains(&b'*')) {
         return true;
     }
+
     let (first, last, step) = match keys.find {
         Find::Range { last, step, limit } => {
             let last = i64::from(last);
@@ -90,6 +92,7 @@ fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlag
             let Some(number) = parse_i64(number) else {
                 return false;
             };
+
             let first = start + i64::from(first);
             let step = i64::from(step);
             // The count comes from the client, so the arithmetic is checked.
@@ -105,9 +108,11 @@ fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlag
             (first, last, step)
         }
     };
+
     if last >= count {
         return false;
     }
+
     let mut at = first;
     while at <= last {
         visit(at as usize, keys.flags);

@@ -630,6 +630,7 @@ impl CommandSpec {
     pub fn categories(&self) -> Categories {
         let flags = self.flags;
         let mut all = self.extra;
+
         if flags.contains(Flags::WRITE) {
             all |= Categories::WRITE;
         }
@@ -646,6 +647,7 @@ impl CommandSpec {
             all |= Categories::BLOCKING;
         }
         all |= if flags.contains(Flags::FAST) { Categories::FAST } else { Categories::SLOW };
+
         all | match self.group {
             // WAIT and WAITAOF access no keys.
             Group::Generic if flags.contains(Flags::BLOCKING) => Categories::empty(),

@@ -126,6 +126,7 @@ impl Config {
         if words.is_empty() || !words.len().is_multiple_of(2) {
             return Err(SetError::Syntax);
         }
+
         // All names are checked before any value, so a bad name is reported first.
         let mut targets: Vec<(&'static str, Id)> = Vec::with_capacity(words.len() / 2);
         for pair in words.chunks_exact(2) {
@@ -137,6 +138,7 @@ impl Config {
             }
             targets.push((name, id));
         }
+
         let mut next: Vec<(Id, Value)> = Vec::with_capacity(targets.len());
         let mut notices = Vec::new();
         for (&(name, id), pair) in targets.iter().zip(words.chunks_exact(2)) {
@@ -148,6 +150,7 @@ impl Config {
             notices.extend(self.admit(id, &value).map_err(failed)?);
             next.push((id, value));
         }
+
         // Nothing can fail from here on, which makes the command all or nothing.
         let mut change = Change { changed: Vec::new(), notices, previous: Vec::new() };
         for (id, value) in next {

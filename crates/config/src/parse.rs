@@ -215,10 +215,12 @@ impl Loader<'_> {
         if line.is_empty() || line[0] == b'#' {
             return Ok(());
         }
+
         let words = words_of(line).ok_or(UNBALANCED)?;
         let Some((name, values)) = words.split_first() else {
             return Ok(());
         };
+
         let name = name.to_ascii_lowercase();
         match (name.as_slice(), values) {
             (b"include", [path]) => self.include(path),
@@ -329,6 +331,7 @@ fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
             }
             continue;
         }
+
         let mut next = Vec::new();
         for folder in &found {
             let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
@@ -342,6 +345,7 @@ fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
                 }
             }
         }
+
         next.sort();
         found = next;
     }

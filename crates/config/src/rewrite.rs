@@ -58,6 +58,7 @@ impl Config {
     pub fn rewritten_with(&self, old: &[u8], users: Option<&[Vec<u8>]>) -> Vec<u8> {
         let mut text = Text::read(old, self);
         let mut appended = Vec::new();
+
         let users = match users {
             None => text.old_users.clone(),
             Some(lines) => lines.iter().map(|line| quote_user_line(line)).collect(),
@@ -65,9 +66,11 @@ impl Config {
         if !text.replace(Setting::Users, users.clone()) {
             appended.extend(users);
         }
+
         for id in Id::all() {
             let name = text.names.get(&id).copied().unwrap_or(id.directive().name);
             let lines = self.value(id).lines(name, id.directive().kind);
+
             if id.directive().kind == Kind::OutputLimits {
                 for (class, line) in lines.into_iter().enumerate() {
                     let had_line =
@@ -78,12 +81,14 @@ impl Config {
                 }
                 continue;
             }
+
             let had_line = text.replace(Setting::Directive(id), lines.clone());
             let is_module_argument = text.arguments.contains(&id);
             if !had_line && !is_module_argument && !self.is_default(id) {
                 appended.extend(lines);
             }
         }
+
         text.append(appended);
         text.finish()
     }
@@ -162,10 +167,12 @@ impl Text {
             self.lines.push(vec![line.to_vec()]);
             return;
         }
+
         let Some(words) = words_of(line) else {
             self.lines.push(vec![[b"# ??? ", line].concat()]);
             return;
         };
+
         if let [name, path, rest @ ..] = &words[..]
             && name.eq_ignore_ascii_case(b"loadmodule")
             && let Ok(arguments) = modules::arguments(path, rest)
@@ -174,6 +181,7 @@ impl Text {
             self.lines.push(vec![module_line(line, path, &arguments, config)]);
             return;
         }
+
         match words.first().and_then(|name| find(name)) {
             None if words.first().is_some_and(|word| word.eq_ignore_ascii_case(b"user")) => {
                 self.line_indices.entry(Setting::Users).or_default().push(self.lines.len());

@@ -73,9 +73,11 @@ impl Value {
         if kind.takes_many_words() {
             return parse_many(kind, words, current);
         }
+
         let &[word] = words else {
             return Err("wrong number of arguments".into());
         };
+
         Ok(match kind {
             Kind::Bool => Value::Bool(match word.to_ascii_lowercase().as_slice() {
                 b"yes" => true,

@@ -75,10 +75,12 @@ pub fn parse(input: &[u8], body_max: usize) -> Parsed<'_> {
         Ok(httparse::Status::Partial) => return invalid(431, "The headers are too large."),
         Err(_) => return invalid(400, "This port speaks HTTP/1.1."),
     };
+
     let method = head.method.unwrap_or_default();
     let target = head.path.unwrap_or_default();
     let path = target.split('?').next().unwrap_or_default();
     let request = Request { method, path, headers: head.headers.to_vec(), body: &[] };
+
     let length = match request.header("content-length").map(str::parse::<usize>) {
         _ if request.has("transfer-encoding") => {
             return invalid(411, "A body needs Content-Length.");
@@ -88,6 +90,7 @@ pub fn parse(input: &[u8], body_max: usize) -> Parsed<'_> {
         Some(Ok(_)) => return invalid(413, "The body is too large."),
         _ => return invalid(400, "Content-Length is invalid."),
     };
+
     match input.get(head_bytes..head_bytes + length) {
         Some(body) => Parsed::Complete(Request { body, ..request }),
         None => Parsed::Incomplete,

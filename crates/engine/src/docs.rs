@@ -121,6 +121,7 @@ fn sequence(words: &[&str], at: &mut usize) -> Vec<Argument> {
 /// block.
 fn repeat(items: &mut Vec<Argument>, words: &[&str]) {
     let count = sequence(words, &mut 0).len();
+
     // In `FIELDS numfields field [field ...]`, only the end of the token's block repeats.
     if let Some(Argument { kind: Kind::Block(inner), token: Some(_), .. }) = items.last_mut()
         && count < inner.len()
@@ -128,6 +129,7 @@ fn repeat(items: &mut Vec<Argument>, words: &[&str]) {
     {
         return repeat(inner, words);
     }
+
     let count = count.min(items.len()).max(1);
     if count == 1 {
         if let Some(last) = items.last_mut() {
@@ -138,6 +140,7 @@ fn repeat(items: &mut Vec<Argument>, words: &[&str]) {
         }
         return;
     }
+
     let block = items.split_off(items.len() - count);
     let name = block.iter().map(|a| a.name.as_str()).collect::<Vec<_>>().join("-");
     items.push(Argument {
@@ -202,12 +205,14 @@ fn with_token(word: &str, words: &[&str], at: &mut usize) -> Argument {
             *at += 1;
             return Argument { token: Some(word.to_owned()), ..choice };
         }
+
         if matches!(next, "[" | "]" | "<" | ">" | "|" | "...") || is_token(next) {
             break;
         }
         *at += 1;
         values.push(value(next));
     }
+
     let token = Some(word.to_owned());
     match values.len() {
         0 => Argument {
@@ -334,6 +339,7 @@ fn write_arguments(arguments: &[Argument], reply: &mut Reply<'_>) {
         ];
         let flags: Vec<&str> =
             flags.into_iter().filter(|(on, _)| *on).map(|(_, name)| name).collect();
+
         let shown = matches!(argument.kind, Kind::Value(_));
         let fields = 2
             + usize::from(shown)
@@ -341,11 +347,13 @@ fn write_arguments(arguments: &[Argument], reply: &mut Reply<'_>) {
             + usize::from(argument.token.is_some())
             + usize::from(!flags.is_empty())
             + usize::from(inner.is_some());
+
         reply.map(fields);
         reply.bulk("name");
         reply.bulk(&argument.name);
         reply.bulk("type");
         reply.bulk(kind);
+
         if shown {
             reply.bulk("display_text");
             reply.bulk(&argument.name);

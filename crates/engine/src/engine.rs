@@ -216,6 +216,7 @@ impl Engine {
         host: &'static dyn Host,
     ) -> Self {
         ochre_modules::register_types();
+
         let loops = mailboxes.len();
         let interest = AtomicU32::new(runtime.settings.notify_events.0);
         let log = ReplicationLog::new(
@@ -223,6 +224,7 @@ impl Engine {
         );
         log.set_unlinks(runtime.settings.compat == Compat::Valkey9);
         let shards = Shards::for_loops(loops);
+
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
             group: Group::new(&runtime.settings, loops, &host.facts().run_id),
@@ -379,22 +381,26 @@ impl Engine {
         }
         self.log.free();
         self.scripts.free();
+
         self.services.clear();
         for service in self.services.all() {
             while service.work(&self.shards, self) == Work::Done {}
         }
+
         for stats in &self.stats {
             *stats.lock() = LoopStats::default();
         }
         for log in &self.logs {
             *log.lock() = CommandLog::default();
         }
+
         *self.latency.lock() = LatencyMonitor::default();
         *self.past.recorder.lock() = Default::default();
         *self.past.events.lock() = Default::default();
         *self.past.deletions.lock() = Default::default();
         self.percentiles.lock().clear();
         self.walks.lock().clear();
+
         for mailbox in &self.mailboxes {
             mailbox.clear();
         }
@@ -454,6 +460,7 @@ impl Engine {
         }
         totals.repl_in = self.replicas.bytes_in.load(Ordering::Relaxed);
         totals.repl_out = self.replicas.bytes_out.load(Ordering::Relaxed);
+
         let mut meter = self.meter.lock();
         let us = now_us.saturating_sub(meter.at_us).max(1);
         let rate =
@@ -466,6 +473,7 @@ impl Engine {
             repl_out: rate(totals.repl_out, meter.totals.repl_out),
             cycles: rate(totals.cycles, meter.totals.cycles),
         };
+
         meter.totals = totals;
         meter.at_us = now_us;
     }

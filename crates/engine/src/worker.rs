@@ -297,6 +297,7 @@ impl Worker {
             user: caller.user.as_ref().map(|grant| grant as _),
             server: engine,
         };
+
         with(&mut Data { locked, db: caller.db, env: &env, work: &mut self.work, keys: &[] })
     }
 
@@ -325,6 +326,7 @@ impl Worker {
         if self.calls.is_empty() && self.errors.is_empty() && expired == 0 {
             return;
         }
+
         self.calls_attributed = 0;
         let mut stats = engine.stats(self.index);
         stats.total_commands += self.calls.len() as u64;
@@ -332,6 +334,7 @@ impl Worker {
         for (row, time_ns) in self.calls.drain(..) {
             stats.record(row.into(), time_ns, self.runtime.settings.latency_tracking);
         }
+
         for FailedCall { row, rejected, code } in self.errors.drain(..) {
             if !code.is_empty() {
                 let is_script = |id| engine.registry.row(id).spec.group == Group::Scripting;
@@ -349,8 +352,10 @@ impl Worker {
                 }
             }
         }
+
         self.calls.shrink_to(COUNTS_KEPT);
         self.errors.shrink_to(COUNTS_KEPT);
+
         let counts = std::mem::take(&mut self.work.counts);
         stats.keyspace_hits += counts.hits;
         stats.keyspace_misses += counts.misses;

@@ -505,12 +505,14 @@ impl<'k> Runner<'k> {
         if self.is_exclusive() && flag.load(SeqCst) & CLOSED == 0 {
             return Ok(());
         }
+
         self.release();
         // The flag would stop all other commands in vain.
         let is_slow = |_: &Slot, word| word & (SHARED | SLOW) == SHARED | SLOW;
         if let Some((slot, word)) = self.shards.find_slot(is_slow) {
             return Err(slot.obstacle(word));
         }
+
         let take = |old| (old & blocking == 0).then_some(old | HELD);
         while flag.fetch_update(SeqCst, SeqCst, take).is_err() {
             if !self.spin_for_flag(blocking) {
@@ -518,6 +520,7 @@ impl<'k> Runner<'k> {
             }
         }
         self.begin_run(EXCLUSIVE);
+
         // The flag keeps new commands out. Those that were admitted before must end.
         while let Some((slot, word)) = self.shards.find_slot(|_, word| word & SHARED != 0) {
             if !ends_soon(&slot, word) {

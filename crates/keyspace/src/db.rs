@@ -264,6 +264,7 @@ impl Db {
         access: u32,
     ) -> Option<Value> {
         self.field_expiries.forget(key.name);
+
         let mut int = [0; 8];
         let mark = self.mark;
         let index;
@@ -300,6 +301,7 @@ impl Db {
                 return self.write(slot, parts, key.hash);
             }
         };
+
         self.write(
             slot,
             Parts { kind, access, key: key.name, expiry, value: bytes, mark },
@@ -366,18 +368,21 @@ impl Db {
             }
             return None;
         };
+
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let old = Entry::parse(self.arena.bytes(block));
         let old_size = old.bytes.len();
         let had_expiry = old.expiry.is_some();
         let old_object = (old.kind == Kind::Object).then(|| old.object());
+
         match (had_expiry, parts.expiry) {
             (false, Some(at)) => self.table.add_deadline(slot, deadline(at)),
             (true, Some(at)) => self.table.move_deadline(slot, deadline(at)),
             (true, None) => self.table.drop_deadline(slot),
             (false, None) => {}
         }
+
         if Arena::usable(old_size) == Arena::usable(size) {
             // The new entry has the size class of the old one, so it can keep the block.
             parts.write_over(self.arena.bytes_mut(block));
@@ -387,6 +392,7 @@ impl Db {
             self.arena.free(block, old_size);
             self.table.replace(slot, fresh.raw());
         }
+
         let index = old_object?;
         let kept = parts.kind == Kind::Object && parts.value == index.to_le_bytes();
         if kept {
@@ -446,6 +452,7 @@ impl Db {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
+
         if entry.kind == Kind::Object
             && let Some(value) = self.objects.get_mut(entry.object())
         {
@@ -456,16 +463,19 @@ impl Db {
             note_fields(&mut self.field_expiries, entry.key, value);
             return (result, Edited::Kept);
         }
+
         debug_assert!(entry.kind != Kind::Object, "an entry names an object that is gone");
         let mut buffer = std::mem::take(&mut self.scratch);
         buffer.clear();
         buffer.extend_from_slice(entry.value);
         let mut value = from_inline(entry.kind, buffer);
+
         let result = change(&mut value);
         if value.is_empty() {
             self.scratch = value.into_buffer();
             return (result, Edited::Emptied(self.remove(slot)));
         }
+
         note_fields(&mut self.field_expiries, entry.key, &value);
         self.store_back(slot, value);
         (result, Edited::Kept)
@@ -479,6 +489,7 @@ impl Db {
             self.rewrite_value(slot, Kind::Object, &index);
             return;
         };
+
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
         let parts = Parts {
@@ -489,6 +500,7 @@ impl Db {
             value: bytes,
             mark: self.mark,
         };
+
         let old_size = entry.bytes.len();
         let size = parts.size();
         if Arena::usable(old_size) == Arena::usable(size) {
@@ -496,6 +508,7 @@ impl Db {
         } else {
             self.rewrite_value(slot, kind, bytes);
         }
+
         self.scratch = value.into_buffer();
     }
 

@@ -137,6 +137,7 @@ impl<'k> Locked<'k> {
             runner.announce_slow(self.ids().next().is_some());
             return Err(self);
         }
+
         // Snapshots, recoveries and queries by label look for values in the shard, and would miss a
         // detached one.
         let keeps_locks = self.is_exclusive()
@@ -148,12 +149,14 @@ impl<'k> Locked<'k> {
         if keeps_locks {
             return Err(self);
         }
+
         // A private shard is leaked to give its locks the lifetime `'static`, and is reused.
         let kept = lock(&shards.private).pop();
         let private = kept.unwrap_or_else(|| Box::leak(Box::new(Shards::new(1))));
         let ids = self.ids().collect();
         let now_ms = self.time_ms();
         let mut names: Vec<Box<[u8]>> = Vec::with_capacity(keys.len());
+
         private.visit(0, |target| {
             target.begin_changes();
             for key in keys {
@@ -161,11 +164,13 @@ impl<'k> Locked<'k> {
                 if names.iter().any(|name| **name == *key.name) {
                     continue;
                 }
+
                 let shard = self.shard_mut(key.hash);
                 let now = states_of(shard, *key, now_ms);
                 for state in &now {
                     shard.db_mut(state.db).move_to(target.db_mut(state.db), *key);
                 }
+
                 // Other clients see the key as it was before the script began to write.
                 let noted = before
                     .and_then(|before| before.states.iter().find(|(hash, _)| *hash == key.hash));
@@ -180,6 +185,7 @@ impl<'k> Locked<'k> {
                 names.push(key.name.into());
             }
         });
+
         drop(self);
         Ok(DetachedKeys { shards, ids, names, private })
     }
@@ -212,6 +218,7 @@ impl<'k> DetachedKeys<'k> {
         drop(private);
         let Self { shards, ids, names, private } = self;
         let mut locked = shards.lock_set(&ids);
+
         let changes = private.visit(0, |source| {
             for name in &names {
                 let key = Key::new(name);
@@ -226,11 +233,13 @@ impl<'k> DetachedKeys<'k> {
                 shard.put_readers(name, source.take_readers(name));
                 shard.forget_missing(key.hash, name);
             }
+
             let changes = source.end_changes();
             // Free the remaining capacity.
             source.clear();
             changes
         });
+
         lock(&shards.private).push(private);
         (locked, changes)
     }

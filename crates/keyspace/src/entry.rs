@@ -161,10 +161,12 @@ impl<'a> Entry<'a> {
     pub fn parse(bytes: &'a [u8]) -> Self {
         let kind = Kind::from_bits(bytes[0]);
         let access = u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0]);
+
         let mut at = KEY_LEN_AT;
         let key_len = read_len(bytes, &mut at);
         let key = &bytes[at..at + key_len];
         at += key_len;
+
         let expiry = match bytes[0] >> EXPIRY_SHIFT & EXPIRY_MASK {
             0 => None,
             1 => {
@@ -180,6 +182,7 @@ impl<'a> Entry<'a> {
                 Some(i64::from_le_bytes(wide))
             }
         };
+
         let value_len = if kind == Kind::Object { 4 } else { read_len(bytes, &mut at) };
         let value = &bytes[at..at + value_len];
         Entry { kind, access, key, expiry, value, bytes: &bytes[..at + value_len] }

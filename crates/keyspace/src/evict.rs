@@ -199,6 +199,7 @@ impl Evictor {
     ) -> Result<Option<Victim<'k>>, Refusal> {
         // An exclusive command may hold every shard. Do not spin on each of them.
         drop(runner.lock_keys(&[])?);
+
         let mut refusal = None;
         // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
         // misses in sparse shards.
@@ -206,6 +207,7 @@ impl Evictor {
             if let Some(busy) = self.fill(runner.shards(), order, attempt, keeps) {
                 refusal = Some(Refusal::Wait(busy));
             }
+
             while let Some(Candidate { score: sampled, db, name }) = self.pool.pop() {
                 let key = Key::new(&name);
                 let locked = match runner.lock_keys(&[key]) {
@@ -219,6 +221,7 @@ impl Evictor {
                         continue;
                     }
                 };
+
                 let data = locked.db(db, key);
                 let Some(entry) = data.find(key).map(|at| data.entry(at)) else { continue };
                 let qualifies =
@@ -229,6 +232,7 @@ impl Evictor {
                 }
             }
         }
+
         refusal.map_or(Ok(None), Err)
     }
 
@@ -245,6 +249,7 @@ impl Evictor {
         let start = rng.below(shards.count() as u64) as usize;
         let mut seen = 0;
         let mut busy = None;
+
         for step in 0..shards.count() {
             let visited =
                 shards.visit_soon(((start + step) % shards.count()) as ShardId, |shard| {
@@ -260,6 +265,7 @@ impl Evictor {
                 break;
             }
         }
+
         busy
     }
 }
@@ -284,9 +290,11 @@ fn sample(
         }
         return seen;
     }
+
     if data.expires() == 0 {
         return 0;
     }
+
     // Pick a random segment with TTLs, then sample its expiring keys from a random position.
     let segments = data.table().segments();
     let start = rng.below(segments as u64) as usize;
@@ -294,6 +302,7 @@ fn sample(
     let Some(segment) = segment.or_else(|| data.table().due_segment(0, u64::MAX)) else {
         return 0;
     };
+
     let expiring: Vec<u32> = data
         .table()
         .segment_values(segment)

@@ -66,12 +66,14 @@ impl ExpireCycle {
         let mut done = Expired::default();
         let shards = expirer.runner().shards();
         let own_shards = (shards.count() + loops - 1 - owner) / loops;
+
         while self.visited < own_shards {
             // A new cycle, or one that has passed the last shard, starts at the loop's first shard.
             if usize::from(self.shard) % loops != owner || usize::from(self.shard) >= shards.count()
             {
                 self.shard = owner as ShardId;
             }
+
             // A busy shard is skipped; the next round visits it again.
             while let Ok(mut locked) = expirer.runner().lock_shards(self.shard..self.shard + 1)
                 && self.find_due(locked.shard_mut(self.shard.into()), now, expirer)
@@ -84,6 +86,7 @@ impl ExpireCycle {
                     return done;
                 }
             }
+
             self.shard += loops as ShardId;
             self.visited += 1;
             self.db = 0;
@@ -93,6 +96,7 @@ impl ExpireCycle {
                 return done;
             }
         }
+
         self.visited = 0;
         done
     }

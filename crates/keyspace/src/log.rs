@@ -477,6 +477,7 @@ impl ReplicationLog {
         if window.follows {
             return window.end;
         }
+
         let wrap = effects.len() > 1 && effects.done;
         let start = window.end;
         let mut needs_multi = wrap;
@@ -498,6 +499,7 @@ impl ReplicationLog {
         if wrap {
             window.write(b"*1\r\n$4\r\nEXEC\r\n");
         }
+
         window.note(effects, start);
         if !effects.changes_data {
             window.idle += effects.bytes.len() as u64;
@@ -597,6 +599,7 @@ impl Window {
         if offset > self.end {
             return Err(ReadError::Future);
         }
+
         // Readers are usually near the end, so search backwards.
         let mut first = self.chunks.len();
         let mut begins = self.end;
@@ -604,6 +607,7 @@ impl Window {
             first -= 1;
             begins -= self.chunks[first].len() as u64;
         }
+
         let mut skip = offset.saturating_sub(begins) as usize;
         let mut left = max;
         for chunk in self.chunks.range(first..) {
@@ -611,6 +615,7 @@ impl Window {
                 skip -= chunk.len();
                 continue;
             }
+
             let part = &chunk[skip..];
             let part = &part[..part.len().min(left)];
             out.extend_from_slice(part);
@@ -620,6 +625,7 @@ impl Window {
                 break;
             }
         }
+
         Ok(offset + (max - left) as u64)
     }
 

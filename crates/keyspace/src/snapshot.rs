@@ -290,6 +290,7 @@ impl Walker {
     ) {
         let capture = &self.shared.capture;
         let mut has_begun = false;
+
         loop {
             if !capture.is_wanted() {
                 let remains = turn.visit(id, |shard| shard.end_open(location, &ticket));
@@ -312,6 +313,7 @@ impl Walker {
                 (turn.between)();
                 continue;
             }
+
             // The value has left its location since the last step: it was moved or deleted.
             match self.find(&ticket, turn) {
                 Some((at, Next::Live(_, new))) => {

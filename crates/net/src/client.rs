@@ -177,6 +177,7 @@ impl Client {
             self.end -= self.start;
             self.start = 0;
         }
+
         // A large reply is read in large steps. Its buffer is not kept.
         let wanted = self.end + self.end.clamp(READ_BYTES, 64 * READ_BYTES);
         if self.input.len() < wanted {
@@ -184,6 +185,7 @@ impl Client {
         } else if self.end == 0 && self.input.len() > 64 * READ_BYTES {
             self.input = vec![0; wanted];
         }
+
         if wait.is_zero() {
             self.stream.socket().set_nonblocking(true)?;
         } else if self.wait.replace(wait) != Some(wait) {
@@ -194,6 +196,7 @@ impl Client {
         if wait.is_zero() {
             self.stream.socket().set_nonblocking(false)?;
         }
+
         match read {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(count) => {

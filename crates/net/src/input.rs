@@ -122,10 +122,12 @@ impl Input {
             }
             return Ok(got);
         }
+
         let have = self.pending.len();
         if self.wanted > have + scratch.len() {
             return read_directly(socket, &mut self.pending, self.wanted);
         }
+
         if have > scratch.len() / 2 || self.large.is_some() {
             // A command mostly ends soon after its large argument. Bytes of the next one would count
             // towards the limit of the query buffer, and be copied twice.
@@ -134,6 +136,7 @@ impl Input {
             self.pending.extend_from_slice(&scratch[..read.unwrap_or(0)]);
             return Ok(Got::of(read, asked, 0));
         }
+
         let read = socket.read(&mut scratch[have..])?;
         if have > 0 && matches!(read, Some(1..)) {
             scratch[..have].copy_from_slice(&self.pending);

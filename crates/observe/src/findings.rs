@@ -155,6 +155,7 @@ fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
     if ago_s >= 30.0 {
         return None;
     }
+
     let code = report.text(Field::LAST_REFUSAL_CODE);
     let (detail, link) = match code {
         "OOM" => {
@@ -180,6 +181,7 @@ fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
         "BUSY" => (phrase!("A script has run for longer than busy-reply-threshold."), "overview"),
         _ => (phrase!("This server cannot reach the other nodes that it needs."), "nodes"),
     };
+
     let title = phrase!("Commands were refused with {0}, last {1} s ago", code, ago_s);
     Some(Advice::new(Action, title, detail, link.into()))
 }
@@ -196,6 +198,7 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
             "overview".into(),
         ));
     }
+
     // The pause at the end of a slot migration lasts for milliseconds, and ends by itself.
     let detail = match report.text(Field::PAUSED_REASON) {
         "client_pause" => {
@@ -210,6 +213,7 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
         }
         _ => return None,
     };
+
     let title = if report.text(Field::PAUSED_ACTIONS) == "all" {
         phrase!("All commands wait in a pause")
     } else {
@@ -230,6 +234,7 @@ fn mass_deletion(evidence: &Evidence<'_>) -> Option<Advice> {
     };
     let deletion =
         evidence.deletions.iter().filter(matters).max_by_key(|deletion| deletion.keys)?;
+
     let ago = duration((evidence.unix_s - deletion.last_s).max(1) as f64);
     let who = &deletion.who;
     let (severity, detail) = match &deletion.hold {
@@ -261,6 +266,7 @@ fn mass_deletion(evidence: &Evidence<'_>) -> Option<Advice> {
             ),
         ),
     };
+
     Some(Advice::new(severity, deletion.summary(), detail, format!("recovery?id={}", deletion.id)))
 }
 
@@ -278,6 +284,7 @@ fn persistence(evidence: &Evidence<'_>) -> Option<Advice> {
             "recovery".into(),
         ));
     }
+
     if let Some(error) = evidence.report.get(Field::DATA_DIRECTORY_ERROR) {
         let title = phrase!("The data directory is not writable");
         return Some(Advice::new(
@@ -287,6 +294,7 @@ fn persistence(evidence: &Evidence<'_>) -> Option<Advice> {
             "recovery".into(),
         ));
     }
+
     let title = if has_failed(Field::RDB_LAST_BGSAVE_STATUS) {
         phrase!("The last snapshot failed")
     } else if has_failed(Field::AOF_LAST_BGREWRITE_STATUS) {
@@ -323,6 +331,7 @@ fn cluster(evidence: &Evidence<'_>) -> Option<Advice> {
     let link = "nodes".into();
     let voters = report.number(Field::CLUSTER_OTHER_VOTERS);
     let size = report.number(Field::CLUSTER_SIZE);
+
     match report.text(Field::CLUSTER_STATE) {
         "fail" => {
             let served = count(report.number(Field::CLUSTER_SLOTS_OK) as u64);
@@ -396,10 +405,12 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
         let detail = phrase!("It refuses writes until that replica takes over, for 30 s at most.");
         return Some(Advice::new(Action, title, detail, link));
     }
+
     if let Some(reason) = report.get(Field::REPLICA_DIVERGED_REASON) {
         let title = phrase!("This replica lacks a write of its primary");
         return Some(Advice::new(Action, title, phrase!("The error was: {0}", reason), link));
     }
+
     let down_s = match report.number(Field::MASTER_LINK_DOWN_SINCE_SECONDS) {
         // -1 means that the link has never been up.
         ..0.0 => report.number(Field::UPTIME_IN_SECONDS),
@@ -416,6 +427,7 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
         );
         return Some(Advice::new(Action, phrase!("The link to the primary is down"), detail, link));
     }
+
     let number = |replica: &Value, part| replica.part(part).and_then(Value::number).unwrap_or(0.0);
     let written = Sample::sum(evidence.last(20)).count(Counter::NetIn);
     report.rows(Table::SLAVE).find_map(|(_, replica)| {
@@ -425,6 +437,7 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
         if !is_online || !is_late {
             return None;
         }
+
         let title = phrase!(
             "Replica {0}:{1} is behind",
             replica.part(Part::IP)?,
@@ -497,6 +510,7 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     if maxmemory > 0.0 && evidence.report.text(Field::MAXMEMORY_POLICY) != "noeviction" {
         return None;
     }
+
     let limit =
         if maxmemory > 0.0 { maxmemory } else { evidence.report.number(Field::PROCESS_MEMORY_MAX) };
     if limit > 0.0 && used >= 0.95 * limit {
@@ -504,6 +518,7 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
             phrase!("{0} of {1} are in use, and no key is evicted.", size(used), size(limit));
         return Some(Advice::new(Action, phrase!("Memory is almost full"), detail, "keys".into()));
     }
+
     // The slowest of the last three quarters of an hour, so that one import predicts nothing.
     let memory_at = |ago_s: i64| {
         let first = evidence.last(ago_s).next()?;
@@ -511,6 +526,7 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
         let is_old_enough = first.end_s < evidence.steady_s - ago_s + 60;
         is_old_enough.then_some(first.memory as f64)
     };
+
     let levels = [memory_at(2700)?, memory_at(1800)?, memory_at(900)?, used];
     let per_s = levels.windows(2).map(|pair| (pair[1] - pair[0]) / 900.0).fold(f64::MAX, f64::min);
     let left_s = (limit - used) / per_s;
@@ -518,6 +534,7 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     if !is_full_within_a_day {
         return None;
     }
+
     let title = phrase!("Memory reaches its limit in about {0}", duration(left_s));
     let detail =
         phrase!("It grows by {0} per hour, towards {1}.", size(per_s * 3600.0), size(limit));

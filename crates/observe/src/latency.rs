@@ -89,10 +89,12 @@ pub fn graph(event: &str, history: &History, now_s: i64) -> String {
     let (low, high) =
         history.samples().fold((u64::MAX, 0), |(low, high), s| (low.min(s.ms), high.max(s.ms)));
     let low = low.min(high);
+
     let mut out =
         format!("{event} - high {high} ms, low {low} ms (all time high {} ms)\n", history.max_ms);
     out.push_str(&"-".repeat(80));
     out.push('\n');
+
     let span = (high - low).max(1);
     for row in (0..ROWS).rev() {
         for sample in history.samples() {
@@ -109,6 +111,7 @@ pub fn graph(event: &str, history: &History, now_s: i64) -> String {
         out.push('\n');
     }
     out.push('\n');
+
     // Each sample's age is written downwards, below its column.
     let ages: Vec<String> = history.samples().map(|s| age(now_s - s.unix_s)).collect();
     let tallest = ages.iter().map(String::len).max().unwrap_or(0);

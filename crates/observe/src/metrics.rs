@@ -87,6 +87,7 @@ impl Scrape {
         let mut scrape = Self { out: String::with_capacity(64 << 10), format };
         let fields = BTreeMap::from_iter(report.fields());
         scrape.family("redis_up", "1 while the server answers.", [(String::new(), 1.0)]);
+
         let described = [
             Field::ROLE,
             Field::REDIS_VERSION,
@@ -104,11 +105,13 @@ impl Scrape {
             described.iter().filter_map(|name| Some((name.as_str(), fields.get(name.as_str())?))),
         );
         scrape.family("redis_instance_info", "The server's role and version.", [(described, 1.0)]);
+
         for Metric { source: field, name, factor } in plain::PLAIN {
             let sample =
                 fields.get(field.as_str()).map(|value| (String::new(), number(value) * factor));
             scrape.family(name, &format!("The field {field} of the report."), sample);
         }
+
         scrape.tables(report);
         scrape.link(&fields);
         scrape
@@ -122,14 +125,17 @@ impl Scrape {
             metric(Part::REJECTED_CALLS, "redis_commands_rejected_calls_total"),
         ];
         self.table(report, Table::CMDSTAT, COMMANDS, |name, _| labels([("cmd", name)]));
+
         const ERRORS: &[Metric<Part>] = &[metric(Part::COUNT, "redis_errors_total")];
         self.table(report, Table::ERRORSTAT, ERRORS, |code, _| labels([("err", code)]));
+
         const DBS: &[Metric<Part>] = &[
             metric(Part::KEYS, "redis_db_keys"),
             metric(Part::EXPIRES, "redis_db_keys_expiring"),
             metric(Part::AVG_TTL, "redis_db_avg_ttl_seconds").times(1e-3),
         ];
         self.table(report, Table::DB, DBS, |index, _| labels([("db", format!("db{index}"))]));
+
         const REPLICAS: &[Metric<Part>] = &[
             metric(Part::LAG, "redis_connected_slave_lag_seconds"),
             metric(Part::OFFSET, "redis_connected_slave_offset_bytes"),
@@ -140,11 +146,13 @@ impl Scrape {
                 &[("slave_ip", Part::IP), ("slave_port", Part::PORT), ("slave_state", Part::STATE)],
             )
         });
+
         const LOOPS: &[Metric<Part>] = &[
             metric(Part::BUSY_USEC, "ochre_loop_busy_seconds_total").times(1e-6),
             metric(Part::COMMAND_USEC, "ochre_loop_command_seconds_total").times(1e-6),
         ];
         self.table(report, Table::LOOP, LOOPS, |index, _| labels([("loop", index)]));
+
         const WATCHED: &[Metric<Part>] = &[
             metric(Part::SLAVES, "redis_sentinel_master_slaves"),
             metric(Part::SENTINELS, "redis_sentinel_master_sentinels"),

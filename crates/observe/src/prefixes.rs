@@ -126,6 +126,7 @@ impl Prefixes {
                 node.narrow();
                 self.nodes = self.nodes + node.size() - before;
             }
+
             let is_id = part.len() > PART_MAX || (node.is_wide && has_digit(part));
             let part = if is_id { ID } else { part };
             if !node.children.contains_key(part) {
@@ -136,9 +137,11 @@ impl Prefixes {
                 self.nodes += 1;
                 node.children.insert(part.into(), Node::default());
             }
+
             node.bytes += bytes;
             node = node.children.get_mut(part).unwrap_or_else(|| unreachable!("it was just added"));
         }
+
         node.bytes += bytes;
         let own = node.own.entry((kind, goes_on)).or_default();
         *own = (own.0 + 1, own.1 + bytes);

@@ -178,9 +178,11 @@ impl Report {
         for (at, (title, first)) in self.sections.iter().enumerate() {
             let end = self.sections.get(at + 1).map_or(self.fields.len(), |(_, next)| *next);
             out.extend([if at > 0 { "\r\n# " } else { "# " }, title, "\r\n"]);
+
             for (name, value) in &self.fields[*first..end] {
                 let start = out.len();
                 out.extend([name, ":"]);
+
                 // Most fields are numbers with a fixed name, and need neither `fmt` nor the check below.
                 if let (Cow::Borrowed(_), Value::Int(number)) = (name, value) {
                     let mut room = [0; I64_TEXT_MAX];
@@ -188,6 +190,7 @@ impl Report {
                     out.push_str("\r\n");
                     continue;
                 }
+
                 // Writing to a string cannot fail.
                 let _ = write!(out, "{value}");
                 // Names and values may come from clients. None of them may begin a line of its own.

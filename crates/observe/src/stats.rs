@@ -245,6 +245,7 @@ impl LoopStats {
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
+
         let pairs = [
             (&mut self.error_replies, other.error_replies),
             (&mut self.total_commands, other.total_commands),
@@ -278,6 +279,7 @@ impl LoopStats {
         for (mine, theirs) in pairs {
             *mine += theirs;
         }
+
         self.last_refusal = self.last_refusal.max(other.last_refusal);
         self.held_up_us_max = self.held_up_us_max.max(other.held_up_us_max);
     }

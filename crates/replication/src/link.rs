@@ -400,6 +400,7 @@ impl Link {
         if let Some(ip) = &self.handshake.ip {
             request(out, &[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
+
         let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"];
         let lineage = self.handshake.lineage.as_ref().map(|lineage| format!("lineage={lineage}"));
         if let Some(lineage) = &lineage {
@@ -408,6 +409,7 @@ impl Link {
         if self.handshake.keeps_data {
             capabilities.extend([&b"capa"[..], b"keeps-data"]);
         }
+
         let group_status = self.handshake.group_status.map(|status| format!("sync={status}"));
         if let Some(status) = &group_status {
             capabilities.extend([&b"capa"[..], status.as_bytes()]);
@@ -415,12 +417,14 @@ impl Link {
         if self.handshake.is_catching_up {
             capabilities.extend([&b"capa"[..], b"catch-up"]);
         }
+
         let open_slots: Vec<String> =
             self.handshake.open_slots.iter().map(|slot| format!("open-slot={slot}")).collect();
         for slot in &open_slots {
             capabilities.extend([&b"capa"[..], slot.as_bytes()]);
         }
         request(out, &capabilities);
+
         // Send this option separately: a primary that does not know it rejects the whole command.
         request(out, &[b"REPLCONF", b"version", self.handshake.version.as_bytes()]);
         self.phase = Phase::Greeting(Step::Port);
@@ -430,6 +434,7 @@ impl Link {
         let text = shown(line);
         self.grant = text.split(' ').find_map(Grant::parse);
         let mut words = text.split(' ');
+
         match words.next() {
             Some("+FULLRESYNC") => {
                 let Some(id) = words.next().filter(|id| is_id(id)) else {
@@ -520,11 +525,13 @@ impl Link {
                 _ => Wait::Answer,
             }));
         }
+
         // In a group, the primary's clients wait for each acknowledgement.
         let is_awaited = self.handshake.group_status.is_some() && progress != self.acked;
         if self.is_streaming() && (is_awaited || now_ms - self.acked_ms >= ACK_EVERY_MS) {
             self.acknowledge(progress, now_ms, out);
         }
+
         let syncs = loads || matches!(self.phase, Phase::Payload(_));
         if syncs && now_ms - self.newline_ms >= NEWLINE_EVERY_MS {
             self.newline_ms = now_ms;

@@ -59,6 +59,7 @@ fn word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuote
     let mut read = start;
     let mut write = start;
     let mut quote = Quote::None;
+
     loop {
         let Some(&byte) = line.get(read) else {
             return match quote {
@@ -66,6 +67,7 @@ fn word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuote
                 _ => Err(UnbalancedQuotes),
             };
         };
+
         let (kept, used) = match (quote, byte) {
             (Quote::None, b' ' | b'\n' | b'\r' | b'\t') => return Ok((write - start, read)),
             (Quote::None, b'"') => {
@@ -86,6 +88,7 @@ fn word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuote
             }
             (_, byte) => (Some(byte), 1),
         };
+
         if let Some(kept) = kept {
             line[write] = kept;
             write += 1;

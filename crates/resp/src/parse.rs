@@ -279,11 +279,13 @@ fn element(buf: &[u8], limits: &ReplyLimits) -> Result<Option<(Element, usize)>,
     if !b"+-:$*_,#(=!%~>|".contains(&kind) {
         return Err(ReplyError::UnknownType(kind));
     }
+
     let Some(end) = memchr::memchr(b'\n', &buf[1..buf.len().min(LINE_MAX)]) else {
         return if buf.len() >= LINE_MAX { Err(ReplyError::TooBig) } else { Ok(None) };
     };
     let line = buf[1..=end].strip_suffix(b"\r").ok_or(ReplyError::MissingLineEnd)?;
     let after = end + 2;
+
     let scalar = |value| Ok(Some((Element::Scalar(value), after)));
     match kind {
         b'+' => scalar(Value::Status(line.to_vec())),
@@ -304,6 +306,7 @@ fn element(buf: &[u8], limits: &ReplyLimits) -> Result<Option<(Element, usize)>,
             if count > limits.elements {
                 return Err(ReplyError::TooBig);
             }
+
             let (kind, elements) = match kind {
                 b'*' => (Kind::Array, count),
                 b'%' => (Kind::Map, count.saturating_mul(2)),
@@ -340,6 +343,7 @@ fn string(
     if len > limits.bulk_bytes {
         return Err(ReplyError::TooBig);
     }
+
     let end = usize::try_from(len)
         .ok()
         .and_then(|len| start.checked_add(len))
@@ -349,6 +353,7 @@ fn string(
         return Ok(None);
     };
     let text = whole.strip_suffix(b"\r\n").ok_or(ReplyError::MissingLineEnd)?;
+
     let value = match (kind, text) {
         (b'=', [a, b, c, b':', text @ ..]) => {
             Value::Verbatim { format: [*a, *b, *c], text: text.to_vec() }

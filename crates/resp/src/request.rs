@@ -247,6 +247,7 @@ impl Parser {
                 Some(_) => return self.inline(buf, args),
                 None => return Parsed::Incomplete { wanted: 1 },
             }
+
             let (count, after) = match number_line(buf, 1) {
                 Line::Number(count, after) => (count, after),
                 Line::NotANumber => {
@@ -257,6 +258,7 @@ impl Parser {
                 }
                 Line::TooLong => return Parsed::Error(ProtocolError::TooBigCountLine),
             };
+
             if count > ARGS_MAX {
                 return Parsed::Error(ProtocolError::InvalidMultibulkLength);
             }
@@ -266,6 +268,7 @@ impl Parser {
             if count <= 0 {
                 return Parsed::Skipped { consumed: after };
             }
+
             self.left = count as u32;
             self.at = after;
             if count as usize > args.inline_size() {
@@ -274,6 +277,7 @@ impl Parser {
         } else {
             std::mem::swap(args, &mut self.partial);
         }
+
         self.bulks(buf, limits, args)
     }
 
@@ -283,6 +287,7 @@ impl Parser {
         debug_assert!(self.left > 0, "a command is in progress");
         let mut at = self.at;
         let mut left = self.left;
+
         let wanted = loop {
             let len = match self.bulk.take() {
                 Some(len) => len as usize,
@@ -295,12 +300,14 @@ impl Parser {
                     Err(error) => return Parsed::Error(error),
                 },
             };
+
             // The CRLF after the argument is skipped unread, as in Redis.
             let after = at + len + 2;
             if after > buf.len() {
                 self.bulk = Some(len as u32);
                 break after;
             }
+
             args.push(ArgRange { start: at as u32, len: len as u32 });
             at = after;
             left -= 1;
@@ -310,6 +317,7 @@ impl Parser {
                 return Parsed::Complete { consumed: at };
             }
         };
+
         self.at = at;
         self.left = left;
         // A swap, not a copy: a command of a million arguments may come in a thousand pieces.
@@ -362,6 +370,7 @@ fn bulk_length(
         }
         Line::Number(..) | Line::NotANumber => return Err(ProtocolError::InvalidBulkLength),
     };
+
     let len = u64::try_from(len).map_err(|_| ProtocolError::InvalidBulkLength)?;
     if len > limits.max_bulk_len {
         return Err(ProtocolError::InvalidBulkLength);

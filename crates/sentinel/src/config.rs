@@ -204,6 +204,7 @@ impl Sentinel {
         if self.primaries.len() >= PRIMARIES_MAX {
             return Err(Refusal::TooMany);
         }
+
         let timing = &self.core.timing;
         let options = Options {
             quorum,
@@ -217,6 +218,7 @@ impl Sentinel {
             renames: Default::default(),
             reboot_down_after: 0,
         };
+
         let primary = self.core.make_primary(name, addr, options);
         self.primaries.insert(name.to_owned(), primary);
         Ok(())
@@ -227,6 +229,7 @@ impl Sentinel {
         let mut out = Lines(Vec::new());
         let globals = &self.core.globals;
         out.put(&["myid", &globals.myid]);
+
         let yes_no = |on: bool| if on { "yes" } else { "no" };
         if !globals.deny_scripts_reconfig {
             out.put(&["deny-scripts-reconfig", "no"]);
@@ -239,6 +242,7 @@ impl Sentinel {
                 out.put(&[name, yes_no(on)]);
             }
         }
+
         for (name, text) in [
             ("announce-ip", &globals.announce_ip),
             ("sentinel-user", &globals.sentinel_user),
@@ -251,6 +255,7 @@ impl Sentinel {
         if globals.announce_port != 0 {
             out.put(&["announce-port", &globals.announce_port.to_string()]);
         }
+
         for primary in self.primaries.values() {
             self.primary_lines(primary, &mut out);
         }
@@ -274,6 +279,7 @@ impl Sentinel {
         let port = addr.port.to_string();
         let quorum = options.quorum.to_string();
         out.put(&["monitor", name, self.core.written(addr), &port, &quorum]);
+
         let timing = &self.core.timing;
         for (option, value, default) in [
             ("down-after-milliseconds", options.down_after, timing.default_down_after),
@@ -285,6 +291,7 @@ impl Sentinel {
                 out.put(&[option, name, &value.to_string()]);
             }
         }
+
         for (option, value) in [
             ("notification-script", &options.notification_script),
             ("client-reconfig-script", &options.reconfig_script),
@@ -298,10 +305,12 @@ impl Sentinel {
         for (old, new) in &options.renames {
             out.put(&["rename-command", name, old, new]);
         }
+
         out.put(&["config-epoch", name, &primary.config_epoch.to_string()]);
         let mut leader_epoch = primary.leader_epoch;
         plant!(ForgetVotes, leader_epoch = 0);
         out.put(&["leader-epoch", name, &leader_epoch.to_string()]);
+
         for replica in primary.replicas.values() {
             // After a promotion the file names the new primary, and the old one among its replicas.
             let known = if replica.node.addr.is_same(addr) {
@@ -312,6 +321,7 @@ impl Sentinel {
             let port = known.port.to_string();
             out.put(&["known-replica", name, self.core.written(known), &port]);
         }
+
         for (run_id, peer) in &primary.sentinels {
             let addr = &peer.node.addr;
             let port = addr.port.to_string();

@@ -32,16 +32,19 @@ pub(crate) fn ask(core: &mut Core, primary: &mut Primary, urgency: Urgency) {
     // With `*` in place of a run ID, the request asks for no vote.
     let candidate =
         if primary.is_failing_over() { core.globals.myid.clone() } else { "*".to_owned() };
+
     for (run_id, peer) in &mut primary.sentinels {
         // An old answer counts neither for the quorum nor as a vote.
         if now - peer.answered_at > period * 5 {
             peer.says_down = false;
             peer.leader.clear();
         }
+
         let recently = peer.asked_at.is_some_and(|at| now - at < period);
         if !primary.node.is_down() || (recently && urgency == Urgency::Periodic) {
             continue;
         }
+
         let addr = &primary.node.addr;
         let args = [
             "SENTINEL".to_owned(),

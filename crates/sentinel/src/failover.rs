@@ -31,6 +31,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
         ask_replicas(core, primary);
         election::ask(core, primary, Urgency::Now);
     }
+
     loop {
         let before = primary.failover.step;
         match before {
@@ -46,6 +47,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
             break;
         }
     }
+
     if primary.failover.step == Step::UpdateConfig {
         update_config(core, primary);
     }
@@ -243,6 +245,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         // The replica that was ahead has lost that data since.
         return None;
     }
+
     let has_enough = |one: &&Replica| {
         let Some(least) = least else { return true };
         if may_have_restarted(core, one) {
@@ -254,6 +257,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     let all = || {
         primary.replicas.values().filter(|one| is_candidate(core, primary, one)).filter(has_enough)
     };
+
     let most = all().map(|replica| replica.offset).max().unwrap_or(0);
     let is_promoted = |replica: &Replica| {
         plant!(IgnorePromoted, return false);
@@ -265,6 +269,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         let rank = (replica.priority, offset, run_id.is_empty(), run_id.to_ascii_lowercase());
         (!is_promoted(replica), rank)
     };
+
     let mut best = all().min_by_key(order);
     plant!(WrongReplica, best = all().max_by_key(order));
     best.map(|best| best.node.addr.key())
@@ -497,6 +502,7 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
         .filter(|(_, replica)| !replica.promoted)
         .map(|(key, _)| key.clone())
         .collect();
+
     for key in &others {
         let Some(replica) = primary.replicas.get(key) else { continue };
         match replica.reconf {
@@ -519,6 +525,7 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
             _ => {}
         }
     }
+
     if primary.failover.has_paused {
         release_writers(core, primary);
     }
@@ -544,6 +551,7 @@ fn detect_end(core: &mut Core, primary: &mut Primary, others: &[String], to: &Ad
     if !done && !late {
         return;
     }
+
     if !done {
         warn(core, primary, "+failover-end-for-timeout");
         for key in others {
@@ -557,6 +565,7 @@ fn detect_end(core: &mut Core, primary: &mut Primary, others: &[String], to: &Ad
             }
         }
     }
+
     warn(core, primary, "+failover-end");
     enter_step(core, primary, Step::UpdateConfig);
 }

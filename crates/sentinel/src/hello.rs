@@ -114,10 +114,12 @@ fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     if known.as_ref().is_some_and(is_at) {
         return;
     }
+
     let Some(addr) = core.addr(message.host, message.port) else { return };
     if known.as_ref().is_some_and(|known| known.is_same(&addr)) {
         return;
     }
+
     let mut votes = None;
     match known {
         Some(_) => {
@@ -131,6 +133,7 @@ fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
         }
         None => invalidate_address(core, primary, &addr),
     }
+
     if !core.add_peer(primary, message.run_id, &addr) {
         return;
     }

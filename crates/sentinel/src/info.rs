@@ -40,6 +40,7 @@ fn facts(text: &str) -> Facts<'_> {
     let mut facts = Facts::default();
     let mut host = "";
     let mut port = 0;
+
     for line in text.lines() {
         let Some((name, value)) = line.split_once(':') else { continue };
         match name {
@@ -62,6 +63,7 @@ fn facts(text: &str) -> Facts<'_> {
             _ => {}
         }
     }
+
     if !host.is_empty() {
         facts.follows = Some((host, port));
     }
@@ -173,6 +175,7 @@ fn apply_replica_info(
     let now = core.now;
     let Some(replica) = primary.replicas.get_mut(key) else { return };
     let Changes { restarted, role_changed } = note(core, &mut replica.node, facts, text);
+
     if role_changed && facts.role == Some(Role::Replica) {
         replica.follows_at = now;
     }
@@ -182,6 +185,7 @@ fn apply_replica_info(
         replica.follows = (host.to_owned(), port);
         replica.follows_at = now;
     }
+
     if facts.role == Some(Role::Replica) {
         replica.link_up = facts.link_up;
         replica.link_down_ms = facts.link_down_s.saturating_mul(1000);
@@ -193,6 +197,7 @@ fn apply_replica_info(
     plant!(IgnorePromoted, offset = facts.offset);
     replica.offset = offset.unwrap_or(replica.offset);
     replica.announced = facts.announced.unwrap_or(replica.announced);
+
     let role = replica.node.role;
     if restarted {
         let text = core.describe_replica(primary, key);
@@ -202,6 +207,7 @@ fn apply_replica_info(
         let text = core.describe_replica(primary, key);
         role_event(core, text, role, Role::Replica);
     }
+
     // Make no corrections in TILT mode.
     if core.tilt_since.is_some() {
         return;
@@ -271,6 +277,7 @@ fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
     let follows = is_at(core, &replica.follows, &promoted);
     let from = replica.reconf;
     let link_up = replica.link_up;
+
     let mut emitted = Vec::new();
     let mut reconf = from;
     if reconf == Reconf::Sent && follows {
@@ -281,6 +288,7 @@ fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
         reconf = Reconf::Done;
         emitted.push("+slave-reconf-done");
     }
+
     if let Some(replica) = primary.replicas.get_mut(key) {
         replica.reconf = reconf;
     }

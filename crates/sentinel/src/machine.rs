@@ -571,6 +571,7 @@ impl Sentinel {
         self.at(now);
         let core = &mut self.core;
         let Some(link) = core.links.get_mut(&id) else { return };
+
         if link.kind == Kind::Subscription {
             link.activity_at = core.now;
             if let Some(text) = published(value) {
@@ -582,6 +583,7 @@ impl Sentinel {
             }
             return;
         }
+
         let Some(purpose) = link.pending.pop_front() else { return };
         match purpose {
             Purpose::Ping => schedule::handle_pong(core, &mut self.primaries, id, value),

@@ -25,10 +25,12 @@ pub fn rewritten(
     for line in lines {
         left.entry(subject(line)).or_default().push_back(line);
     }
+
     let show = |line: &[String]| {
         let words: Vec<String> = line.iter().map(|word| quote(word)).collect();
         format!("sentinel {}", words.join(" ")).into_bytes()
     };
+
     let mut out: Vec<Vec<u8>> = Vec::new();
     let old_lines = old.strip_suffix(b"\n").unwrap_or(old).split(|byte| *byte == b'\n');
     for line in old_lines {
@@ -38,12 +40,14 @@ pub fn rewritten(
             out.push(line.to_vec());
             continue;
         }
+
         let words: Vec<String> =
             words[1..].iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         if let Some(line) = left.get_mut(&subject(&words)).and_then(VecDeque::pop_front) {
             out.push(show(line));
         }
     }
+
     // Append the remaining lines in their given order.
     for line in lines {
         let waiting = left.get_mut(&subject(line));
@@ -54,6 +58,7 @@ pub fn rewritten(
             out.push(show(line));
         }
     }
+
     let mut text = out.join(&b'\n');
     text.push(b'\n');
     text

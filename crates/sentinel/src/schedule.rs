@@ -197,6 +197,7 @@ pub(crate) fn send_handshake(core: &mut Core, primaries: &BTreeMap<String, Prima
     link.state = State::Open;
     link.opened_at = now;
     link.activity_at = now;
+
     let kind = link.kind;
     let target = link.target.clone();
     let options = match &target {
@@ -209,6 +210,7 @@ pub(crate) fn send_handshake(core: &mut Core, primaries: &BTreeMap<String, Prima
         Some(options) => server_command(options, name),
         None => name.to_ascii_uppercase(),
     };
+
     let (user, pass) = match options {
         Some(options) => (options.auth_user.clone(), options.auth_pass.clone()),
         None => core.globals.peer_credentials(),
@@ -222,10 +224,12 @@ pub(crate) fn send_handshake(core: &mut Core, primaries: &BTreeMap<String, Prima
         }
         (_, None) => {}
     }
+
     let mine = core.globals.myid.get(..8).unwrap_or_default();
     let role = if kind == Kind::Command { "cmd" } else { "pubsub" };
     let name = format!("sentinel-{mine}-{role}");
     core.send(id, Purpose::Other, &[&*command("client"), "SETNAME", &name]);
+
     match kind {
         Kind::Subscription => {
             core.send(id, Purpose::Other, &[&*command("subscribe"), HELLO_CHANNEL]);
@@ -251,6 +255,7 @@ pub(crate) fn handle_pong(
     let now = core.now;
     let Some(link) = core.links.get_mut(&id) else { return };
     link.pong_at = now;
+
     let error = value.error().unwrap_or_default();
     let is_pong = value.bytes().is_some_and(|text| text.eq_ignore_ascii_case(b"PONG"));
     if is_pong || error.starts_with(b"LOADING") || error.starts_with(b"MASTERDOWN") {
@@ -264,9 +269,11 @@ pub(crate) fn handle_pong(
         }
         return;
     }
+
     if !error.starts_with(b"BUSY") {
         return;
     }
+
     // The server is busy with a script. Kill the script if the server counts as down.
     let (name, node, text) = match link.target.clone() {
         Target::Primary(name) => match primaries.get(&name) {
@@ -282,6 +289,7 @@ pub(crate) fn handle_pong(
         }
         Target::Sentinel(..) => return,
     };
+
     let Some(primary) = primaries.get(&name) else { return };
     if node.is_down() {
         let command = server_command(&primary.options, "script");

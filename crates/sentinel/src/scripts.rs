@@ -96,6 +96,7 @@ pub(crate) fn tick(core: &mut Core) {
     let now = core.now;
     let mut free = RUNNING_MAX.saturating_sub(core.scripts.running());
     let mut late = Vec::new();
+
     for job in &mut core.scripts.queue {
         match job.running_since {
             Some(since) if now - since > core.timing.script_max_runtime && !job.killed => {
@@ -114,6 +115,7 @@ pub(crate) fn tick(core: &mut Core) {
             _ => {}
         }
     }
+
     for path in late {
         core.event(Level::Warning, "-script-timeout", format!("{path} 0"), None);
     }

@@ -134,6 +134,7 @@ impl Machine {
         let mut lost = SlotSet::default();
         let mut finished = false;
         let mut defended = false;
+
         for slot in 0..SLOTS as u16 {
             let owner = self.nodes.owner(slot);
             let is_claimed = claims.contains(slot);
@@ -150,6 +151,7 @@ impl Machine {
                 }
                 continue;
             }
+
             if !is_claimed || !self.claim_wins(slot, epoch) {
                 continue;
             }
@@ -157,14 +159,17 @@ impl Machine {
                 defended = true;
                 continue;
             }
+
             if owner == Some(my_primary) {
                 lost.insert(slot);
             }
             self.hand_over(slot, sender);
         }
+
         if defended {
             self.claim_again(sender);
         }
+
         if finished {
             self.log(
                 Level::Notice,
@@ -174,6 +179,7 @@ impl Machine {
             self.changed();
             self.announce();
         }
+
         if !lost.is_empty() {
             self.handle_lost_slots(sender, my_primary, &lost);
         }
@@ -230,6 +236,7 @@ impl Machine {
             // The successor may have moved these slots on.
             self.acquired.clear();
         }
+
         let is_empty = self.nodes[my_primary].slots.is_empty();
         // The last slot may have gone from a successor to another shard.
         let shard = self.my().facts.shard;
@@ -242,6 +249,7 @@ impl Machine {
             to = successor;
             is_same_shard = true;
         }
+
         if is_empty && to != self.me && (self.config.allow_replica_migration || is_same_shard) {
             let text = format!(
                 "Configuration change detected. Reconfiguring myself as a replica of node {}",
@@ -251,6 +259,7 @@ impl Machine {
             self.follow(to);
             return;
         }
+
         if my_primary == self.me {
             if is_empty {
                 self.log(
@@ -258,6 +267,7 @@ impl Machine {
                     "My last slot was migrated. I am now an empty primary".into(),
                 );
             }
+
             let first = lost.iter().next().unwrap_or_default();
             let owner = self.nodes[to].shown();
             let count = lost.len();
@@ -308,6 +318,7 @@ impl Machine {
                 self.log(Level::Notice, "I am part of a minority partition.".into());
                 self.trace(|_| Trace::InMinority);
             }
+
             // A node that has just started waits for `WARM_UP` instead. If it meets no other node
             // in that time it has to wait afterwards, too: a successor may have been elected.
             let is_new = self.now - self.started_at < WARM_UP;
@@ -316,9 +327,11 @@ impl Machine {
             }
             return false;
         }
+
         if !self.config.require_full_coverage {
             return true;
         }
+
         let serving = self.nodes.iter().filter(|(_, node)| node.votes() && !node.is_failed());
         let is_covered = serving.map(|(_, node)| node.slots.len()).sum::<usize>() == SLOTS;
         if self.is_ok && !is_covered {

@@ -187,6 +187,7 @@ impl Machine {
         if self.my().facts.is_replica {
             return Err(CommandError::SlotsOnReplica);
         }
+
         let mut set = SlotSet::default();
         let ranges = words
             .chunks(step)
@@ -209,6 +210,7 @@ impl Machine {
                 }
             }
         }
+
         for slot in set.iter() {
             if change == Change::Add {
                 self.importing.remove(&slot);
@@ -300,18 +302,21 @@ impl Machine {
             }
             _ => return Err(CommandError::Syntax),
         };
+
         if !self.my().facts.is_replica {
             return Err(CommandError::FailoverOnPrimary);
         }
         let Some(primary) = self.my_primary() else {
             return Err(CommandError::PrimaryUnknown);
         };
+
         let node = &self.nodes[primary];
         let is_reached =
             node.link.is_some_and(|link| self.links[&link].is_open) && !node.is_failed();
         if mode == FailoverMode::Coordinated && !is_reached {
             return Err(CommandError::PrimaryDown);
         }
+
         if mode == FailoverMode::Takeover {
             self.log(Level::Notice, "Taking over the master (user request).".into());
             self.bump_epoch();
@@ -332,6 +337,7 @@ impl Machine {
         if !self.my().facts.is_replica && keys > 0 {
             return Err(CommandError::ResetWithKeys);
         }
+
         if self.my().facts.is_replica {
             self.leave_primary();
         }
@@ -339,6 +345,7 @@ impl Machine {
             self.nodes.set_owner(slot, None);
         }
         self.end_manual_failover();
+
         for key in self.nodes.keys() {
             if key != self.me {
                 self.remove_node(key);
@@ -346,6 +353,7 @@ impl Machine {
         }
         self.forgotten.clear();
         self.close_all_slots();
+
         self.nodes[self.me].facts.shard = NodeId::random(&mut self.rng);
         if is_hard {
             let id = NodeId::random(&mut self.rng);
@@ -355,6 +363,7 @@ impl Machine {
             self.nodes.rename(self.me, id);
             self.log(Level::Notice, format!("Node hard reset, now I'm {id}"));
         }
+
         self.epoch_changed();
         Ok(Answer::Ok)
     }

@@ -24,27 +24,32 @@ impl Machine {
         self.tick_recovery();
         self.adopt_shard();
         self.expire_acquired();
+
         self.close_unidentified_links();
         for key in self.nodes.keys() {
             if key != self.me {
                 self.keep_link(key);
             }
         }
+
         if now - self.random_ping_at >= RANDOM_PING_PERIOD && !self.faults.no_random_ping {
             self.random_ping_at = now;
             self.ping_a_random_node();
         }
+
         for key in self.nodes.keys() {
             if key != self.me && !self.nodes[key].facts.in_handshake {
                 self.check_timeouts(key);
             }
         }
+
         self.watch_orphans();
         if self.my().facts.is_replica {
             self.retry_deferred_steps();
             self.run_election();
             self.consider_migration();
         }
+
         self.probe_seeds();
         self.update_state();
         self.publish_stats();
@@ -89,6 +94,7 @@ impl Machine {
         let node = &self.nodes[key];
         let silence = now - node.heard_at.unwrap_or(node.added_at);
         let pending = node.ping_sent.map_or(0, |at| now - at);
+
         if let Some(id) = node.link {
             let link = &self.links[&id];
             let age = now - link.created_at;
@@ -101,6 +107,7 @@ impl Machine {
                 self.close_link(id);
             }
         }
+
         let interval = match self.config.ping_interval {
             0 => timeout / 2,
             interval => interval,
@@ -113,6 +120,7 @@ impl Machine {
         if node.ping_sent.is_none() && (is_due || renews_lease) {
             self.ping(key);
         }
+
         self.meet_again_if_unheard(key);
         self.suspect_if_silent(key);
         self.check_failure_quorum(key);

@@ -80,6 +80,7 @@ impl Machine {
             self.election.give_up();
             return;
         };
+
         if !is_manual && !self.has_fresh_data() {
             if !std::mem::replace(&mut self.election.is_refusal_logged, true) {
                 let reason = match self.facts.data_age {
@@ -93,6 +94,7 @@ impl Machine {
             }
             return;
         }
+
         let timeout = (2 * self.config.node_timeout).max(2000);
         // A primary that waits for its successor does so for a bounded time, and refuses writes.
         let mut is_urgent = self.facts.awaits_failover;
@@ -101,18 +103,21 @@ impl Machine {
         if self.election.at.is_none_or(|at| self.now - at > retry_after) {
             self.plan_election(primary, is_manual);
         }
+
         let Some(at) = self.election.at else { return };
         let at =
             if self.election.epoch.is_none() && !is_manual { self.replan(primary, at) } else { at };
         if self.now < at {
             return;
         }
+
         if self.now - at > timeout {
             if self.election.epoch.take().is_some() {
                 self.log(Level::Notice, "Failover attempt expired.".into());
             }
             return;
         }
+
         let repeats = is_manual && self.now - self.election.asked_at >= REPEAT_AFTER;
         if self.election.epoch.is_none() || repeats {
             self.ask_for_votes();
@@ -153,6 +158,7 @@ impl Machine {
         let rank = self.rank(primary);
         let primary_rank = self.primary_rank(primary);
         let is_best = self.is_best(primary);
+
         let unit = self.delay_unit();
         let mut delay = unit + self.rng.below(unit.max(0) as u64 + 1) as Millis;
         delay += rank as Millis * 2 * unit + primary_rank as Millis * unit;
@@ -163,12 +169,14 @@ impl Machine {
         if is_manual || is_best {
             delay = 0;
         }
+
         self.election = super::Election {
             at: Some(self.now + delay),
             rank,
             is_forced: is_manual || is_best,
             ..super::Election::default()
         };
+
         if is_best && !is_manual {
             let text = "This is the best ranked replica and can initiate the election immediately";
             self.log(Level::Notice, text.into());
@@ -178,6 +186,7 @@ impl Machine {
             "Start of election delayed for {delay} milliseconds (rank #{rank}, primary rank #{primary_rank}, offset {offset})."
         );
         self.log(Level::Notice, text);
+
         // The other replicas learn the offset, and compute their ranks from it.
         let others = self.nodes.replicas(&self.nodes[primary].facts.id);
         self.announce_to(others.into_iter().filter(|key| *key != self.me).collect());
@@ -317,6 +326,7 @@ impl Machine {
         if !self.my().votes() || self.now - self.started_at < WARM_UP {
             return;
         }
+
         let is_forced = header.message_flags & message_flags::FORCE_ACK != 0;
         let primary = self.primary_of(sender).filter(|_| self.nodes[sender].facts.is_replica);
         let mut is_taken =
@@ -339,11 +349,13 @@ impl Machine {
                 Some(_) => None,
             }
         };
+
         if let Some(reason) = refusal {
             let text = format!("Failover auth denied to {}: {reason}", self.nodes[sender].shown());
             self.log(Level::Warning, text);
             return;
         }
+
         if let Some((slot, owner)) = self.newer_owner(header) {
             let text = format!(
                 "Failover auth denied to {}: slot {slot} epoch ({}) > reqConfigEpoch ({})",
@@ -355,10 +367,12 @@ impl Machine {
             self.send_update(sender, owner);
             return;
         }
+
         // `epoch_changed` makes the vote durable before the message below is sent.
         self.last_vote_epoch = self.current_epoch;
         self.voted_for = Some(header.sender);
         self.epoch_changed();
+
         let text = format!(
             "Failover auth granted to {} for epoch {}",
             self.nodes[sender].shown(),
@@ -369,6 +383,7 @@ impl Machine {
             candidate: header.sender.to_string(),
             epoch: this.current_epoch,
         });
+
         self.send_on(link, Body::AuthAck, 0);
     }
 

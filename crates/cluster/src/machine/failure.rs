@@ -115,10 +115,12 @@ impl Machine {
                 Some("is reachable again and nobody is serving its slots after some time.".into())
             }
         };
+
         if let Some(reason) = reason {
             let text = format!("Clear FAIL state for node {}: {reason}", node.shown());
             self.log(Level::Notice, text);
         }
+
         let node = &mut self.nodes[key];
         node.facts.health = Health::Up;
         node.failed_at = None;

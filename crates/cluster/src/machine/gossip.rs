@@ -31,6 +31,7 @@ impl Machine {
         } else {
             self.withdraw(sender, key);
         }
+
         let unix_offset = self.unix_offset;
         let latest = self.now + CLOCK_SKEW;
         let node = &mut self.nodes[key];
@@ -45,6 +46,7 @@ impl Machine {
                 node.pong_at = Some(pong_at);
             }
         }
+
         // A node that only other nodes can reach may have changed its address.
         let facts = &self.nodes[key].facts;
         let known = (facts.ip.as_str(), self.order_ports(facts).port, facts.bus_port);

@@ -23,6 +23,7 @@ impl Machine {
         let me = &self.my().facts;
         let primary = &self.nodes[self.my_shard_primary()];
         let ClientPorts { port, other_port } = self.order_ports(me);
+
         let role = if me.is_replica { flags::REPLICA } else { flags::PRIMARY };
         let mut node_flags = role | flags::MYSELF | CAPABILITIES;
         if me.no_failover {
@@ -31,9 +32,11 @@ impl Machine {
         if me.is_replica && primary.is_failed() {
             node_flags |= flags::PRIMARY_FAILED;
         }
+
         // This replica holds no election, so no node should wait for it.
         let has_old_data =
             me.is_replica && self.facts.data_age.is_none() && self.config.validity_factor != 0;
+
         Header {
             port,
             other_port,
@@ -146,6 +149,7 @@ impl Machine {
         // The sender and the receiver are the two nodes that gossip never names.
         let wanted = share.max(GOSSIP_MIN).min(keys.len().saturating_sub(2));
         let mut chosen: Vec<Key> = Vec::with_capacity(wanted);
+
         let is_fit = |key: Key| {
             let node = &self.nodes[key];
             let is_lost = node.link.is_none() && node.slots.is_empty();
@@ -156,6 +160,7 @@ impl Machine {
                 && node.facts.health != Health::Suspected
                 && !is_lost
         };
+
         // Unsuitable nodes are skipped, so allow three attempts per gossip entry.
         for _ in 0..wanted * 3 {
             if chosen.len() == wanted {
@@ -166,16 +171,19 @@ impl Machine {
                 chosen.push(key);
             }
         }
+
         // A MEET without gossip tells the receiver that this node was reset, and lifts its ban.
         if chosen.is_empty() {
             chosen.extend(keys.iter().copied().find(|key| is_fit(*key)));
         }
+
         let suspected = |key: &Key| {
             let facts = &self.nodes[*key].facts;
             facts.health == Health::Suspected && !facts.in_handshake && Some(*key) != to
         };
         // Every suspicion is sent, because a failure needs the reports of a majority.
         chosen.extend(keys.iter().copied().filter(suspected));
+
         chosen.truncate(usize::from(u16::MAX));
         chosen.into_iter().map(|key| self.describe(&self.nodes[key])).collect()
     }
@@ -185,6 +193,7 @@ impl Machine {
         let facts = &node.facts;
         let ClientPorts { port, other_port } = self.order_ports(facts);
         let seconds = |at: Option<i64>| at.map_or(0, |at| ((at + self.unix_offset) / 1000) as u32);
+
         let role = if facts.is_replica { flags::REPLICA } else { flags::PRIMARY };
         let health = match facts.health {
             Health::Up => 0,
@@ -197,6 +206,7 @@ impl Machine {
             (node.wants_replicas, flags::MIGRATE_TO),
         ];
         let marks = marks.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag);
+
         Gossip {
             id: facts.id,
             ping_sent_s: seconds(node.ping_sent),

@@ -79,10 +79,12 @@ impl Machine {
     pub(super) fn identify(&mut self, link: LinkId, header: &Header) -> Option<Key> {
         let known = self.nodes.find(&header.sender);
         let link = self.links.get(&link)?;
+
         // Only a link that this node has opened is expected to lead to a certain node.
         if !link.is_outbound {
             return known;
         }
+
         let Some(expected) = link.node else { return known };
         if self.nodes[expected].facts.in_handshake {
             return match known {
@@ -97,6 +99,7 @@ impl Machine {
                 None => Some(self.finish_handshake(expected, header)),
             };
         }
+
         if known != Some(expected) {
             self.handle_id_mismatch(expected, known, header.sender);
             return None;

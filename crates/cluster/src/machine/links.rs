@@ -201,6 +201,7 @@ impl Machine {
             input.extend_from_slice(bytes);
             &input
         };
+
         loop {
             // The last message may have closed the link, or identified its sender.
             let Some(link) = self.links.get(&id) else { return };
@@ -228,6 +229,7 @@ impl Machine {
                 }
             }
         }
+
         // Copying an unfinished message at every read would take quadratic time.
         let rest = if rest.len() == input.len() { input } else { rest.to_vec() };
         if let Some(link) = self.links.get_mut(&id) {

@@ -34,6 +34,7 @@ impl Machine {
         if !self.is_ok || !self.config.allow_replica_migration {
             return;
         }
+
         let working = self.nodes.working_replicas();
         let replicas = |key: Key| working[usize::from(key)];
         let keys = self.nodes.keys();
@@ -41,6 +42,7 @@ impl Machine {
         if most < 2 || replicas(mine) < most || most <= self.config.migration_barrier as usize {
             return;
         }
+
         // A replica that lacks data announces the offset 0. It cannot stand in for one that leaves.
         let has_data = |key: Key| {
             let offset =
@@ -53,6 +55,7 @@ impl Machine {
             let sound = siblings.into_iter().filter(|it| has_data(*it)).count();
             !has_data(key) || sound > self.config.migration_barrier as usize
         };
+
         // All replicas compute the same candidate: the one with the smallest id.
         let is_candidate = |key: &Key| {
             let primary = self.primary_of(*key);
@@ -61,6 +64,7 @@ impl Machine {
                     replicas(primary) == most && can_be_spared(*key, primary)
                 })
         };
+
         if keys.into_iter().find(is_candidate) == Some(self.me) {
             let text = format!("Migrating to orphaned primary {}", self.nodes[orphan].shown());
             self.log(Level::Notice, text);

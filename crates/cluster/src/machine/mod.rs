@@ -162,6 +162,7 @@ impl Machine {
             Some(text) => Some(Saved::parse(text, config.has_tls)?),
             None => None,
         };
+
         let mut nodes = Nodes::default();
         let now_ms = (now.mono_us / 1000) as Millis;
         let myself = saved.as_ref().map_or_else(
@@ -173,6 +174,7 @@ impl Machine {
         );
         // The slab is empty: the first node always fits.
         let me = nodes.add(Node::new(myself, now_ms)).unwrap_or_default();
+
         let mut machine = Self {
             now: now_ms,
             unix_offset: now.unix_ms - now_ms,
@@ -213,10 +215,12 @@ impl Machine {
             stats: Stats::default(),
             out: Vec::new(),
         };
+
         if let Some(saved) = saved {
             machine.restore(saved);
             machine.recovery = machine.my().votes().then_some(recovery::Recovery::Listening);
         }
+
         machine.describe_myself();
         machine.publish();
         machine.out.clear();

@@ -42,6 +42,7 @@ impl Machine {
     /// Publishes a view with a new version.
     pub(super) fn publish(&mut self) {
         self.is_view_stale = false;
+
         let ranks: BTreeMap<Key, NodeIndex> = self
             .nodes
             .keys()
@@ -51,6 +52,7 @@ impl Machine {
             .collect();
         let rank = |(slot, key): (&u16, &Key)| (*slot, ranks[key]);
         let nodes = self.nodes.iter();
+
         let view = View {
             version: self.view.version + 1,
             myself: ranks[&self.me],
@@ -181,17 +183,20 @@ impl Machine {
         self.current_epoch = saved.current_epoch;
         self.last_vote_epoch = saved.last_vote_epoch;
         self.unknown_vars = saved.unknown_vars;
+
         for Entry { node: facts, unknown } in saved.nodes {
             let ranges = Arc::clone(&facts.ranges);
             let ping_sent_at = facts.ping_sent_at;
             let pong_at = facts.pong_at;
             let mut node = Node::new(facts, self.now);
             node.unknown = unknown;
+
             // The file's timestamps are from an earlier process. An unanswered PING stays
             // unanswered.
             node.ping_sent = (ping_sent_at != 0).then_some(self.now);
             node.pong_at = (pong_at != 0).then_some(self.now);
             node.failed_at = node.is_failed().then_some(self.now);
+
             let key = if node.facts.id == self.my().facts.id {
                 self.nodes[self.me] = node;
                 Some(self.me)
@@ -202,6 +207,7 @@ impl Machine {
                 self.nodes.set_owner(slot, key);
             }
         }
+
         for key in self.nodes.keys() {
             if let Some(primary) = self.primary_of(key) {
                 self.nodes[primary].wants_replicas = true;
@@ -209,6 +215,7 @@ impl Machine {
                 self.nodes[key].facts.shard = self.nodes[primary].facts.shard;
             }
         }
+
         let known = |(slot, id)| Some((slot, self.nodes.find(&id)?));
         self.migrating = saved.migrating.into_iter().filter_map(known).collect();
         self.importing = saved.importing.into_iter().filter_map(known).collect();
@@ -225,6 +232,7 @@ impl Machine {
         let announced = &self.config.announced;
         let or = |announced: u16, own: u16| if announced == 0 { own } else { announced };
         let old = &self.nodes[self.me].facts;
+
         let facts = view::Node {
             ip: if announced.ip.is_empty() { old.ip.clone() } else { announced.ip.clone() },
             port: or(announced.port, config.port),
@@ -240,6 +248,7 @@ impl Machine {
             no_failover: config.no_failover,
             ..old.clone()
         };
+
         if facts != *old {
             self.nodes[self.me].facts = facts;
             self.changed();

@@ -22,16 +22,19 @@ impl Machine {
             *count += 1;
             self.stats.bytes_received[number] += length as u64;
         }
+
         if self.faults.drops(message.body.number()) {
             if self.faults.closes_on_drop {
                 self.close_link(link);
             }
             return;
         }
+
         let Some(header) = message.header else {
             self.handle_light(link, message.body);
             return;
         };
+
         if let Some(link) = self.links.get_mut(&link) {
             link.sender = Some(header.sender);
         }
@@ -39,6 +42,7 @@ impl Machine {
         if let Some(sender) = known {
             self.note_sender(sender, link, &header);
         }
+
         match message.body {
             Body::Heartbeat { kind, gossip, extensions } => {
                 self.handle_heartbeat(link, known, &header, kind, &gossip, &extensions);
@@ -105,6 +109,7 @@ impl Machine {
         {
             link.understands_extensions = true;
         }
+
         if kind != Heartbeat::Pong {
             self.learn_own_address(link, kind, known.is_some());
             // A forgotten node that still knows the cluster invites itself. One that was reset does not.
@@ -114,11 +119,13 @@ impl Machine {
             }
             self.heartbeat(Heartbeat::Pong, link, known);
         }
+
         let Some(sender) = self.identify(link, header).filter(|key| *key != self.me) else {
             return;
         };
         // A handshake has identified the sender only now.
         self.nodes[sender].capabilities = capabilities(header);
+
         let is_mine = self.links.get(&link).is_some_and(|link| link.is_outbound);
         match kind {
             Heartbeat::Ping if !is_mine => self.update_address(sender, link, header),
@@ -131,6 +138,7 @@ impl Machine {
             }
             _ => {}
         }
+
         if !self.take_role(sender, header) {
             return;
         }

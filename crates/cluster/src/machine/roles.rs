@@ -19,17 +19,20 @@ impl Machine {
             }
             return true;
         };
+
         let primary = self.nodes.find(&id).filter(|key| *key != sender);
         if !self.nodes[sender].facts.is_replica
             && !self.demote(sender, primary, header.config_epoch)
         {
             return false;
         }
+
         let facts = &self.nodes[sender].facts;
         let named = primary.map(|key| self.nodes[key].facts.id);
         if !facts.is_replica || (named.is_some() && facts.primary != named) {
             self.make_replica(sender, primary);
         }
+
         // Avoid replica chains: if this node's primary became a replica, follow its primary.
         if self.my_primary() == Some(sender)
             && let Some(primary) = primary.filter(|key| *key != self.me)
@@ -53,6 +56,7 @@ impl Machine {
             self.clear_slots(sender);
             return true;
         };
+
         let is_newer = |key: Key| self.nodes[key].facts.config_epoch > claimed_epoch;
         // The epoch of a sender without slots may come from a late UPDATE about its former shard.
         // Its new primary may never reach that epoch.
@@ -61,6 +65,7 @@ impl Machine {
             self.log(Level::Debug, text);
             return false;
         }
+
         // Slots without an owner would lower the number of voters, and so the majority.
         if !self.nodes[successor].votes() && successor != self.me {
             self.make_primary(successor);
@@ -69,6 +74,7 @@ impl Machine {
                 self.nodes.set_owner(slot, Some(successor));
             }
         }
+
         self.redirect_open_slots(sender, successor);
         self.clear_slots(sender);
         true

@@ -35,6 +35,7 @@ impl Machine {
         if !self.my().facts.is_replica {
             return;
         }
+
         match replicated {
             Replicated::TakeOver { offset } => {
                 self.log(Level::Notice, "Forced failover primary request accepted.".into());

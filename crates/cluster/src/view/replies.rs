@@ -62,16 +62,19 @@ impl View {
         };
         let (replaced, primaries): (Vec<_>, Vec<_>) =
             self.nodes.iter().filter(is_primary).partition(is_replaced);
+
         reply.array(primaries.len());
         for primary in primaries {
             let has_id = self.compat == Compat::Valkey9;
             reply.map(if has_id { 3 } else { 2 });
+
             reply.bulk("slots");
             reply.array(primary.ranges.len() * 2);
             for (first, last) in primary.ranges.iter() {
                 reply.integer((*first).into());
                 reply.integer((*last).into());
             }
+
             reply.bulk("nodes");
             let former = replaced.iter().copied().filter(|old| old.shard == primary.shard);
             let members = once(primary).chain(former);
@@ -81,6 +84,7 @@ impl View {
             for member in members {
                 self.push_member(member, client, reply);
             }
+
             if has_id {
                 reply.bulk("id");
                 reply.bulk(primary.shard.as_str());
@@ -99,9 +103,11 @@ impl View {
         let ports = ports.iter().filter(|(_, port)| *port != 0);
         let names = [("hostname", &node.hostname), ("availability-zone", &node.zone)];
         let names = names.iter().filter(|(_, name)| !name.is_empty());
+
         reply.map(6 + ports.clone().count() + names.clone().count());
         reply.bulk("id");
         reply.bulk(node.id.as_str());
+
         for (name, port) in ports {
             reply.bulk(name);
             reply.integer((*port).into());
@@ -114,6 +120,7 @@ impl View {
             reply.bulk(name);
             reply.bulk(value);
         }
+
         reply.bulk("role");
         reply.bulk(if node.is_replica { "replica" } else { "master" });
         reply.bulk("replication-offset");

@@ -55,6 +55,7 @@ impl View {
         if !node.hostname.is_empty() {
             let _ = write!(out, ",{}", node.hostname);
         }
+
         out.push(' ');
         push_flags(out, node, is_myself);
         let primary = node.primary.as_ref().map_or("-", |id| id.as_str());
@@ -63,6 +64,7 @@ impl View {
         let epoch = self.config_epoch(node);
         let state = if node.is_connected || is_myself { "connected" } else { "disconnected" };
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");
+
         push_ranges(out, &node.ranges);
         if is_myself {
             let mut marks = Vec::from_iter(self.migrating.iter().map(|mark| (mark, "->-")));
@@ -88,15 +90,18 @@ impl View {
         debug_assert!(assigned <= SLOTS);
         let pfail = count(Health::Suspected);
         let fail = count(Health::Failed);
+
         let mut out = String::with_capacity(1024);
         let mut line = |name: &str, value: &dyn std::fmt::Display| {
             let _ = write!(out, "{name}:{value}\r\n");
         };
+
         line("cluster_state", &if self.is_ok { "ok" } else { "fail" });
         line("cluster_slots_assigned", &assigned);
         line("cluster_slots_ok", &(assigned - pfail - fail));
         line("cluster_slots_pfail", &pfail);
         line("cluster_slots_fail", &fail);
+
         if self.compat == Compat::Valkey9 {
             let nodes = |health: Health, voting_only: bool| {
                 let votes = |node: &&Node| !voting_only || !node.ranges.is_empty();
@@ -107,10 +112,12 @@ impl View {
             line("cluster_voting_nodes_pfail", &nodes(Health::Suspected, true));
             line("cluster_voting_nodes_fail", &nodes(Health::Failed, true));
         }
+
         line("cluster_known_nodes", &self.nodes.len());
         line("cluster_size", &self.size);
         line("cluster_current_epoch", &self.current_epoch);
         line("cluster_my_epoch", &self.config_epoch(self.me()));
+
         for (counts, direction) in [(self.stats.sent, "sent"), (self.stats.received, "received")] {
             for (name, count) in MESSAGE_TYPES.iter().zip(counts).filter(|(_, count)| *count > 0) {
                 line(&format!("cluster_stats_messages_{name}_{direction}"), &count);
@@ -118,6 +125,7 @@ impl View {
             let total: u64 = counts.iter().sum();
             line(&format!("cluster_stats_messages_{direction}"), &total);
         }
+
         if self.compat == Compat::Valkey9 {
             let stats = &self.stats;
             for (class, prefix) in [("", ""), ("pubsub_", "publish"), ("module_", "module")] {
@@ -130,6 +138,7 @@ impl View {
                 }
             }
         }
+
         line("total_cluster_links_buffer_limit_exceeded", &self.stats.links_over_limit);
         out
     }

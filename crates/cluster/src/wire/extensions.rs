@@ -107,6 +107,7 @@ impl Extensions {
             out.resize(out.len() + padded - bytes, 0);
             count += 1;
         };
+
         let texts = [
             (0, &self.hostname),
             (1, &self.nodename),
@@ -116,6 +117,7 @@ impl Extensions {
         for (kind, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
             add(kind, &[text.as_bytes(), &[0]]);
         }
+
         for (kind, port) in [(6, self.client_port), (7, self.client_tls_port)] {
             if port != 0 {
                 add(kind, &[&port.to_be_bytes()]);
@@ -124,6 +126,7 @@ impl Extensions {
         if !self.zone.is_empty() {
             add(8, &[self.zone.as_bytes(), &[0]]);
         }
+
         for node in &self.forgotten {
             add(2, &[node.id.as_bytes(), &node.ttl_s.to_be_bytes()]);
         }

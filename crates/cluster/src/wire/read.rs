@@ -137,13 +137,16 @@ impl Message {
         if rest.u32()? as usize != bytes.len() {
             return Err(Invalid::Length);
         }
+
         let version = rest.u16()?;
         if version != 1 {
             return Err(Invalid::Version(version));
         }
+
         let port = rest.u16()?;
         let number = rest.u16()?;
         let gossip = rest.u16()?;
+
         if number & LIGHT != 0 {
             let number = number & !LIGHT;
             // Only PUBLISH, MODULE and PUBLISHSHARD may have the light header.
@@ -153,6 +156,7 @@ impl Message {
             let body = parse_body(&mut rest, number, 0, 0)?;
             return Ok(Self { header: None, body });
         }
+
         let (header, extensions) = parse_header(&mut rest, port)?;
         let body = parse_body(&mut rest, number, gossip, extensions)?;
         Ok(Self { header: Some(header), body })
@@ -169,12 +173,14 @@ fn parse_header(rest: &mut Reader<'_>, port: u16) -> Result<(Header, u16), Inval
     let primary = rest.optional_id()?;
     let ip = rest.ip()?;
     let extensions = rest.u16()?;
+
     // These bytes are reserved.
     rest.take(30)?;
     let other_port = rest.u16()?;
     let bus_port = rest.u16()?;
     let flags = rest.u16()?;
     let [state, message_flags, _, _] = *rest.array()?;
+
     let header = Header {
         port,
         other_port,
@@ -225,6 +231,7 @@ fn parse_body(
             Body::Other(number)
         }
     };
+
     rest.end()?;
     Ok(body)
 }

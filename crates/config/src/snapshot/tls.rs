@@ -53,6 +53,7 @@ fn options(config: &Config) -> Options {
     };
     let seconds = get!(config, "tls-session-cache-timeout");
     let caches_sessions = get!(config, "tls-session-caching", bool);
+
     Options {
         verifies_host: get!(config, "tls-verify-host"),
         cert_file: get!(config, "tls-cert-file"),

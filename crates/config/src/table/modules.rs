@@ -179,6 +179,7 @@ pub(crate) fn arguments<'a>(
         b"rejson.so" | b"rediscompat.so" => "json-",
         _ => return Err("modules cannot be loaded".into()),
     };
+
     let mut words = words.iter().peekable();
     let mut all = Vec::new();
     while let Some(name) = words.next() {
@@ -192,6 +193,7 @@ pub(crate) fn arguments<'a>(
         };
         all.push(Argument { name, id, value });
     }
+
     Ok(all)
 }
 
@@ -218,6 +220,7 @@ pub fn argument_value(id: Id, value: &[u8]) -> &[u8] {
 pub(crate) fn settings(config: &Config) -> ModuleSettings {
     let size = |id| usize::try_from(config.int(id)).unwrap_or(usize::MAX);
     let real = |id| ochre_base::num::parse_f64(config.text(id)).expect("a checked number");
+
     ModuleSettings {
         query_timeout_ms: config.int(const { id("search-timeout") }) as u64,
         fails_on_timeout: config.int(const { id("search-on-timeout") }) == 1,

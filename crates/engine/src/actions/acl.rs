@@ -59,6 +59,7 @@ fn renew(engine: &Engine, session: &mut Session) -> bool {
     let users = engine.acl.users();
     // Read under the lock, so that the version matches the users.
     access.version = engine.acl.version();
+
     let default = users.find(b"default");
     let needs_no_login = default.is_some_and(|user| user.is_open());
     let user = match &access.user {
@@ -70,12 +71,14 @@ fn renew(engine: &Engine, session: &mut Session) -> bool {
         Some(old) => users.find(&old.name).filter(|user| user.id == old.id).cloned(),
     };
     drop(users);
+
     let exists = user.is_some();
     access.unrestricted = user.as_ref().is_some_and(|user| user.is_unrestricted());
     access.authenticated = exists && (access.logged_in || needs_no_login);
     if exists {
         access.user = user;
     }
+
     session.authenticated = access.authenticated;
     session.info.set_flag(FLAG_UNAUTHENTICATED, !access.authenticated);
     exists
@@ -279,9 +282,11 @@ fn log_denial(
     let Denial { reason, context, object, username } = denial;
     let acl = &engine.acl;
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
+
     let mut client = String::new();
     describe(engine, info, now.steady_ms / 1000, &mut client);
     let now = now.unix_ms;
+
     let entry = Entry {
         count: 1,
         reason,

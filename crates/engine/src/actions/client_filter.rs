@@ -83,6 +83,7 @@ impl Filter {
             let test = Test::Id(ids.iter().filter_map(|id| u64::try_from(*id).ok()).collect());
             return Ok(Self { rules: vec![Rule { test, negated: false }], skip: None });
         }
+
         let mut filter =
             Self::parse_kill(args, me, compat, known).map_err(|error| match error {
                 error if error == BAD_ID && compat != Compat::Valkey9 => {
@@ -90,6 +91,7 @@ impl Filter {
                 }
                 error => error,
             })?;
+
         // Without SKIPME the list shows the caller.
         if !args.iter().step_by(2).any(|word| is(word, "skipme")) {
             filter.skip = None;
@@ -114,6 +116,7 @@ impl Filter {
             };
             let value = *args.get(at + 1).ok_or(SYNTAX)?;
             at += 2;
+
             let text = || value.to_vec();
             let test = match word {
                 b"id" => {
@@ -156,8 +159,10 @@ impl Filter {
                 }
                 _ => return Err(SYNTAX),
             };
+
             filter.add(Rule { test, negated });
         }
+
         Ok(filter)
     }
 
@@ -297,6 +302,7 @@ fn flags_of(info: &ClientInfo) -> String {
         (FLAG_SLOT_IMPORT, 'i'),
         (FLAG_SLOT_EXPORT, 'E'),
     ];
+
     let mut flags: String =
         letters.iter().filter(|(bit, _)| info.has_flag(*bit)).map(|(_, letter)| *letter).collect();
     if info.is_unix {
@@ -320,6 +326,7 @@ pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut S
     let multi = i64::from(info.multi.load(Ordering::Relaxed)) - 1;
     let user = info.user();
     let user = String::from_utf8_lossy(&user);
+
     // Tools for older Redis versions match the whole line.
     let compat = engine.runtime().0.settings.compat;
     let capa = match (compat, info.has_flag(FLAG_CAPA_REDIRECT)) {
@@ -331,6 +338,7 @@ pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut S
         Compat::Redis70 | Compat::Redis72 => String::new(),
         _ => format!(" watch={}", info.watching.load(Ordering::Relaxed)),
     };
+
     // Writing to a string cannot fail.
     let _ = writeln!(
         out,

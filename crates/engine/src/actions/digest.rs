@@ -36,12 +36,14 @@ pub(crate) fn whole(locked: &Locked<'static>, hidden: Option<&SlotSet>, now_ms: 
     let is_shown = |entry: &Entry<'_>| {
         entry.is_live(now_ms) && hidden.is_none_or(|hidden| !hidden.contains(slot_of(entry.key)))
     };
+
     let mut sum = Sum::default();
     let databases = locked.each().map(|shard| shard.numbers().end).max();
     for index in 0..databases.unwrap_or(0) {
         if locked.each().all(|shard| shard.db(index).len_without(hidden) == 0) {
             continue;
         }
+
         sum.mix(&u32::from(index).to_be_bytes());
         for shard in locked.each() {
             let db = shard.db(index);
@@ -56,6 +58,7 @@ pub(crate) fn whole(locked: &Locked<'static>, hidden: Option<&SlotSet>, now_ms: 
             }
         }
     }
+
     sum.0
 }
 
@@ -108,6 +111,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
         Type::Module(_) => 5,
     };
     sum.mix(&number.to_be_bytes());
+
     let mut room = [0; 20];
     let mut other = [0; 20];
     match kind {
@@ -164,6 +168,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
             }
         }
     }
+
     if entry.expiry.is_some() {
         sum.xor(b"!!expire!!");
     }

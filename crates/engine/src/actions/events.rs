@@ -83,6 +83,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     let deleted = &worker.work.deleted;
     let now = worker.now;
     let client = engine.clients.by_id(worker.work.writer);
+
     let mut new = Deletion {
         id: now.unix_ms.unsigned_abs(),
         last_s: now.unix_ms / 1000,
@@ -101,6 +102,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     if worker.source == Source::Primary {
         new.who.user = "(replicated)".to_owned();
     }
+
     if !is_large(deleted) {
         // A small DEL counts only as the last command of a listed deletion.
         let commands = client?.commands.load(Relaxed);
@@ -110,11 +112,13 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     } else if new.verb == Verb::Del {
         engine.past.rest_until_s.store(new.last_s + PAUSE_MAX_S, Relaxed);
     }
+
     // A flush has freed its memory already.
     let recorder = engine.past.recorder.lock();
     let before = recorder.samples(1, now.steady_ms / 1000 - 3).map(|sample| sample.memory).max();
     drop(recorder);
     new.memory = before.unwrap_or(0).max(ochre_base::memory::used() as u64);
+
     let event = |deletion: &Deletion| {
         let mut events = engine.past.events.lock();
         events.add(deletion.last_s, Kind::Deletion, deletion.summary(), deletion.who.clone())
@@ -124,6 +128,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
         event(&new);
         return None;
     }
+
     let deletion = deletions.add(new);
     if deletion.event == 0 {
         deletion.event = event(deletion);
@@ -131,6 +136,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     } else {
         engine.past.events.lock().reword(Kind::Deletion, deletion.event, deletion.summary());
     }
+
     let holds_aof = deletion.hold.as_ref().is_some_and(|hold| hold.snapshot_s.is_none());
     holds_aof.then_some(deletion.id)
 }

@@ -113,8 +113,10 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
     if engine.failover.is_in_progress() {
         return;
     }
+
     let role = engine.failover.change_role();
     let Some(Stage::Waiting(request)) = engine.failover.lock().clone() else { return };
+
     // The log's end is final once the commands that began before the hold have committed.
     let is_settled =
         engine.shards.behind_barrier(engine.failover.barrier.load(Ordering::Acquire)).is_none();
@@ -126,6 +128,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
             && group::is_settled(engine)
             && request.target.as_ref().is_none_or(|target| *target == server_of(replica))
     };
+
     let all = engine.replicas.all();
     let caught_up = all.iter().find(|replica| fits(replica)).map(|replica| server_of(replica));
     let late = request.deadline_ms.is_some_and(|deadline| now_ms >= deadline);
@@ -145,6 +148,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
         }
         (None, _) => return,
     };
+
     *engine.failover.lock() = Some(Stage::InProgress);
     engine.host.log(&format!("Failover target is {}:{}", target.host, target.port));
     show_primary(engine, Some(&target));

@@ -24,11 +24,13 @@ pub(crate) fn note(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64
     if row.spec.flags.contains(Flags::RUNS_QUEUE) || row.spec.group == Group::Scripting {
         return;
     }
+
     let hot = &cx.engine.hotkeys;
     if cx.worker.now.unix_ms >= hot.until_ms.load(Ordering::Relaxed) {
         end_when_due(cx.engine, cx.worker.now.unix_ms);
         return;
     }
+
     let bytes = (request_bytes(args) + replied) as u64;
     let ratio = hot.ratio.load(Ordering::Relaxed);
     let taken = ratio <= 1 || cx.worker.work.rng.below(ratio) == 0;
@@ -40,9 +42,11 @@ pub(crate) fn note(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64
             }
         });
     }
+
     let Some(mut part) = hot.part(usize::from(cx.worker.index)) else { return };
     part.time_ns += time_ns;
     part.bytes += bytes;
+
     let count = keys.len().max(1) as u64;
     for key in keys {
         if let Some(cpu) = &mut part.cpu {

@@ -46,6 +46,7 @@ pub fn write(engine: &Engine, session: &mut Session, push: &Push, out: &mut Vec<
     {
         return blocked.later_pushes.push(push.clone());
     }
+
     match push {
         Push::Message(message) if session.subscriptions.is_some() => {
             let start = out.len();

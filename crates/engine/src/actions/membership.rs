@@ -34,17 +34,21 @@ pub fn switch_off(engine: &Engine) {
     if engine.loading.is_on() {
         return;
     }
+
     engine.primary_link.copy_from(None);
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
+
     if let Some(leader_term) =
         engine.group.leader_term().filter(|leader_term| !leader_term.is_over())
     {
         // The operator has given up the guarantee, so the held output may leave.
         leader_term.commit_offset.store(u64::MAX, SeqCst);
     }
+
     group::with(engine, |machine| machine.configure(Config::default()));
     group::close_leader_term(engine);
+
     if !engine.primary_link.is_on() {
         if engine.log.follows() {
             history::lead(engine);
@@ -52,6 +56,7 @@ pub fn switch_off(engine: &Engine) {
         engine.loading.set_incomplete(false);
         end_group(engine);
     }
+
     engine.group.on.store(false, Release);
     announce(engine);
 }
@@ -131,15 +136,18 @@ pub fn connected_replicas(
 pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
+
     let is_due = |membership: &Membership| membership.term == term;
     let leadership = group::with(engine, |machine| machine.leadership());
     if !group::with(engine, |machine| machine.proposal(replicas)).is_some_and(|it| is_due(&it)) {
         return;
     }
+
     if leadership.is_none() {
         history::follow(engine);
         history::fork(engine);
     }
+
     let assigned = engine.cluster.own_slots();
     group::with(engine, |machine| {
         // The machine may have seen a higher term meanwhile.
@@ -147,6 +155,7 @@ pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
         if machine.membership().is_none() {
             Arc::make_mut(&mut membership.slots).adopt(&assigned);
         }
+
         let text = membership.to_string();
         let entry = [b"PING", text.as_bytes()];
         let offset = if leadership.is_some() {
@@ -159,6 +168,7 @@ pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
         };
         machine.appended(membership, offset);
     });
+
     engine.loading.set_incomplete(false);
     announce(engine);
 }

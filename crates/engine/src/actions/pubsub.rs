@@ -156,6 +156,7 @@ pub(crate) fn send(
         let publish = |channel: &[u8], payload: &[u8]| {
             post(engine, publisher, leader_term, *horizon, Kind::Channel, channel, payload);
         };
+
         match notice {
             Notice::Event { event, db, key, subkeys } => {
                 if subkeys.is_empty() {
@@ -253,14 +254,17 @@ fn subkey_event(
     let list = parts.iter().map(|part| sized(part)).collect::<Vec<_>>().join(&b',');
     // A `|` in the event name would be confused with the separator.
     let is_plain = !event.contains('|');
+
     if has(EventClasses::SUBKEYSPACE) && is_plain {
         let channel = [format!("__subkeyspace@{db}__:").as_bytes(), key].concat();
         publish(&channel, &[event.as_bytes(), b"|", &list].concat());
     }
+
     if has(EventClasses::SUBKEYEVENT) {
         let channel = format!("__subkeyevent@{db}__:{event}");
         publish(channel.as_bytes(), &[&sized(key)[..], b"|", &list].concat());
     }
+
     // A newline separates the key from the subkey.
     if has(EventClasses::SUBKEYSPACEITEM) && !key.contains(&b'\n') {
         for part in parts {
@@ -269,6 +273,7 @@ fn subkey_event(
             publish(&channel, event.as_bytes());
         }
     }
+
     if has(EventClasses::SUBKEYSPACEEVENT) && is_plain {
         let prefix = format!("__subkeyspaceevent@{db}__:{event}|");
         publish(&[prefix.as_bytes(), key].concat(), &list);

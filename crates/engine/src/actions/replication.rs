@@ -17,6 +17,7 @@ pub fn promote(engine: &'static Engine) {
     engine.primary_link.interrupt();
     let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
+
     if !engine.group.is_on() || !(engine.group.has_group_data() || engine.loading.is_on()) {
         if engine.log.follows() {
             history::lead(engine);
@@ -24,6 +25,7 @@ pub fn promote(engine: &'static Engine) {
         engine.loading.set_incomplete(false);
         membership::end_group(engine);
     }
+
     let settings = &engine.runtime().0.settings;
     let divergence = engine.primary_link.end_divergence();
     if let Some(divergence) = &divergence {
@@ -34,16 +36,19 @@ pub fn promote(engine: &'static Engine) {
             .host
             .log(&format!("This new primary lacks writes of its old one. The first: {reason}"));
     }
+
     // The AOF lacks the writes of a writable replica's clients, and has commands that failed.
     let was_writable = engine.primary_link.was_writable.swap(false, Ordering::Relaxed);
     let is_behind = settings.append_only
         && (was_writable || !settings.replica.read_only || divergence.is_some());
     engine.saves.change(|state| state.rewrite_scheduled |= is_behind);
     engine.saves.aof_gaps.fetch_add(is_behind.into(), Ordering::Relaxed);
+
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);
     // This begins the election at once.
     group::with(engine, |_| ());
+
     if engine.saves.has_trouble() {
         engine.host.log(
                 "This server is a primary now, but it could not save its data. It may refuse writes until a save \
@@ -92,12 +97,14 @@ pub fn serve_waiting(engine: &Engine) {
     if engine.replicas.waiting_count.load(Ordering::Acquire) == 0 {
         return;
     }
+
     let mut waiting = engine.replicas.waiting.lock();
     waiting.retain(|(waiter, wait)| {
         let is_in_vain = wait.local > Some(0) && !engine.runtime().0.settings.append_only;
         if waiter.is_claimed() || !(is_in_vain || wait.is_met(engine)) {
             return !waiter.is_claimed();
         }
+
         if waiter.claim() {
             let protocol = match waiter.command.protocol {
                 3 => Protocol::Resp3,
@@ -113,6 +120,7 @@ pub fn serve_waiting(engine: &Engine) {
         }
         false
     });
+
     engine.replicas.waiting_count.store(waiting.len(), Ordering::Release);
 }
 

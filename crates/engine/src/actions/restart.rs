@@ -58,6 +58,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms
     let Descent { lineage, start, .. } = &mut *descent;
     let relation = replica.compare(lineage);
     let Some(start) = start else { return relation };
+
     let until_ms = &engine.history.yields_until_ms;
     let expiry_bytes = engine.history.expiry_bytes.load(Ordering::Relaxed);
     let own_volume = lineage.volume().saturating_sub(expiry_bytes);
@@ -66,6 +67,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms
         Some(volume) if now_ms < until_ms.load(Ordering::Acquire) => replica.volume() > volume,
         _ => now_ms - start.at_ms < RECENT_MS && replica.volume() > own_volume,
     };
+
     let was_ahead = replica.compare(&start.loaded) == Relation::Ahead;
     let mut is_ahead = match relation {
         Relation::Behind => false,
@@ -73,6 +75,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms
         Relation::Unknown => is_worth_it && was_ahead,
     };
     let is_outweighed = was_ahead && !is_ahead && relation == Relation::Unknown;
+
     // A replica that has followed this process, or that comes long after the start, has writes of its own.
     let mut ids = replica.ancestors.iter().chain([&replica.current]);
     let has_followed = ids.any(|it| it.id == lineage.current.id);
@@ -81,6 +84,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms
     if is_lacking {
         start.found_lacking_ms = Some(now_ms);
     }
+
     plant!(AlwaysAhead, is_ahead = true);
     if is_ahead && keeps_data && until_ms.load(Ordering::Acquire) == 0 {
         until_ms.store(now_ms + YIELD_MS, Ordering::Release);
@@ -110,6 +114,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms
             trace::emit(|| Trace::PrimaryStays);
         }
     }
+
     if is_ahead { Relation::Ahead } else { relation }
 }
 

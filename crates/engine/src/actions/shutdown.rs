@@ -64,11 +64,13 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
             replica.state(),
         ));
     }
+
     if !all.is_empty() {
         let level = all.iter().filter(|replica| has_caught_up(replica, end)).count();
         let of = all.len();
         engine.host.log(&format!("{level} of {of} replicas are in sync when shutting down."));
     }
+
     // The final save must not wait for a script that has nothing to lose.
     engine.scripts.kill_harmless();
     if !engine.host.save_before_end(engine, order.save) && !order.force {
@@ -76,9 +78,11 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         engine.host.log("Errors trying to shut down the server. It keeps running.");
         return false;
     }
+
     if order.failover && engine.cluster.owns_slots() {
         promote_replica(engine, end);
     }
+
     engine.stopping.store(true, Ordering::Relaxed);
     engine.send_to_all(|| Message::Wake);
     true
@@ -90,6 +94,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
         engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
         return Begun::Failed;
     }
+
     let mut stage = engine.shutdown.lock();
     if let Some(Stage { is_final, .. }) = *stage {
         drop(stage);
@@ -99,24 +104,29 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
             && finish(engine, Order { force: true, ..order });
         return if ends { Begun::Ends } else { Begun::Waits };
     }
+
     let timeout_s = engine.runtime().0.settings.shutdown_timeout_s;
     let timeout_ms = i64::try_from(timeout_s).unwrap_or(i64::MAX).saturating_mul(1000);
     let deadline_ms = if order.now { now_ms } else { now_ms.saturating_add(timeout_ms) };
+
     let barrier = engine.hold_writes(Holder::Shutdown, true);
     let new =
         stage.insert(Stage { order, deadline_ms, barrier, is_final: false, waiting: Vec::new() });
+
     let is_final = may_finish(engine, new, now_ms);
     new.is_final = is_final;
     if is_final {
         drop(stage);
         return finish_or_resume(engine, order);
     }
+
     engine.shutdown.on.store(true, Ordering::Release);
     if now_ms < deadline_ms && engine.replicas.count() > 0 {
         engine.host.log("Waiting for replicas before shutting down.");
         // Ask the replicas for their offsets.
         engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     }
+
     drop(stage);
     engine.send_to_all(|| Message::Wake);
     Begun::Waits

@@ -49,6 +49,7 @@ fn note(
     if row.spec.flags.contains(Flags::SKIP_SLOWLOG) {
         return;
     }
+
     let settings = &cx.worker.runtime.settings;
     let hidden = redacted(row, args);
     let shown = hidden.as_deref().unwrap_or(args);
@@ -63,6 +64,7 @@ fn note(
         args: settings.slowlog_args_max,
         arg_bytes: settings.slowlog_arg_bytes_max,
     };
+
     for (is_due, kind, rule, value) in [
         (slow, LogKind::Slow, &settings.slowlog, time_ns / 1000),
         (

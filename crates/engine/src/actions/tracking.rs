@@ -177,10 +177,12 @@ pub(crate) fn receive(
     if cause == Cause::Redirect {
         return write_invalidation(session, names, true, out);
     }
+
     let Some(tracking) = &mut session.tracking else { return };
     if !cause.concerns(tracking.bcast) {
         return;
     }
+
     if tracking.redirect == 0 {
         let access = &session.access;
         if access.unrestricted && access.version == engine.acl.version() {
@@ -190,10 +192,12 @@ pub(crate) fn receive(
         }
         return;
     }
+
     if engine.clients.receiver(tracking.redirect).is_some() {
         // The redirection began after the invalidation was posted.
         return post(engine, vec![(session.info.event_loop, session.id())], names, cause);
     }
+
     tracking.broken = true;
     session.info.set_flag(FLAG_TRACKING_BROKEN, true);
     if session.protocol == Protocol::Resp3 {

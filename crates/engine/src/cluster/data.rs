@@ -84,6 +84,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             Err(RecvTimeoutError::Timeout) => Job::Resume,
             Err(RecvTimeoutError::Disconnected) => return,
         };
+
         match job {
             Job::Follow { primary, shard_change } => {
                 if shard_change != ShardChange::None {
@@ -138,6 +139,7 @@ impl Server for NodeData {
             // The link still describes the previous primary.
             return Facts::default();
         }
+
         if !primary_link.is_on() {
             let now_ms = (self.clock)().steady_ms;
             let yielded = restart::yielded_offset(self.engine, now_ms);
@@ -149,6 +151,7 @@ impl Server for NodeData {
                 ..Facts::default()
             };
         }
+
         let view = primary_link.view();
         let now = (self.clock)().steady_ms;
         let link_is_up = primary_link.is_linked();
@@ -157,6 +160,7 @@ impl Server for NodeData {
         let has_data = view.state != LinkState::Sync
             && view.freshness != Freshness::Unrelated
             && primary_link.divergence().is_none();
+
         Facts {
             offset: if has_data { self.engine.log.end() } else { 0 },
             link_is_up,
@@ -275,8 +279,10 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
     if worker.follows && !handle.view().me().is_replica {
         return;
     }
+
     let id = stretch(slot).map_or(0, |at| engine.shards.of(at.hash));
     let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { return };
+
     // This node may own the slot again, and a replica receives deletions from its primary. An import
     // ends after its view is published, so the view is read second.
     let is_back = |view: &View| view.is_mine(slot) || view.importing.contains_key(&slot);
@@ -284,6 +290,7 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
         || engine.cluster.imports_slot(slot)
         || super::group::keeps_slot(engine, slot)
         || is_back(&handle.view());
+
     let is_over = if keeps_keys {
         true
     } else {
@@ -291,8 +298,10 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
         // A detached key may belong to the slot, and returns to the shard later.
         is_empty && !locked.each().any(Shard::has_detached)
     };
+
     commit(engine, worker, &mut locked, 0);
     drop(locked);
+
     let mut leaving = engine.cluster.leaving();
     if is_over && leaving.front() == Some(&slot) {
         leaving.pop_front();

@@ -131,15 +131,18 @@ impl LogReader {
         let mut copied = self.offset;
         let mut parser = ReplyParser::new(ReplyLimits::default());
         let mut input = Vec::new();
+
         while copied < end && self.engine.history.epoch() == self.epoch {
             let most = (end - copied).min(BATCH_BYTES as u64) as usize;
             copied = log.read(copied, most, &mut input).map_err(|_| SourceError::LogLost)?;
+
             let mut parsed = 0;
             loop {
                 let (length, command) =
                     parser.next(&input[parsed..]).map_err(|_| SourceError::CommandTooLarge)?;
                 parsed += length;
                 let Some(command) = command else { break };
+
                 let args = command.items().unwrap_or_default().iter().filter_map(Value::bytes);
                 match &args.collect::<Vec<_>>()[..] {
                     [b"SELECT", db] => {
@@ -148,10 +151,12 @@ impl LogReader {
                     args => visit(self.db, self.offset + parsed as u64, args),
                 }
             }
+
             input.drain(..parsed);
             self.offset += parsed as u64;
             log.pin(self.pin, self.offset);
         }
+
         if self.engine.history.epoch() == self.epoch { Ok(()) } else { Err(SourceError::LogLost) }
     }
 }
@@ -250,16 +255,19 @@ impl Exporter {
         let Self { engine, stale, followed, reader: Some(reader), out, .. } = self else {
             return Ok(Vec::new());
         };
+
         let mut places = Vec::new();
         reader.read(|db, end, args| {
             let row = engine.registry.resolve(args).filter(|row| row.spec.accepts(args.len()));
             let Some(row) = row else { return };
+
             places.clear();
             each_key(&row.spec, args, |at, flags| {
                 if !flags.contains(KeyFlags::NOT_KEY) {
                     places.push(at);
                 }
             });
+
             // MOVE names one key, but changes it in two databases.
             let is_alone = places.len() == 1 && !row.spec.databases.may_cross();
             for name in places.iter().map(|at| args[*at]) {
@@ -272,6 +280,7 @@ impl Exporter {
                 }
             }
         })?;
+
         Ok(std::mem::take(&mut out.bytes))
     }
 
@@ -288,6 +297,7 @@ impl Exporter {
         let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
         let mut locked = admit::blocking(engine, worker, Scope::Read(&keys), |_| true)?;
         worker.work.writes = false;
+
         let mut done = 0;
         let mut is_large = false;
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
@@ -308,8 +318,10 @@ impl Exporter {
                 done += 1;
             }
         });
+
         commit(engine, worker, &mut locked, 0);
         drop(locked);
+
         names.drain(..done);
         Some(if is_large { names.pop_front() } else { None })
     }

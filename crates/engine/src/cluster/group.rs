@@ -56,6 +56,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     let Some(node) = view.node(if is_leaving { &job.target } else { &job.source }) else {
         return false;
     };
+
     let entry = OpenMove {
         is_leaving,
         name: job.name.to_string(),
@@ -63,6 +64,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
         shard: node.shard.to_string(),
         slots: job.slots().collect(),
     };
+
     // This runs under the machine's lock, so it comes before the look of `has_move` or after its abort.
     let open = |slots: &mut Slots| {
         if !job.is_over() {
@@ -72,6 +74,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     let Some(commit_point) = membership::change_slots(engine, parties.own, open) else {
         return false;
     };
+
     let step = if is_leaving { "leaving" } else { "taken" };
     engine
         .host
@@ -83,6 +86,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
             Trace::SlotsTaken { migration: job.name.to_string() }
         }
     });
+
     plant!(GrantEarly, return true);
     let deadline = engine.host.boot_time() + engine.runtime().0.settings.sync_timeout_ms;
     while commit_point.outcome() == Outcome::Waiting && engine.host.boot_time() < deadline {
@@ -146,6 +150,7 @@ impl SlotKeeper {
         if view.me().is_replica {
             *engine.group.added_slots.lock() = SlotSet::default();
         }
+
         let membership =
             group::with(engine, |it| it.committed_membership().filter(|_| it.has_lease()).cloned());
         // A failover waits for the log to stand still.
@@ -154,6 +159,7 @@ impl SlotKeeper {
             return;
         };
         let own = Party { group: membership.group, term: membership.term };
+
         let added = std::mem::take(&mut *engine.group.added_slots.lock());
         if added.intersects(&membership.slots.given) {
             membership::change_slots(engine, own, |slots| {
@@ -162,16 +168,19 @@ impl SlotKeeper {
                 }
             });
         }
+
         let swept = Some((membership.term, membership.slots.owned.clone()));
         if self.swept != swept {
             self.swept = swept;
             let foreign = foreign_slots(engine);
             engine.cluster.leaving().extend(foreign);
         }
+
         let agreed = Some(((*membership.slots).clone(), view.version));
         if self.agreed != agreed && self.compare(engine, own, &membership.slots, &view) {
             self.agreed = agreed;
         }
+
         let running =
             [Side::Export, Side::Import].map(|side| engine.cluster.running(side)).concat();
         let is_over = |open: &&OpenMove| running.iter().all(|job| job.name.as_str() != open.name);
@@ -182,12 +191,14 @@ impl SlotKeeper {
             let mut answer =
                 partners.filter(|it| !it.is_replica).find_map(|it| ask(&it.id, &question));
             plant!(GiveUp, answer = answer.or(Some(false)));
+
             if let Some(has_it) = answer.filter(|has_it| open.is_leaving || !has_it) {
                 settle(engine, own, open, has_it);
             } else if answer.is_none() {
                 unanswered = Some(open);
             }
         }
+
         self.remind(engine, unanswered);
     }
 

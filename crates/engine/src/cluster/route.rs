@@ -96,10 +96,12 @@ fn collect<'a>(
         if flags.contains(KeyFlags::PATTERN) {
             return;
         }
+
         let name = (db, args[at]);
         let slot = slot_of(args[at]);
         let are_keys = !flags.contains(KeyFlags::NOT_KEY);
         let are_channels = !are_keys && row.spec.flags.contains(Flags::PUBSUB);
+
         match found.iter_mut().find(|keys| keys.slot == slot) {
             Some(keys) => {
                 keys.changes_database |= changes_database;
@@ -114,6 +116,7 @@ fn collect<'a>(
             }
         }
     });
+
     refused_pattern(row, args).map_or(Ok(()), Err)
 }
 
@@ -155,18 +158,21 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
         // MIGRATE deletes the key when it has the reply.
         cx.session.must_sync = true;
     }
+
     if row.one_key && row.spec.group != Group::Generic && is_served(cx.worker, handle, args[1]) {
         return None;
     }
     if let Some(text) = refused_in_cluster(cx, row, args) {
         return Some(ReplyError::fixed(text).into());
     }
+
     let is_exec = row.spec.flags.contains(Flags::RUNS_QUEUE);
     // Commands on the whole keyspace need the map too, to skip other nodes' keys.
     let view = Arc::clone(cx.worker.cluster_view(handle));
     if !is_exec && row.spec.keys.is_empty() {
         return None;
     }
+
     let mut slots = Slots::new();
     let mut db = cx.session.db;
     let collected = match (is_exec, &cx.session.multi) {
@@ -184,6 +190,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     if let Err(error) = collected {
         return Some(error.into());
     }
+
     let is_only = slots.len() == 1;
     let owner = |keys: &Keys<'_>| view.owners[usize::from(keys.slot)];
     // A client that waits for keys could write to a slot that has begun to move.
@@ -195,6 +202,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     if slots.len() > 1 && !may_cross() {
         return Some(CROSS_SLOT.into());
     }
+
     slots.iter().find_map(|keys| decide(cx, row, args, &view, keys, is_only).err())
 }
 
@@ -231,6 +239,7 @@ fn decide(
     let slot = keys.slot;
     let settings = &cx.worker.runtime.settings.cluster;
     let writes = || says_it_writes(cx, row, args);
+
     // The source of an atomic migration writes to slots that this node does not own yet.
     if let Some(import) = cx.session.import.as_ref().filter(|it| it.has(slot) && !it.is_over()) {
         // In a later term, the group may have got these slots by another move.
@@ -238,9 +247,11 @@ fn decide(
         let is_current = import.parties.get().is_none_or(|it| Some(it.own.term) == term);
         return if is_current { Ok(()) } else { Err(NOT_SETTLED.into()) };
     }
+
     if view.owner(slot).is_none() {
         return Err(NOT_SERVED.into());
     }
+
     let has_lease = |handle: &Arc<Handle>| handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
     if !view.is_ok || !cx.engine.cluster.handle().is_some_and(has_lease) {
         let is_served = if keys.are_channels {
@@ -255,10 +266,12 @@ fn decide(
             return Err(READS_ONLY.into());
         }
     }
+
     if keys.are_keys && view.is_mine(slot) && cx.worker.is_barred_from(slot) {
         // A running migration wakes the client when it ends.
         return Err(if cx.engine.migrations.hold_any() { Stop::Pause } else { NOT_SETTLED.into() });
     }
+
     let may_read = keys.are_channels || (cx.session.info.has_flag(FLAG_READONLY) && !writes());
     let may_serve = !view.me().is_replica || may_read;
     let is_importing = may_serve && view.importing.contains_key(&slot);
@@ -270,6 +283,7 @@ fn decide(
     if (is_importing || is_migrating) && keys.changes_database {
         return Err(TRY_AGAIN.into());
     }
+
     // Whether the keys of a queued command exist is checked at EXEC.
     let is_queueing = cx.session.multi.is_some() && !row.spec.flags.contains(Flags::RUNS_QUEUE);
     if view.is_mine(slot) || (view.is_my_primarys(slot) && may_read) {
@@ -287,10 +301,12 @@ fn decide(
             }
         };
     }
+
     if is_importing && (cx.session.asking || row.spec.flags.contains(Flags::ASKING)) {
         let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names)? == 0;
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN.into()) };
     }
+
     Err(moved(view, slot, cx.session).into())
 }
 
@@ -393,6 +409,7 @@ pub(crate) fn refusal_in_script(
     let handle = cx.engine.cluster.handle()?;
     // Use the view from the script's start: a newer one could stop the script halfway.
     let view = Arc::clone(cx.worker.cluster_view.get_or_insert_with(|| handle.view()));
+
     let mut is_local = true;
     let mut first = None;
     each_key(&row.spec, args, |at, flags| {
@@ -407,6 +424,7 @@ pub(crate) fn refusal_in_script(
         is_local &= is_here && !cx.worker.is_barred_from(slot);
     });
     let slot = first?;
+
     // A script without declared keys has passed the gate whatever the cluster's state is.
     if !view.is_ok || !handle.has_lease((cx.worker.now.mono_us / 1000) as i64) {
         if !cx.worker.runtime.settings.cluster.reads_when_down {
@@ -416,12 +434,14 @@ pub(crate) fn refusal_in_script(
             return Some(SCRIPT_WRITES_WHILE_DOWN);
         }
     }
+
     if !is_local {
         return Some(NOT_LOCAL);
     }
     if let Some(error) = refused_pattern(row, args) {
         return Some(error);
     }
+
     // A replica sends writers to its primary, as it does outside of scripts.
     let is_away = row.spec.flags.contains(Flags::WRITE) && view.me().is_replica;
     is_away.then(|| moved(&view, slot, cx.session))

@@ -131,6 +131,7 @@ fn cat(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 .filter(|row| !is_inner(registry, row))
                 .filter(|row| registry.categories(row.id).intersects(wanted))
                 .collect();
+
             let mut reply = cx.reply();
             reply.array(rows.len());
             for row in &rows {
@@ -147,11 +148,13 @@ fn setuser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if !is_valid_name(name) {
         return Err(ReplyError::fixed("ERR Usernames can't contain spaces or null characters"));
     }
+
     let words = &args[3..];
     let rules = merged(words).map_err(|at| {
         let word = shown(words[at]);
         ReplyError::new(format!("ERR Unmatched parenthesis in acl selector starting at '{word}'."))
     })?;
+
     let context = context(cx);
     let (old, new) = cx.engine.acl.change(|users| -> Result<_> {
         let old = users.find(name).cloned();
@@ -164,9 +167,11 @@ fn setuser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         Ok((old, users.put(user)))
     })?;
+
     if old.is_some_and(|old| !new.keeps_channels_of(&old)) {
         acl::close_listeners_of(cx, &new);
     }
+
     cx.reply().ok();
     Ok(())
 }
@@ -321,9 +326,11 @@ fn log(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         [count] => parse_i64(count).ok_or(NOT_INTEGER)?,
         _ => return Err(too_many(args)),
     };
+
     let entries = cx.engine.acl.log().newest(usize::try_from(most).unwrap_or(0));
     let now = cx.worker.now.unix_ms;
     let numbered = cx.runtime().settings.compat != Compat::Redis70;
+
     let mut reply = cx.reply();
     reply.array(entries.len());
     for entry in entries {

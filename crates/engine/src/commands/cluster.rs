@@ -327,6 +327,7 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
     let view = handle.view();
     let client = client_of(&cx.session.info);
+
     match row.spec.name {
         "help" => return help::run(cx, args, row),
         "keyslot" => cx.reply().integer(slot_of(args[2]).into()),
@@ -396,10 +397,12 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Re
     const INVALID: ReplyError = ReplyError::fixed("ERR Invalid slot or number of keys");
     let slot = parse_slot(args[2]).ok_or(INVALID)?;
     let most = parse_i64(args[3]).and_then(|most| usize::try_from(most).ok()).ok_or(INVALID)?;
+
     let mut names = Vec::new();
     visit_slot(cx, slot, |db| {
         names.extend(db.slot_keys(slot).take(most).map(|key| key.name.to_vec()));
     });
+
     let is_leaving = view.is_mine(slot) && view.migrating.contains_key(&slot);
     if is_leaving && (view.is_recovering || is_yielding(cx.engine, cx.worker.now.steady_ms)) {
         // A manager would finish the move without the keys that only a replica has.
@@ -411,6 +414,7 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Re
         replicate::report_empty(cx, row);
         return Ok(());
     }
+
     let mut reply = cx.reply();
     reply.array(names.len());
     for name in &names {
@@ -468,6 +472,7 @@ fn order(
     if row.spec.name.ends_with("slotsrange") && args.len() % 2 == 1 {
         return Err(wrong_arity(&row.full_name));
     }
+
     let words: Vec<Vec<u8>> = args[1..].iter().map(|word| word.to_vec()).collect();
     let keys = match Order::slot(&words) {
         Some(slot) => count_all(cx, slot),
@@ -482,6 +487,7 @@ fn order(
         }
     };
     let orders = vec![Order { words, keys }];
+
     if cx.held.is_some() {
         let (answer, answered) = channel();
         handle.command(
@@ -497,10 +503,12 @@ fn order(
         write(&answers, &mut cx.reply());
         return Ok(());
     }
+
     let waiter = blocking::waiter(cx);
     blocking::begin(cx, row, Some(Arc::clone(&waiter)));
     let engine = cx.engine;
     let protocol = cx.session.protocol;
+
     handle.command(
         orders,
         Box::new(move |answers| {

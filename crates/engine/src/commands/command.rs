@@ -220,6 +220,7 @@ fn describe(registry: &Registry, compat: Compat, row: &Row, reply: &mut Reply<'_
     if movable && !flags.contains(&"movablekeys") {
         flags.push("movablekeys");
     }
+
     // A container itself does nothing: its subcommands have the categories.
     let all =
         if row.subcommands.is_empty() { spec.categories() } else { spec.extra | Categories::SLOW };
@@ -228,6 +229,7 @@ fn describe(registry: &Registry, compat: Compat, row: &Row, reply: &mut Reply<'_
         .filter(|(bit, _)| all.contains(*bit))
         .map(|(_, name)| *name)
         .collect();
+
     reply.array(10);
     reply.bulk(&row.full_name);
     reply.integer(i64::from(spec.arity));
@@ -236,11 +238,13 @@ fn describe(registry: &Registry, compat: Compat, row: &Row, reply: &mut Reply<'_
     reply.integer(last);
     reply.integer(step);
     names(reply, &categories);
+
     reply.set(spec.tips.len());
     for tip in spec.tips {
         reply.bulk(tip);
     }
     describe_all_keys(spec.name, spec.keys, reply);
+
     match compat {
         Compat::Valkey9 => reply.array(row.subcommands.len()),
         _ => reply.set(row.subcommands.len()),
@@ -332,6 +336,7 @@ fn describe_keys(keys: &KeySpec, reply: &mut Reply<'_>) {
     reply.map(3);
     reply.bulk("flags");
     names(reply, &key_flags(keys.flags));
+
     reply.bulk("begin_search");
     reply.map(2);
     reply.bulk("type");
@@ -353,6 +358,7 @@ fn describe_keys(keys: &KeySpec, reply: &mut Reply<'_>) {
             reply.integer(i64::from(from));
         }
     }
+
     reply.bulk("find_keys");
     reply.map(2);
     reply.bulk("type");
@@ -364,6 +370,7 @@ fn describe_keys(keys: &KeySpec, reply: &mut Reply<'_>) {
             ("keynum", [("keynumidx", count), ("firstkey", first), ("keystep", step)])
         }
     };
+
     reply.bulk(kind);
     reply.bulk("spec");
     reply.map(3);
@@ -397,6 +404,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     };
+
     let mut reply = cx.reply();
     reply.array(chosen.len());
     for row in chosen {

@@ -116,11 +116,13 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
         SetError::Loading => loading_error(engine.runtime().0.settings.compat),
         other => text(&other),
     })?;
+
     if change.changed.contains(&DIR) {
         // Store an absolute path, which is valid from any working directory.
         let path = folder.join(Settings::of(&config).dir);
         config.replace(DIR, Value::Text(path.into_os_string().into_encoded_bytes()));
     }
+
     let settings = Settings::of(&config);
     if let Err(error) = engine.host.apply(&settings, &change.changed) {
         config.roll_back(change);
@@ -129,12 +131,14 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     for notice in &change.notices {
         engine.host.log(&notice.to_string());
     }
+
     let old = &engine.runtime().0.settings;
     let concerns_cluster = old.cluster != settings.cluster
         || (old.port, old.tls.port) != (settings.port, settings.tls.port)
         || old.availability_zone != settings.availability_zone;
     engine.set_runtime(RuntimeConfig::of(settings));
     drop(config);
+
     // WAITAOF cannot wait for an AOF that is off.
     crate::actions::replication::serve_waiting(engine);
     if concerns_cluster {

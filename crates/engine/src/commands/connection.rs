@@ -135,6 +135,7 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         };
         at = 2;
     }
+
     let mut credentials = None;
     let mut name = None;
     while at < args.len() {
@@ -150,6 +151,7 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             return Err(ReplyError::new(format!("ERR Syntax error in HELLO option '{given}'")));
         }
     }
+
     if let Some((user, password)) = credentials {
         acl::log_in(cx, user, password, args[0])?;
     }
@@ -165,10 +167,12 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
              RESP protocol version at the same time"
         )));
     }
+
     if let Some(name) = name {
         cx.session.info.change_names(|names| names.name = name);
     }
     cx.session.set_protocol(protocol);
+
     let id = cx.session.id() as i64;
     let compat = cx.runtime().settings.compat;
     let follows = cx.engine.primary_link.is_on();
@@ -176,6 +180,7 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let zone = zone.filter(|zone| !zone.is_empty());
     let mode = cx.engine.mode();
     let is_sentinel = cx.engine.is_sentinel();
+
     let mut reply = cx.reply();
     reply.map(7 - usize::from(is_sentinel) + usize::from(zone.is_some()));
     reply.bulk("server");
@@ -188,6 +193,7 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     reply.integer(id);
     reply.bulk("mode");
     reply.bulk(mode);
+
     if is_sentinel {
         reply.bulk("modules");
         reply.empty_array();

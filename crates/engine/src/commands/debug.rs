@@ -242,6 +242,7 @@ fn accepted(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const FAILED: ReplyError =
         ReplyError::fixed("ERR Error trying to load the RDB dump, check server logs.");
+
     let mut save = true;
     let mut flush = true;
     let mut merge = false;
@@ -258,9 +259,11 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             ));
         }
     }
+
     if cx.held.is_some() {
         return Err(ReplyError::fixed("ERR DEBUG RELOAD is not possible inside a transaction"));
     }
+
     let engine = cx.engine;
     let _stopped = stop_clients(cx)?;
     if save {
@@ -268,16 +271,19 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let claim = claim.ok_or(ReplyError::fixed("ERR Background save already in progress"))?;
         engine.host.save(engine, claim).map_err(|_| ReplyError::fixed("ERR"))?;
     }
+
     if flush {
         flush_all(cx);
     } else if !merge && holds_anything(cx) {
         engine.host.log("DEBUG RELOAD NOFLUSH: MERGE is required when the server holds data");
         return Err(FAILED);
     }
+
     if !save && cx.runtime().settings.append_only {
         // The AOF does not lead to the data that is loaded now.
         engine.saves.aof_gaps.fetch_add(1, Ordering::Relaxed);
     }
+
     engine.host.reload(engine).map_err(|_| FAILED)?;
     cx.reply().ok();
     Ok(())
@@ -519,9 +525,11 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len() > 5 {
         return Err(SYNTAX);
     }
+
     let index = cx.session.db;
     let access = cx.worker.access_clock().fresh();
     let string_max = cx.runtime().string_max;
+
     for n in 0..count {
         let mut name = prefix.to_vec();
         name.push(b':');
@@ -530,6 +538,7 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         if let Some(size) = size {
             value.resize(size.min(string_max), 0);
         }
+
         let key = Key::new(&name);
         let put = |shard: &mut ochre_keyspace::shard::Shard| {
             let db = shard.db_mut(index);
@@ -543,6 +552,7 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             None => cx.engine.shards.visit(cx.engine.shards.of(key.hash), put),
         }
     }
+
     cx.reply().ok();
     Ok(())
 }
@@ -571,6 +581,7 @@ fn protocol(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let what = args[2];
     let push_comes_first = cx.runtime().settings.compat == Compat::Redis70;
     let mut reply = cx.reply();
+
     if is(what, "string") {
         reply.bulk("Hello World");
     } else if is(what, "integer") {

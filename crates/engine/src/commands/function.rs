@@ -282,6 +282,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             return Err(ReplyError::new(format!("ERR Unknown argument {word}")));
         }
     }
+
     let wanted = |library: &&Arc<Library>| {
         pattern.is_none_or(|pattern| {
             glob::matches(pattern, library.name.as_bytes(), glob::Case::Ignored)
@@ -289,6 +290,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     };
     let libraries: Vec<Arc<Library>> =
         cx.engine.scripts.libraries().iter().filter(wanted).cloned().collect();
+
     let mut reply = cx.reply();
     reply.array(libraries.len());
     for library in libraries {
@@ -297,6 +299,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         reply.bulk(&library.name);
         reply.bulk("engine");
         reply.bulk("LUA");
+
         reply.bulk("functions");
         reply.array(library.functions.len());
         for function in &library.functions {
@@ -314,6 +317,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 reply.status(flag);
             }
         }
+
         if with_code {
             reply.bulk("library_code");
             reply.bulk(&library.code);
@@ -330,14 +334,17 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     {
         return Err(Retry::new(script.into(), Scope::Exclusive).into());
     }
+
     let slow = scripts.busy_scripts().into_iter().next();
     if slow.as_ref().is_some_and(|slow| slow.kind == Kind::Script)
         && let Some(busy) = scripts.busy()
     {
         return Err(busy.into());
     }
+
     let (libraries, functions) = scripts.libraries().counts();
     let now = cx.engine.host.ticks_ns();
+
     let mut reply = cx.reply();
     reply.map(2);
     reply.bulk("running_script");
@@ -356,6 +363,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
             reply.integer((now.saturating_sub(slow.since_ns) / 1_000_000) as i64);
         }
     }
+
     reply.bulk("engines");
     reply.map(1);
     reply.bulk("LUA");
@@ -406,6 +414,7 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             )));
         }
     };
+
     ochre_families::dump::check_version(args[2], cx.engine)?;
     let codes = dump::decode(args[2]).map_err(|error| match error {
         dump::Error::Checksum => {
@@ -413,9 +422,11 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         dump::Error::Content => ReplyError::fixed("ERR failed loading functions payload"),
     })?;
+
     let new: Vec<Library> = local::with(cx, |local, cx| {
         codes.iter().map(|code| build(cx, local, code)).collect::<Result<_>>()
     })?;
+
     // For atomicity, conflicts are first checked on a copy of the names.
     let change = |libraries: &mut Libraries| {
         let mut trial = Libraries::default();
@@ -431,6 +442,7 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         *libraries = trial;
         Ok(())
     };
+
     commit(cx, args, change)?;
     cx.reply().ok();
     Ok(())

@@ -88,6 +88,7 @@ impl Wanted {
         if !cursor.take("metrics") {
             return Err(ReplyError::fixed("ERR METRICS parameter is required"));
         }
+
         let metrics = within(&mut cursor, "METRICS count", 1, 2)?;
         let mut given = 0;
         let mut known = true;
@@ -101,6 +102,7 @@ impl Wanted {
             }
             given += i64::from(known);
         }
+
         if given == 0 {
             return Err(ReplyError::fixed(
                 "ERR METRICS invalid metrics: at least one of CPU and NET is needed",
@@ -111,6 +113,7 @@ impl Wanted {
                 "ERR METRICS count does not match number of metric types provided",
             ));
         }
+
         while cursor.left() > 0 {
             if cursor.take("count") {
                 wanted.count = within(&mut cursor, "COUNT", 1, COUNT_MAX)? as usize;
@@ -245,6 +248,7 @@ impl Field {
 fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static str, Field)> {
     let Tracking { wanted, began, ended } = *tracking;
     let ended = ended.unwrap_or_else(|| Moment::take(engine, now_ms));
+
     let mut time_ns = 0u64;
     let mut bytes = 0u64;
     let mut cpu = BTreeMap::new();
@@ -259,6 +263,7 @@ fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static st
             }
         }
     }
+
     let number = |n: u64| Field::Number(i64::try_from(n).unwrap_or(i64::MAX));
     let ms = |from: f64, to: f64| Field::Number(((to - from) * 1000.0).max(0.0) as i64);
     let mut fields = vec![
@@ -270,6 +275,7 @@ fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static st
         ("collection-start-time-unix-ms", Field::Number(began.at_ms)),
         ("collection-duration-ms", Field::Number(ended.at_ms - began.at_ms)),
     ];
+
     if wanted.cpu {
         fields.push(("total-cpu-time-user-ms", ms(began.cpu.1, ended.cpu.1)));
         fields.push(("total-cpu-time-sys-ms", ms(began.cpu.0, ended.cpu.0)));

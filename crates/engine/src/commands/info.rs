@@ -47,6 +47,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
             }
     };
     let sections = Vec::from_iter(report::sections(cx.engine).iter().filter(is_wanted));
+
     let engine = cx.engine;
     let names_sizes = names("keysizes") && !cx.engine.is_sentinel();
     let is_admitted = if cx.held.is_some() {
@@ -62,12 +63,14 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     if !is_admitted {
         cx.worker.runner.release();
     }
+
     cx.flush_counts();
     let reach = match &cx.held {
         Some(locked) if locked.holds_all() => Reach::Held(locked),
         _ if is_admitted => Reach::Within(ADMITTED_PATIENCE_MS),
         _ => Reach::Within(PATIENCE_MS),
     };
+
     let mut is_quick_to_scan = false;
     let mut report = report::build(engine, cx.worker.now, &sections, || {
         let Survey { counts, is_stale } = survey(engine, reach);
@@ -77,6 +80,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     if names_sizes || (all && is_admitted && is_quick_to_scan) {
         KeySizes::count(cx).add_to(&mut report);
     }
+
     cx.reply().verbatim(*b"txt", report.info_text());
     Ok(())
 }

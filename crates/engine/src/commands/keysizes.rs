@@ -55,6 +55,7 @@ impl KeySizes {
             }
             return sizes;
         }
+
         for id in 0..shards.count() as ShardId {
             let mut db = 0;
             let mut cursor = 0;
@@ -73,6 +74,7 @@ impl KeySizes {
                 }
             }
         }
+
         sizes
     }
 

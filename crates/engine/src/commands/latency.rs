@@ -135,6 +135,7 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             })
             .collect()
     });
+
     let text = if threshold == 0 {
         "The latency monitor is off. CONFIG SET latency-monitor-threshold <milliseconds> turns it \
          on; choose the longest time that your clients can bear.\n"
@@ -144,6 +145,7 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     } else {
         format!("Slower than {threshold} ms:\n\n{}\n", lines.join("\n"))
     };
+
     cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
@@ -162,6 +164,7 @@ fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     cx.flush_counts();
     let stats = cx.engine.all_stats();
     let registry = cx.engine.registry;
+
     let asked = |row: &Row| {
         args.len() == 2
             || args[2..].iter().any(|name| {
@@ -174,6 +177,7 @@ fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let rows = Vec::from_iter(
         rows.filter_map(|(row, stats)| Some((row, stats, cumulative(&cx.engine.histogram(row)?)))),
     );
+
     let mut reply = cx.reply();
     reply.map(rows.len());
     for (row, stats, buckets) in rows {

@@ -72,6 +72,7 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
         }
         _ => return Err(SYNTAX.into()),
     }
+
     let key = Key::new(args[2]);
     let index = cx.session.db;
     let now = cx.worker.now.unix_ms;
@@ -81,10 +82,12 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
         let is_live = db.entry(slot).is_live(now);
         is_live.then(|| db.key_bytes(slot))
     };
+
     let bytes = match &mut cx.held {
         Some(locked) => measure(locked.shard_mut(key.hash)),
         None => measure(admit::command(cx, Scope::Read(&[key]))?.shard_mut(key.hash)),
     };
+
     match bytes {
         Some(bytes) => cx.reply().integer(bytes as i64),
         None => cx.reply().null(),
@@ -96,6 +99,7 @@ fn by_prefix(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     /// Time for which MEMORY PREFIXES reuses a finished scan, in milliseconds.
     const FRESH_MS: i64 = 60_000;
     let (usage, keys) = prefixes::usage(cx.engine, cx.session.db, FRESH_MS);
+
     let mut reply = cx.reply();
     reply.map(5);
     let is_complete = u64::from(usage.ended_ms.is_some());
@@ -105,6 +109,7 @@ fn by_prefix(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         reply.bulk(name);
         reply.integer(number as i64);
     }
+
     for (name, groups) in [("prefixes", &usage.groups), ("largest", &usage.largest)] {
         reply.bulk(name);
         reply.array(groups.len());
@@ -161,6 +166,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let startup = cx.engine.host.facts().startup_memory;
     let buffers = Buffers::of(cx.engine);
     let mut facts = cx.engine.host.memory_facts();
+
     let mut dbs: Vec<(usize, usize)> = Vec::new();
     cx.each_shard(|shard| {
         for (index, db) in shard.dbs() {
@@ -174,6 +180,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             facts.allocated = facts.allocated.saturating_sub(db.free_bytes());
         }
     });
+
     let keys: usize = dbs.iter().map(|db| db.0).sum();
     let tables: usize = dbs.iter().map(|db| db.1).sum();
     let used = ochre_base::memory::note_peak();
@@ -187,6 +194,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         .filter(|(_, db)| db.0 > 0)
         .map(|(index, db)| (index, db.1))
         .collect();
+
     let ratio = |a: usize, b: usize| a as f64 / b.max(1) as f64;
     let scripts = cx.engine.scripts.facts();
     let integers = [
@@ -224,12 +232,14 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         ("rss-overhead.bytes", facts.resident as i64 - facts.allocator_resident as i64),
         ("fragmentation.bytes", facts.resident as i64 - used as i64),
     ];
+
     let mut reply = cx.reply();
     reply.map(integers.len() + shown.len() + after.len() + doubles.len() + tail.len());
     for (name, value) in integers {
         reply.bulk(name);
         reply.integer(value as i64);
     }
+
     for (index, bytes) in shown {
         reply.bulk(format!("db.{index}"));
         reply.map(2);
@@ -239,6 +249,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         reply.bulk("overhead.hashtable.expires");
         reply.integer(0);
     }
+
     for (name, value) in after {
         reply.bulk(name);
         reply.integer(value as i64);

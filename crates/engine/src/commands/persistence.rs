@@ -80,6 +80,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     }
+
     let Some(claim) = saves.try_claim(Work::BackgroundSave, cx.worker.now.steady_ms / 1000) else {
         if !schedule {
             return Err(UNDER_WAY);
@@ -88,6 +89,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         cx.reply().status("Background saving scheduled");
         return Ok(());
     };
+
     let holds_locks = cx.held.is_some();
     if cx.engine.host.save_in_background(cx.engine, claim, holds_locks).is_err() {
         return Err(ReplyError::fixed("ERR"));

@@ -156,6 +156,7 @@ fn put_phrase(reply: &mut Reply<'_>, name: &str, phrase: &Phrase) {
 fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const FIRST: [&str; 7] =
         ["time", "ms", "slowest-us", "memory", "clients", "blocked", "lag-bytes"];
+
     let now = cx.worker.now;
     let loops = cx.engine.mailboxes.len().min(LOOPS);
     let step_s = number(args[2])?;
@@ -163,6 +164,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let samples: Vec<Sample> =
         cx.engine.past.recorder.lock().samples(step_s, since_s).cloned().collect();
     let columns = [&FIRST[..], &COUNTERS, &["latency-buckets", "loop-busy-ms"]].concat();
+
     let mut reply = cx.reply();
     reply.map(3);
     put_numbers(&mut reply, &[("now", now.unix_ms.unsigned_abs() / 1000)]);
@@ -171,6 +173,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     for name in &columns {
         reply.bulk(name);
     }
+
     reply.bulk("samples");
     reply.array(samples.len());
     for it in &samples {
@@ -185,11 +188,13 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         for count in &it.counts {
             reply.integer(*count as i64);
         }
+
         let used = it.buckets.iter().rposition(|count| *count > 0.0).map_or(0, |last| last + 1);
         reply.array(used);
         for count in &it.buckets[..used] {
             reply.integer(*count as i64);
         }
+
         reply.array(loops);
         for ms in &it.busy_ms[..loops] {
             reply.integer((*ms).into());
@@ -252,6 +257,7 @@ fn slow(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let deletions = cx.engine.past.deletions.lock().all().to_vec();
     let hold_s = cx.runtime().settings.backup.recovery_hold_s;
+
     let mut reply = cx.reply();
     reply.array(deletions.len());
     for it in deletions.iter().rev() {
@@ -264,6 +270,7 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             Some(hold) => ("interrupted-aof", hold.folder.display().to_string()),
         };
         let as_of_s = it.hold.as_ref().and_then(|hold| hold.snapshot_s).unwrap_or(it.began_s());
+
         reply.map(15);
         put_numbers(
             &mut reply,
@@ -280,6 +287,7 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         );
         put_phrase(&mut reply, "text", &it.summary());
         put_who(&mut reply, &it.who);
+
         reply.bulk("job");
         match &it.job {
             Some(job) => put_job(&mut reply, job),

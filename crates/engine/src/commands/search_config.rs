@@ -65,6 +65,7 @@ fn show(cx: &mut Context<'_>, name: &[u8], with_help: bool) {
         let value = cx.engine.config.lock().value(id).show(id.directive().kind);
         Some((name.to_ascii_uppercase(), id.directive().doc, value))
     }));
+
     let mut reply = cx.reply();
     let is_resp3 = reply.is_resp3();
     if is_resp3 {
@@ -72,6 +73,7 @@ fn show(cx: &mut Context<'_>, name: &[u8], with_help: bool) {
     } else {
         reply.array(found.len());
     }
+
     for (name, help, value) in found {
         if !is_resp3 {
             reply.array(if with_help { 5 } else { 2 });

@@ -105,6 +105,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let mut others = false;
     let mut safe = false;
     let mut failover = false;
+
     for word in &args[1..] {
         if is(word, "save") {
             save = true;
@@ -127,9 +128,11 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
             return Err(SYNTAX);
         }
     }
+
     if (abort && (save || nosave || force || others)) || (save && nosave) {
         return Err(SYNTAX);
     }
+
     if abort {
         if !shutdown::abort(cx.engine) {
             return Err(ReplyError::fixed("ERR No shutdown in progress."));
@@ -137,6 +140,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         cx.reply().ok();
         return Ok(());
     }
+
     cx.engine.host.log("User requested shutdown...");
     let save = match (save, nosave) {
         (true, _) => LastSave::Always,
@@ -144,6 +148,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         _ => LastSave::AsConfigured,
     };
     let order = Order { save, now, force, safe, failover };
+
     if cx.held.is_none() {
         // The shutdown waits for all running commands, and must not count itself.
         cx.worker.runner.leave();

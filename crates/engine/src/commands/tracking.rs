@@ -69,6 +69,7 @@ fn combine(present: Option<&Tracking>, mut asked: Tracking) -> Result<Tracking> 
              then re-enabling it with a different mode.",
         ));
     }
+
     if asked.bcast && (asked.optin || asked.optout) {
         return Err(ReplyError::fixed("ERR OPTIN and OPTOUT are not compatible with BCAST"));
     }
@@ -83,6 +84,7 @@ fn combine(present: Option<&Tracking>, mut asked: Tracking) -> Result<Tracking> 
              then re-enabling it with a different mode.",
         ));
     }
+
     if asked.bcast {
         let had = present.map(|present| &present.prefixes[..]).unwrap_or_default();
         check_overlap(had, &asked.prefixes)?;
@@ -129,6 +131,7 @@ pub(super) fn caching(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resul
     const NOT_OPTOUT: ReplyError = ReplyError::fixed(
         "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
     );
+
     let tracking = cx.session.tracking.as_mut().ok_or(NOT_NOW)?;
     if is(args[2], "yes") {
         if !tracking.optin {
@@ -143,6 +146,7 @@ pub(super) fn caching(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resul
     } else {
         return Err(SYNTAX);
     }
+
     cx.reply().ok();
     Ok(())
 }
@@ -175,6 +179,7 @@ pub(super) fn trackinginfo(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) ->
             }
         }
     }
+
     let mut reply = cx.reply();
     reply.map(3);
     reply.bulk("flags");
@@ -182,8 +187,10 @@ pub(super) fn trackinginfo(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) ->
     for flag in &flags {
         reply.bulk(flag);
     }
+
     reply.bulk("redirect");
     reply.integer(tracking.as_ref().map_or(-1, |tracking| tracking.redirect as i64));
+
     reply.bulk("prefixes");
     let prefixes = tracking.map(|tracking| tracking.prefixes).unwrap_or_default();
     reply.array(prefixes.len());

@@ -111,12 +111,14 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     if cx.session.multi.is_some() {
         return Err(nested(cx, "watch", "ERR WATCH inside MULTI is not allowed").into());
     }
+
     // A busy script may keep the keys for ever, and may have changed them. So EXEC must fail.
     if cx.engine.scripts.is_busy() {
         cx.session.watch_flag.store(true, Ordering::Release);
         cx.reply().ok();
         return Ok(());
     }
+
     let keys: Vec<Key<'_>> = args[1..].iter().map(|name| Key::new(name)).collect();
     let mut locked = admit::command(cx, Scope::Read(&keys))?;
     let engine = cx.engine;
@@ -132,6 +134,7 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
             session.watches.push(Watch { db: session.db, name: key.name.to_vec(), was_live });
         }
     }
+
     commit(engine, worker, &mut locked, session.db);
     let session = &cx.session;
     session.info.watching.store(session.watches.len() as u32, Ordering::Relaxed);
@@ -359,12 +362,14 @@ fn run_one(
     if !is_late && monitor::is_on(cx.engine) {
         monitor::feed(cx, row, args);
     }
+
     let request = Request { row, args, script: None };
     let verdict = Gate::arm(cx, gate::EXEC).check_nested(cx, &request);
     if let Err(error) = verdict.and_then(|()| handler::reach(&mut locked, row, keys)) {
         run::fail(cx, row, &error);
         return locked;
     }
+
     match row.run {
         Run::Data => {
             drop(run::run_for_client(cx, &mut locked, Call { row, args, keys, may_block: false }));
@@ -379,9 +384,11 @@ fn run_one(
             }
         }
     }
+
     if is_late && monitor::is_on(cx.engine) {
         monitor::feed(cx, row, args);
     }
+
     let time = cx.engine.host.ticks_ns().saturating_sub(start_ns);
     let replied = cx.out.pending().saturating_sub(before);
     if cx.counts_slots() {

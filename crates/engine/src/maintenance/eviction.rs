@@ -42,6 +42,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
     if !evicts || worker.runtime.settings.import_mode {
         return Ok(Room::Full);
     }
+
     let order = Order {
         policy: worker.runtime.policy,
         samples: worker.runtime.settings.maxmemory_samples as usize,
@@ -50,6 +51,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
     let start = engine.host.ticks_ns();
     let patience = patience_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
+
     let room = loop {
         // The span's end shows the freed memory, also inside the longer span of a connection's turn.
         let working = Working::begin();
@@ -61,6 +63,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
                 Ok(None) => break Ok(Room::Full),
                 Err(refusal) => break Err(refusal),
             };
+
         worker.with_data(engine, &mut locked, Caller::server(db), |data| {
             data.remove(Key::new(&name), Class::Evicted, "evicted")
         });
@@ -72,6 +75,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         }
         commit(engine, worker, &mut locked, db);
         drop(working);
+
         evicted += 1;
         if ochre_base::memory::counted() <= limit {
             break Ok(Room::Enough);
@@ -81,6 +85,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
             break Ok(Room::Evicting);
         }
     };
+
     engine.stats(worker.index).evicted_keys += evicted;
     room
 }

@@ -37,6 +37,7 @@ pub fn run(
         worker.field_round.visited += 1;
         // A busy shard is skipped; the next round visits it again.
         let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { continue };
+
         let mut due: Vec<(u16, Arc<[u8]>)> = Vec::new();
         let now = worker.now.unix_ms;
         for (index, db) in locked.shard_mut(id.into()).dbs_mut() {
@@ -51,6 +52,7 @@ pub fn run(
             }
         }
         worker.field_round.has_left_some |= due.len() == HASHES;
+
         let mut left = FIELDS_PER_LOCK;
         for (db, name) in due {
             // This also indexes the hash again if fields with TTLs remain.
@@ -63,10 +65,12 @@ pub fn run(
             left = left.saturating_sub(dropped);
             worker.field_round.has_left_some |= dropped == most;
         }
+
         drop(locked);
         if out_of_time() {
             return true;
         }
     }
+
     std::mem::take(&mut worker.field_round).has_left_some
 }

@@ -58,16 +58,19 @@ pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usi
             return (usage, keys);
         }
     }
+
     let left = engine.shards.ids().map(|id| (id, 0)).collect();
     let mut walker =
         Walker { db, left, tree: Prefixes::default(), largest: Vec::new(), visited: 0 };
     walker.stretch(engine);
     let usage = walker.usage(engine, keys);
+
     let mut walks = engine.walks.lock();
     let oldest = walks.first().filter(|_| walks.len() >= WALKS_MAX).map(|walk| walk.db);
     for walk in walks.extract_if(.., |walk| walk.db == db || Some(walk.db) == oldest) {
         walk.is_cancelled.store(true, Relaxed);
     }
+
     if usage.ended_ms.is_none() {
         let walk = PrefixWalk { db, keys, is_cancelled: false.into(), usage: usage.clone().into() };
         let walk = Arc::new(walk);
@@ -78,6 +81,7 @@ pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usi
             Err(error) => engine.host.log(&format!("Cannot start the walk over the keys: {error}")),
         }
     }
+
     (usage, keys)
 }
 

@@ -50,6 +50,7 @@ fn totals(engine: &Engine, now: Now) -> (Totals, u64) {
             }
             writes += if row.spec.flags.contains(Flags::WRITE) { command.calls } else { 0 };
         }
+
         for (counter, count) in [
             (Counter::Commands, stats.total_commands),
             (Counter::Writes, writes),
@@ -62,6 +63,7 @@ fn totals(engine: &Engine, now: Now) -> (Totals, u64) {
         ] {
             totals.counts[counter as usize] += count;
         }
+
         totals.busy_us.push(stats.busy_us());
         slowest_ns = slowest_ns.max(std::mem::take(&mut stats.slowest_ns));
     }
@@ -97,6 +99,7 @@ fn situation(engine: &Engine) -> Situation {
     let saves = engine.saves.state();
     let replicas = engine.replicas.all();
     let online = replicas.iter().filter(|replica| replica.online.load(Relaxed));
+
     let mut situation = Situation {
         primary: engine.primary_link.primary().map(|it| format!("{}:{}", it.host, it.port)),
         is_linked: engine.primary_link.view().state == LinkState::Connected,
@@ -110,6 +113,7 @@ fn situation(engine: &Engine) -> Situation {
         backup_failed: !saves.backup.error.is_empty(),
         ..Situation::default()
     };
+
     if let Some(view) = engine.cluster.handle().map(|handle| handle.view()) {
         let failed = view.nodes.iter().filter(|node| node.health == Health::Failed);
         situation.failed_nodes =
@@ -123,6 +127,7 @@ fn situation(engine: &Engine) -> Situation {
 fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
     let mut events = Vec::new();
     let mut add = |kind, text| events.push((kind, text));
+
     match (&before.primary, &now.primary) {
         (Some(_), None) => add(Kind::Replication, phrase!("This server became a primary")),
         (old, Some(new)) if old.as_ref() != Some(new) => {
@@ -139,12 +144,14 @@ fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
     {
         add(Kind::Replication, phrase!("The link to {0} came up", primary));
     }
+
     for replica in before.replicas.difference(&now.replicas) {
         add(Kind::Replication, phrase!("Replica {0} disconnected", replica));
     }
     for replica in now.replicas.difference(&before.replicas) {
         add(Kind::Replication, phrase!("Replica {0} came online", replica));
     }
+
     let saves = [
         (now.saves > before.saves, phrase!("A snapshot was saved")),
         (now.rewrites > before.rewrites, phrase!("The AOF was rewritten")),
@@ -157,6 +164,7 @@ fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
     for (_, text) in saves.into_iter().filter(|(happened, _)| *happened) {
         add(Kind::Save, text);
     }
+
     if now.slots != before.slots {
         add(
             Kind::Cluster,
@@ -171,5 +179,6 @@ fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
         (true, false) => add(Kind::Cluster, phrase!("The cluster is up")),
         _ => {}
     }
+
     events
 }

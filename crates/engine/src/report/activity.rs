@@ -20,6 +20,7 @@ pub(super) fn clients(server: &Observed, out: &mut Report) {
         |pick: fn(&ClientInfo) -> u64| all.iter().map(|info| pick(info)).max().unwrap_or(0);
     let watching = all.iter().filter(|info| info.watching.load(Ordering::Relaxed) > 0).count();
     let timed = all.iter().filter(|info| info.has_flag(FLAG_BLOCKED)).count();
+
     let now = server.now.steady_ms;
     let (reason, until_ms) = engine.pauses.reason();
     let (kind, reason) = match engine.pause(now) {
@@ -29,6 +30,7 @@ pub(super) fn clients(server: &Observed, out: &mut Report) {
         Pause::All => ("all", reason),
     };
     let left = if kind == "none" { 0 } else { (until_ms - now).max(0) };
+
     fields!(out,
         CONNECTED_CLIENTS: all.len().saturating_sub(engine.replicas.count()),
         CLUSTER_CONNECTIONS: engine.cluster.links().0,
@@ -70,6 +72,7 @@ pub(super) fn stats(server: &Observed, out: &mut Report) {
     let denied = |reason| engine.acl.denied(reason);
     let now_ms = server.now.steady_ms;
     let (exceeding_ms, exceeded_ms) = engine.over_maxmemory.lock().lengths_ms(now_ms);
+
     fields!(out,
         TOTAL_CONNECTIONS_RECEIVED: stats.connections,
         TOTAL_COMMANDS_PROCESSED: stats.total_commands,

@@ -103,10 +103,12 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
     let start = engine.log.start();
     let end = engine.log.end();
     let now_ms = server.now.steady_ms;
+
     match engine.primary_link.primary() {
         Some(primary) => primary_link(server, &primary, out),
         None => fields!(out, ROLE: "master"),
     }
+
     fields!(out, CONNECTED_SLAVES: replicas.len(),);
     let settings = &server.runtime.settings;
     if settings.min_replicas > 0 {
@@ -114,6 +116,7 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         let good = replicas.iter().filter(|replica| replica.is_good(since)).count();
         fields!(out, MIN_SLAVES_GOOD_SLAVES: good,);
     }
+
     for (at, replica) in replicas.iter().enumerate() {
         let lag_ms = now_ms - replica.acknowledged_ms.load(Ordering::Relaxed);
         let mut line = parts!(
@@ -128,11 +131,13 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         }
         out.add_row(Table::SLAVE, at, line);
     }
+
     let lineage = history::lineage(engine);
     let (before, until) = match lineage.ancestors.first() {
         Some(Segment { id, end: Point::Logged(until) }) => (id.clone(), *until as i64 + 1),
         _ => ("0".repeat(40), -1),
     };
+
     if restart::is_yielding(engine, server.now.steady_ms) {
         fields!(out, WAITING_FOR_FAILOVER: 1,);
     }
@@ -146,6 +151,7 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         let waiting = replicas.iter().filter(|r| !r.online.load(Ordering::Relaxed)).count();
         fields!(out, REPLICAS_WAITING_PSYNC: waiting,);
     }
+
     fields!(out,
         MASTER_FAILOVER_STATE: engine.failover.name(),
         MASTER_REPLID: lineage.current.id,
@@ -164,6 +170,7 @@ fn sync_group(server: &Observed, out: &mut Report) {
     let engine = server.engine;
     let summary = group::with(engine, |machine| machine.summary());
     fields!(out, SYNC_STATE: summary.state);
+
     if let Some(status) = summary.status {
         fields!(out,
             SYNC_ID: status.id.to_string(),
@@ -172,6 +179,7 @@ fn sync_group(server: &Observed, out: &mut Report) {
             SYNC_OFFSET: status.position.offset,
         );
     }
+
     if let Some(leadership) = summary.leadership {
         let replicas = engine.replicas.all();
         fields!(out,
@@ -180,9 +188,11 @@ fn sync_group(server: &Observed, out: &mut Report) {
             SYNC_OTHER_REPLICAS: replicas.iter().filter(|it| it.group_link.is_none()).count(),
         );
     }
+
     if let Some(reason) = &summary.refusal {
         fields!(out, SYNC_REFUSAL: reason);
     }
+
     fields!(out, SYNC_MEMBERS: summary.members.len(), SYNC_MISSING: summary.missing);
     for (at, (member, state)) in summary.members.iter().enumerate() {
         let line = parts!(
@@ -204,6 +214,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
     // Sentinels promote the replica with the highest offset, which must not be an emptied one.
     let applied = if view.freshness == Freshness::Unrelated { 0 } else { engine.log.end() };
     let received = if up { view.received } else { applied };
+
     fields!(out,
         ROLE: "slave",
         MASTER_HOST: primary.host,
@@ -214,6 +225,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
         SLAVE_READ_REPL_OFFSET: received,
         SLAVE_REPL_OFFSET: applied,
     );
+
     if let Some(incoming) = view.incoming {
         let total = incoming.total_bytes.unwrap_or(0);
         let percent = 100.0 * incoming.read_bytes as f64 / total.max(1) as f64;
@@ -225,6 +237,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
             MASTER_SYNC_LAST_IO_SECONDS_AGO: (now_ms - view.last_io_ms).max(0) / 1000,
         );
     }
+
     if !up {
         let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
         fields!(out, MASTER_LINK_DOWN_SINCE_SECONDS: since,);
@@ -232,6 +245,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
     if view.keeps_data {
         fields!(out, MASTER_LOST_HISTORY: "yes",);
     }
+
     if gate::disk_error(engine, &server.runtime.settings).is_some() {
         // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
@@ -241,6 +255,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
     if let Some(Divergence { offset, reason }) = &divergence {
         fields!(out, REPLICA_DIVERGED_AT_OFFSET: offset, REPLICA_DIVERGED_REASON: reason,);
     }
+
     // Sentinels of all families promote the replica with the lowest priority above 0.
     let priority = if engine.group.is_outsider() { 0 } else { replica.priority };
     let is_last_resort = divergence.is_some() && priority != 0;

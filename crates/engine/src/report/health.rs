@@ -36,11 +36,13 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
     if let Some(expiry_s) = facts.certificate_expiry_s {
         fields!(out, CERTIFICATE_EXPIRY_TIME: expiry_s);
     }
+
     let deletions = engine.past.deletions.lock();
     if let Some(oldest) = deletions.all().iter().find(|deletion| deletion.hold.is_some()) {
         fields!(out, RECOVERABLE_SINCE_TIME: oldest.began_s());
     }
     drop(deletions);
+
     engine.command_log(LogKind::Slow, |log| {
         fields!(out, SLOWLOG_LENGTH: log.len());
         let recent = log.latest(1000).filter(|it| server.now.unix_ms / 1000 - it.unix_s < 3600);
@@ -54,9 +56,11 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
             );
         }
     });
+
     symptoms(server, out);
     replication(server, out);
     fullest_output(server, out);
+
     for index in 0..engine.mailboxes.len() as u16 {
         let stats = engine.stats(index);
         let times = parts!(BUSY_USEC: stats.busy_us(), COMMAND_USEC: stats.command_us);
@@ -127,6 +131,7 @@ fn cluster(engine: &Engine, out: &mut Report) {
     let voters =
         view.nodes.iter().filter(|node| node.health == Health::Up && !node.ranges.is_empty());
     let moves = [Side::Export, Side::Import].map(|side| engine.cluster.running(side).len());
+
     fields!(out,
         CLUSTER_STATE: if view.is_ok { "ok" } else { "fail" },
         CLUSTER_SLOTS_ASSIGNED: ok + pfail + fail,
@@ -139,6 +144,7 @@ fn cluster(engine: &Engine, out: &mut Report) {
         CLUSTER_OTHER_VOTERS: voters.filter(|node| node.id != view.me().id).count(),
         CLUSTER_MIGRATIONS: moves[0] + moves[1] + view.migrating.len() + view.importing.len(),
     );
+
     let failed = Vec::from_iter(view.nodes.iter().filter(|node| node.health == Health::Failed));
     let has_replica =
         |id| view.nodes.iter().any(|it| it.primary == Some(id) && it.health == Health::Up);
@@ -178,18 +184,21 @@ pub fn scrape(engine: &'static Engine, format: Format) -> String {
     const DBS: u16 = 16;
     /// Time between two key scans for `metrics-prefixes`, in milliseconds.
     const WALK_EVERY_MS: i64 = 600_000;
+
     let now = engine.host.now();
     let runtime = engine.runtime().0;
     let mut report = report(engine, now, true);
     if engine.is_sentinel() {
         return Scrape::new(&report, format).finish();
     }
+
     for index in 0..runtime.databases.min(DBS) {
         let index = index.to_string();
         if !report.rows(Table::DB).any(|(id, _)| id == index) {
             report.add_row(Table::DB, index, parts!(KEYS: 0, EXPIRES: 0));
         }
     }
+
     let mut scrape = Scrape::new(&report, format);
     scrape.findings(&findings_in(engine, now, &report));
     if runtime.settings.web.exports_latency {
@@ -272,6 +281,7 @@ pub fn readiness(engine: &Engine) -> Result<(), Unhealthy> {
     let link = engine.primary_link.view();
     let is_replica = engine.primary_link.is_on();
     let silent_ms = engine.host.now().steady_ms - link.last_io_ms;
+
     if engine.is_stopping() || engine.shutdown.is_on() {
         return Err(Unhealthy::Stopping);
     }

@@ -50,6 +50,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
     let config = server.engine.config.lock();
     let file = config.file().map(|p| p.display().to_string()).unwrap_or_default();
     drop(config);
+
     let compat = server.runtime.settings.compat;
     if compat == Compat::Valkey9 {
         let zone = &server.runtime.settings.availability_zone;
@@ -59,6 +60,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
             AVAILABILITY_ZONE: zone,
         );
     }
+
     fields!(out,
         REDIS_VERSION: compat.redis_version(),
         REDIS_GIT_SHA1: "00000000",
@@ -89,6 +91,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         CONFIG_FILE: file,
         IO_THREADS_ACTIVE: server.engine.mailboxes.len() > 1,
     );
+
     if let Some(left_ms) = server.engine.shutdown.left_ms(server.now.steady_ms) {
         fields!(out, SHUTDOWN_IN_MILLISECONDS: left_ms,);
     }
@@ -132,6 +135,7 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
     let mut process = recent_memory_facts(server);
     // Free space in the arenas counts as fragmentation, like free space in the slabs.
     process.allocated = process.allocated.saturating_sub(server.keys.arena_free);
+
     let buffers = Buffers::of(server.engine);
     let overhead =
         facts.startup_memory + server.keys.table_bytes + buffers.normal + buffers.replicas;
@@ -141,6 +145,7 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
     let maxmemory = server.runtime.maxmemory;
     let scripts = server.engine.scripts.facts();
     let script_bytes = scripts.script_bytes + scripts.library_bytes;
+
     fields!(out,
         USED_MEMORY: used,
         USED_MEMORY_HUMAN: human(used),

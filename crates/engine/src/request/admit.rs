@@ -243,11 +243,13 @@ pub(crate) fn try_lock(
             return Ok(locked);
         }
     };
+
     if let Scope::Write(keys) = scope
         && locked.each().any(|shard| shard.has_waiters())
     {
         locked = lock_destinations(engine, worker, locked, keys)?;
     }
+
     // An earlier command on these shards had a later time, and time must not go back (G2).
     if !locked.stamp(worker.now.unix_ms) {
         read_clock(engine, worker, &locked);
@@ -275,11 +277,13 @@ fn lock_destinations(
         if found.iter().all(|name| known.contains(name)) {
             return Ok(locked);
         }
+
         // Locks are taken in ascending order, so a larger set means starting over. New waiters may
         // arrive meanwhile, hence the loop.
         drop(locked);
         known.retain(|name| !found.contains(name));
         known.extend(found);
+
         if known.len() > KEYS_MAX {
             let mut locked = worker.runner.lock_exclusive()?;
             for key in keys {
@@ -288,6 +292,7 @@ fn lock_destinations(
             worker.read_clock(engine);
             return Ok(locked);
         }
+
         locked = worker.runner.lock_keys(&with_names(keys, &known))?;
     }
 }
@@ -300,6 +305,7 @@ pub(crate) fn destinations(locked: &Locked<'_>, keys: &[Key<'_>]) -> Vec<Vec<u8>
         if !locked.holds(key.hash) {
             return;
         }
+
         let shard = locked.shard(key.hash);
         let written = shard.waiters_of(key.name).flat_map(|waiter| &waiter.command.also);
         let labelled = shard.dbs().filter(|(_, db)| db.has_labels());
@@ -313,10 +319,12 @@ pub(crate) fn destinations(locked: &Locked<'_>, keys: &[Key<'_>]) -> Vec<Vec<u8>
             }
         }
     };
+
     let mut found = Vec::new();
     for key in keys {
         add(&mut found, *key);
     }
+
     // A destination may have waiters of its own, so the list grows while it is read.
     let mut next = 0;
     while let Some(name) = found.get(next).cloned() {

@@ -99,18 +99,22 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
             effects.push(0, ["FUNCTION", "FLUSH"].iter());
             engine.log.append(&mut effects);
         }
+
         engine.primary_link.forget_data();
         engine.primary_link.end_divergence();
+
         for shard in locked.each_mut() {
             for index in shard.numbers() {
                 shard.mark_db_changed(index, None, now.unix_ms);
                 tables.push(shard.take_db(index).0);
             }
         }
+
         tracking::invalidate_all(engine, &mut locked);
         engine.scripts.clear_libraries();
         engine.services.clear();
     }
+
     for table in tables {
         if lazy {
             bin.free_db(table);
@@ -141,12 +145,14 @@ pub fn exchange(
                 shard.put_db(index, new);
             }
         }
+
         tracking::invalidate_all(engine, &mut locked);
         engine.scripts.clear_libraries();
         engine.services.clear();
         history::adopt(engine, position);
         engine.primary_link.end_divergence();
     }
+
     for table in tables {
         if lazy {
             bin.free_db(table);

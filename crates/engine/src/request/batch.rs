@@ -109,11 +109,13 @@ pub fn process(
     worker.work.writer = session.id();
     let cx = &mut Context { engine, worker, session, out, held: None };
     let mut result = Processed::default();
+
     loop {
         let input = &mut input[result.consumed..];
         let mut commands = Commands::new();
         let mut lines = InlineLines::default();
         let (parsed, rest) = parse(cx, parser, input, &mut commands, &mut lines);
+
         let large = cx.worker.work.large_argument.clone().filter(|_| !commands.is_empty());
         let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
         operands.args.extend(cx.worker.arg_ranges.iter().map(|range| range.of(input)));
@@ -122,10 +124,12 @@ pub fn process(
         if let Some(large) = &large {
             operands.args[large.index] = &large.bytes;
         }
+
         look_up(cx, &mut commands, &mut operands);
         result.consumed += run_all(cx, &input[..parsed], &commands, &operands);
         drop(operands);
         lines.restore(input);
+
         match rest {
             // The rest of the batch is parsed again later, so the parser must forget its position.
             _ if must_stop(cx.session) => *parser = Parser::new(),
@@ -141,6 +145,7 @@ pub fn process(
         }
         break;
     }
+
     if !(cx.worker.keeps_turn && cx.worker.runner.is_exclusive()) {
         cx.worker.runner.leave();
     }
@@ -169,6 +174,7 @@ fn parse(
     let limits = Limits { max_bulk_len: cx.worker.string_max() as u64, authenticated };
     // AUTH raises the limits, so commands before the login are parsed one at a time.
     let most = if authenticated { BATCH } else { 1 };
+
     let ranges = &mut cx.worker.arg_ranges;
     let mut args = Args::new();
     let mut end = 0;
@@ -197,6 +203,7 @@ fn parse(
                 Parsed::Error(error) => return (end, Rest::Broken(error)),
             }
         }
+
         commands.push(Command { row: None, args: first..ranges.len(), keys: 0..0, end });
     }
     (end, Rest::Unparsed)
@@ -207,6 +214,7 @@ fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'
     let registry = cx.engine.registry;
     let all_args = &mut operands.args[..];
     let keys = &mut operands.keys;
+
     // Pipelines often repeat one command, so the last lookup is cached.
     let mut last: Option<(&[u8], &'static Row)> = None;
     for command in commands {
@@ -221,6 +229,7 @@ fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'
             }
             _ => registry.resolve_called(args),
         };
+
         let first_key = keys.len();
         if let Some(row) = command.row {
             if row.is_renamed {
@@ -229,6 +238,7 @@ fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'
             } else if row.is_plain && row.parent.is_none() {
                 last = Some((args[0], row));
             }
+
             let uses_keys =
                 matches!(row.run, Run::Data) || row.spec.flags.contains(Flags::RUNS_SCRIPT);
             if row.one_key && args.len() > 1 {
@@ -251,12 +261,14 @@ fn prefetch(cx: &Context<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<
     let count =
         commands.partition_point(|command| command.keys.end - first_key <= KEYS_AHEAD).max(1);
     let ahead = &keys[first_key..commands[count - 1].keys.end];
+
     let shards = &cx.engine.shards;
     let db = cx.session.db;
     // Prefetching a single key gains nothing, and would add contention on a hot key's lock.
     if ahead.iter().any(|key| key.hash != ahead[0].hash) {
         fetch_keys(shards, db, ahead.iter().map(|key| key.hash));
     }
+
     let mut elements = Elements::new();
     for command in &commands[..count] {
         if let Some(row) = command.row
@@ -270,6 +282,7 @@ fn prefetch(cx: &Context<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<
     if elements.len() > 1 {
         fetch_elements(shards, db, elements);
     }
+
     count
 }
 
@@ -288,10 +301,12 @@ fn run_all(
     let mut consumed = 0;
     let mut prefetched = 0;
     let mut start_ns = engine.host.ticks_ns();
+
     for (at, command) in commands.iter().enumerate() {
         if at == prefetched && all_keys.len() > 1 {
             prefetched += prefetch(cx, &commands[at..], all_args, all_keys);
         }
+
         let args = &all_args[command.args.clone()];
         let keys = &all_keys[command.keys.clone()];
         let reply_start = cx.out.end();
@@ -299,6 +314,7 @@ fn run_all(
         if obeys {
             obey::begin(cx, command.row, &input[consumed..command.end]);
         }
+
         // A TTL counts from now, however long the commands before took.
         cx.worker.catch_up(engine, start_ns);
         let step = execute(cx, &mut gate, command.row, args, keys);
@@ -308,18 +324,21 @@ fn run_all(
             obey::end(cx, reply_start);
         }
         debug_assert!(cx.worker.work.ready.is_empty(), "{:?} left blocked clients", command.row);
+
         if cx.worker.work.logged_to > 0 {
             cx.session.written_to = std::mem::take(&mut cx.worker.work.logged_to);
         }
         if step == Step::Wait {
             return consumed;
         }
+
         let mut length = command.end - consumed;
         if let Some(large) = cx.worker.work.large_argument.take() {
             // The header of the empty argument has one digit.
             length += large.bytes.len() + large.bytes.len().ilog10() as usize;
         }
         consumed = command.end;
+
         // One clock reading ends this command and starts the next.
         let end_ns = engine.host.ticks_ns();
         let replied = cx.out.pending().saturating_sub(pending);
@@ -337,9 +356,11 @@ fn run_all(
         if cx.counts_slots() {
             cx.count_for_slot(end_ns - start_ns, length, replied);
         }
+
         cx.session.was_slow = end_ns - start_ns >= SLOW_NS;
         cx.session.waited_us = 0;
         start_ns = end_ns;
+
         if cx.out.pending() >= cx.worker.runtime.reply_max {
             output_limit::consider(cx);
         }
@@ -350,6 +371,7 @@ fn run_all(
             return consumed;
         }
     }
+
     if cx.worker.source == Source::Primary && consumed < input.len() {
         // Empty lines are not commands, but they count for the replication offset.
         obey::begin(cx, None, &input[consumed..]);

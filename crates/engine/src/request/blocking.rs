@@ -154,11 +154,13 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
     let key = Key::new(name);
     let db = data.db;
     serve_readers(engine, data, key, replies);
+
     let mut position = 0;
     while let Some((_, waiter)) = data.locked.shard_mut(key.hash).waiter(db, name, position) {
         if data.find(key).is_none() {
             return;
         }
+
         // An exclusive writer locks the destinations only now.
         let also = &waiter.command.also;
         if is_demoted(engine, &waiter)
@@ -168,6 +170,7 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
             position += 1;
             continue;
         }
+
         if claim_for_reply(&waiter) {
             let command = &waiter.command;
             // A transaction may have filled several of the waiter's keys. Serve the first one in
@@ -218,6 +221,7 @@ fn serve_readers(
         {
             continue;
         }
+
         if data.find(key).is_none()
             && let Some(error) = route::redirection_of_waiter(engine, waiter.client, key.name)
         {
@@ -226,6 +230,7 @@ fn serve_readers(
             replies.push((waiter.event_loop, Message::reply(waiter.client, reply)));
             continue;
         }
+
         // A transaction may have written several of the waiter's streams. Their shards are locked,
         // so the reply has them all: a client that continues with `$` would never see what was
         // omitted.
@@ -252,6 +257,7 @@ fn serve_one(
     debug_assert!(waiter.is_claimed(), "only the thread that has claimed a waiter serves it");
     let protocol = if command.protocol == 3 { Protocol::Resp3 } else { Protocol::Resp2 };
     let mut reply = Vec::new();
+
     let began_ns = engine.host.ticks_ns();
     let result = engine.registry.resolve(args).ok_or(SYNTAX).and_then(|row| {
         // The ACL rules have changed while the client waited.
@@ -263,9 +269,11 @@ fn serve_one(
         let result = token::apart(|| call_handler(data, call, Reply::new(&mut reply, protocol)));
         result.map_err(|error| as_told_to_waiters(data, args, error))
     });
+
     if let Err(error) = result {
         Reply::new(&mut reply, protocol).error(error.0.as_bytes());
     }
+
     commit::log(engine, data.work, data.db);
     let time_ns = engine.host.ticks_ns().saturating_sub(began_ns);
     Message::Served { client: waiter.client, reply, time_ns, written_to: data.work.logged_to }

@@ -57,12 +57,14 @@ fn commit_with_pushes(
             blocking::serve(engine, data, &mut served);
         });
     }
+
     let pushes = worker.work.pushes.take();
     // PUBLISH locks no shard. This lock gives its record the place that its message has.
     let has_notices = pushes.as_ref().is_some_and(|pushes| !pushes.notices.is_empty());
     let publisher = has_notices.then(|| engine.channels.publisher());
     log(engine, &mut worker.work, db);
     debug_assert!(worker.work.effects.is_empty(), "a write is logged before others learn of it");
+
     // A PUBLISH tells of data only if its client has used some.
     let tells_of_data = || worker.is_output_held || locked.ids().next().is_some();
     let leader_term = group::leader_term_of_commit(engine).filter(|_| tells_of_data());
@@ -73,12 +75,14 @@ fn commit_with_pushes(
         tracking::send(engine, locked, pushes, worker.work.writer);
     }
     drop(publisher);
+
     for (event_loop, message) in served {
         if let Some((client, leader_term)) = message.client().zip(leader_term.clone()) {
             engine.send_to(event_loop, Message::Hold { client, leader_term });
         }
         engine.send_to(event_loop, message);
     }
+
     // An exclusive command has locked its shards after it got its time.
     locked.stamp_at_least(worker.now.unix_ms);
 }

@@ -50,6 +50,7 @@ impl Unblocked<'_> {
 pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     let engine = cx.engine;
     let Some(blocked) = blocking::release(engine, cx.session) else { return false };
+
     let start = cx.out.end();
     let mut served_ns = 0;
     match (result, blocked.acks) {
@@ -73,6 +74,7 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
         (Unblocked::TimedOut, Some(acks)) => acks.write(engine, &mut cx.reply()),
         (Unblocked::TimedOut, None) => blocking::write_timeout(&mut cx.reply(), blocked.on_timeout),
     }
+
     let reply_bytes = cx.out.end() - start;
     let is_rejected = matches!(result, Unblocked::Error(_))
         && cx.worker.runtime.settings.compat == Compat::Valkey9;
@@ -82,9 +84,11 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     if cx.counts_slots() {
         cx.count_for_slot(0, 0, reply_bytes);
     }
+
     for push in &blocked.later_pushes {
         inbox::write(engine, cx.session, push, cx.out.buffer());
     }
+
     if let Some(call) = cx.session.waiting_call.take() {
         let args: Vec<&[u8]> = call.args.iter().map(Vec::as_slice).collect();
         let row = engine.registry.row(blocked.row);

@@ -109,10 +109,12 @@ pub(crate) fn call_handler(
     let before = data.begin();
     data.work.writes = row.spec.flags.contains(Flags::WRITE);
     let start = reply.len();
+
     let db = data.db;
     let lent = Data { keys, ..data.lend(db) };
     let mut ctx =
         Ctx { args, spec: &row.spec, data: lent, reply: reply.lend(), may_block, block: None };
+
     let handler = row.spec.handler;
     // Only a read may be stopped halfway: a write cannot be rolled back.
     let result = if row.spec.flags.contains(Flags::WRITE) {
@@ -122,6 +124,7 @@ pub(crate) fn call_handler(
     };
     let result = result.map(|()| ctx.block.take());
     drop(ctx);
+
     debug_assert!(
         !data.work.writes
             || data.work.counts.dirty == before
@@ -129,6 +132,7 @@ pub(crate) fn call_handler(
         "{} has run out of its budget after a change",
         row.full_name
     );
+
     // Changes are logged even if the handler has failed after making them (G4).
     data.finish(before, args);
     if result.is_err() {

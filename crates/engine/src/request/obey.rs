@@ -66,6 +66,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     let engine = cx.engine;
     let text = shown(&error.0);
     cx.worker.obeyed.error = Some(text.clone());
+
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = is_replica && engine.loading.is_on();
@@ -73,10 +74,12 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         cx.worker.obeyed.refusal.get_or_insert(text);
         return;
     }
+
     let is_primarys = cx.worker.source == Source::Primary;
     let source = if is_primarys { "the replication stream" } else { "the append-only file" };
     let name = row.map_or("?", |row| &row.full_name);
     let line = format!("Command '{name}' of {source} failed: {text}");
+
     let settings = &cx.worker.runtime.settings;
     let panics = match settings.propagation_error {
         PropagationError::Ignore => false,
@@ -86,6 +89,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     if panics {
         engine.host.fail(&format!("{line}. Exiting, as propagation-error-behavior demands."));
     }
+
     if engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN
         || engine.saves.is_time_to_complain(cx.worker.now.steady_ms)
     {
@@ -93,6 +97,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         engine.host.log(&format!("== CRITICAL == {line}"));
         trace::emit(|| Trace::StreamError { error: line.clone() });
     }
+
     // A writable replica's own clients may have caused a command to fail.
     let is_lost = row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS))
         && (refused || settings.replica.read_only || engine.group.is_on());

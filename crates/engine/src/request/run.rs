@@ -82,6 +82,7 @@ fn attempt<'a>(
         _ => Gate::of_session(cx),
     };
     let Some(row) = row else { return stop(cx, None, args, gate::unknown(cx, args)) };
+
     // Any other command may change the session or the configuration.
     *gate = row.is_plain.then_some(armed);
     let verdict = armed.check(cx, &Request { row, args, script: None });
@@ -93,6 +94,7 @@ fn attempt<'a>(
     if let Err(reason) = verdict {
         return stop(cx, Some(row), args, reason);
     }
+
     // A query keeps its permit until it has run.
     let mut _permit = None;
     if services::has_say(cx, row) {
@@ -102,16 +104,19 @@ fn attempt<'a>(
             services::Verdict::Wait => return Ok(Step::Wait),
         }
     }
+
     let start = cx.out.end();
     cx.worker.imports = cx.session.imports;
     let is_monitored = monitor::is_on(cx.engine);
     if is_monitored && !monitor::is_shown_late(row) {
         monitor::feed(cx, row, args);
     }
+
     with_own_memory(cx, |cx| match row.run {
         Run::Data => run_data(cx, row, args, keys),
         Run::Server => run_session(cx, row, args, is_monitored),
     })?;
+
     if cx.out.has_gap() {
         output_limit::abandon_reply(cx, start);
     }
@@ -223,11 +228,13 @@ fn run_session(
     if row.spec.group != Group::Scripting {
         cx.flush_counts();
     }
+
     let flags = row.spec.flags;
     if flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE) {
         // CLIENT LIST and the ACL log show the command while it runs.
         cx.session.info.last_row.store(row.id + 1, std::sync::atomic::Ordering::Relaxed);
     }
+
     let mut locked = if flags.intersects(Flags::RUNS_SCRIPT | Flags::ADMITS_ITSELF) {
         cx.engine.shards.lock_none()
     } else if flags.contains(Flags::ALL_KEYS) {
@@ -240,6 +247,7 @@ fn run_session(
         cx.worker.runner.release();
         cx.engine.shards.lock_none()
     };
+
     if flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS)
         && !flags.contains(Flags::ADMITS_ITSELF)
     {
@@ -256,6 +264,7 @@ fn run_session(
     if is_monitored && monitor::is_shown_late(row) {
         monitor::feed(cx, row, args);
     }
+
     // The primary's bytes are logged after the command, or by EXEC.
     let raw = std::mem::take(&mut cx.worker.work.raw);
     commit(cx.engine, cx.worker, &mut locked, cx.session.db);
@@ -281,6 +290,7 @@ fn run_data<'a>(
     } else {
         admit::command(cx, Scope::of(keys, writes))?
     };
+
     let mut detached = None;
     let mut long_since_ns = None;
     if detach::is_long(cx, &locked, row, args, keys) {
@@ -294,6 +304,7 @@ fn run_data<'a>(
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
         detach::check_turn(cx, keys, false)?;
     }
+
     let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
     let start = cx.out.end();
     token::allow_restart();
@@ -301,15 +312,18 @@ fn run_data<'a>(
     if let Some(since_ns) = long_since_ns {
         cx.session.was_overestimated = engine.host.ticks_ns() < since_ns + detach::QUICK_NS;
     }
+
     if let Some(detached) = detached {
         detach::end(engine, cx.worker, &mut locked, detached);
     }
+
     commit(engine, cx.worker, &mut locked, cx.session.db);
     // The locks are still held, so no write can come between the failed attempt and the wait.
     if let Some(block) = block {
         blocking::enqueue(cx, &mut locked, row, *block);
     }
     drop(locked);
+
     if token::must_restart() && cx.out.is_error_at(start) {
         return Err(admit::restart(cx, start, Scope::of(keys, writes)));
     }
@@ -402,6 +416,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
     if cx.worker.must_obey() {
         obey::note(cx, row, true, error);
     }
+
     if row.is_some_and(|row| row.spec.flags.contains(Flags::RUNS_QUEUE)) {
         if error.is_redirection() {
             // Clients look for the error code, and send the transaction to the other node.
@@ -410,6 +425,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
             cx.count_error(row, true, error);
             return;
         }
+
         // EXEC refused (out of memory, say) ends the transaction.
         transaction::end(cx);
         let reason = error.0.strip_prefix("ERR ").unwrap_or(&error.0);
@@ -419,6 +435,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
         cx.count_error(row, true, &error);
         return;
     }
+
     if let Some(multi) = &mut cx.session.multi {
         multi.aborted = true;
     }
@@ -446,6 +463,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
         drop_replica(cx, row.map_or("?", |row| &row.full_name), start);
         return;
     }
+
     if let Some(import) = cx.session.import.clone() {
         // SYNCSLOTS' output is kept: protocol commands, and the reply to the first one.
         if row.is_none_or(|row| !row.spec.flags.contains(Flags::SPEAKS_TO_SOURCE)) {
@@ -460,6 +478,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
         }
         return;
     }
+
     let keeps_reply = std::mem::take(&mut cx.session.keeps_reply);
     match cx.session.reply_mode {
         ReplyMode::On => return,
@@ -470,6 +489,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
             return;
         }
     }
+
     if !keeps_reply && !row.is_some_and(answers_with_push) {
         cx.out.retract(start);
     }

@@ -200,12 +200,14 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
     let is_primary = || !engine.primary_link.is_on() && !engine.loading.is_on();
     let may_run =
         |worker: &Worker| is_primary() && !worker.keeps_expired(engine) && !engine.failover.is_on();
+
     worker.begin_iteration(engine, engine.host.now());
     let asked_ms = worker.now.steady_ms;
     let expired = services.all().iter().filter(|it| it.has_expired(asked_ms, is_primary()));
     if !is_primary() {
         services.owes_definitions.store(false, SeqCst);
     }
+
     if (expired.count() > 0 || services.owes_definitions.load(SeqCst))
         && let Some(mut locked) = admit::blocking(engine, worker, Scope::Exclusive, may_run)
     {
@@ -215,6 +217,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
         let owes_definitions = services.owes_definitions.swap(false, SeqCst);
         // After a long wait, the queries that have waited too go first. They may end the idle time.
         let is_prompt = worker.now.steady_ms - asked_ms < PROMPT_MS;
+
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             for service in services.all() {
                 if is_prompt {
@@ -225,9 +228,11 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
                 }
             }
         });
+
         commit(engine, worker, &mut locked, 0);
         drop(locked);
         worker.runner.leave();
+
         // The event loops write the AOF and feed the replicas.
         engine.send_to_all(|| Message::Wake);
         if !is_prompt {

@@ -46,6 +46,7 @@ impl RuntimeConfig {
         let encodings = &settings.encodings;
         let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
         let slow_ns = settings.slowlog.threshold.map(|us| us.saturating_mul(1000));
+
         Self {
             limits: Limits {
                 hash_max_listpack_entries: count(encodings.hash_entries),

@@ -188,12 +188,14 @@ impl HeldOutput {
             last.bytes += bytes;
             self.part_bytes += bytes;
         }
+
         while let Some(part) = self.parts.front() {
             match part.commit_point.outcome() {
                 Outcome::Committed => {}
                 Outcome::Waiting if now_ms - part.since_ms < timeout_ms => return Outcome::Waiting,
                 Outcome::Waiting | Outcome::Unknown => return Outcome::Unknown,
             }
+
             self.free_bytes += part.bytes;
             self.part_bytes -= part.bytes;
             self.parts.pop_front();

@@ -171,6 +171,7 @@ impl Registry {
             }
             _ => false,
         };
+
         let counts_as = match parent {
             Some(parent) if self.row(parent).spec.flags.contains(Flags::ONE_COMMAND) => parent,
             _ => id,
@@ -180,6 +181,7 @@ impl Registry {
         let is_plain = matches!(run, Run::Data)
             && spec.subcommands.is_empty()
             && !spec.flags.contains(Flags::PROTECTED);
+
         self.rows.push(Row {
             spec,
             run,

@@ -146,6 +146,7 @@ impl Move {
             bytes_sent: 0,
         });
         let set = ranges.iter().flat_map(|(first, last)| *first..=*last).collect();
+
         Self {
             name,
             side,
@@ -258,6 +259,7 @@ impl Move {
             ("last_update_time", progress.changed_s),
             ("last_ack_time", progress.heard_s),
         ];
+
         reply.map(14);
         for (name, text) in texts {
             reply.bulk(name);
@@ -271,6 +273,7 @@ impl Move {
             reply.bulk(name);
             reply.bulk(text);
         }
+
         // Ochre has no child process and no change buffer; the shards record the changed keys'
         // names.
         let sizes = [

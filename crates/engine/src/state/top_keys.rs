@@ -44,6 +44,7 @@ impl Top {
         if weight == 0 || name.len() > NAME_MAX {
             return;
         }
+
         if let Some(&entry) = self.by_name.get(name) {
             self.entries[entry].weight += weight;
             self.sink(self.entries[entry].at);
@@ -63,6 +64,7 @@ impl Top {
             self.by_name.insert(name, lightest);
             self.sink(0);
         }
+
         debug_assert_eq!(self.by_name.len(), self.entries.len());
         debug_assert_eq!(self.heap.len(), self.entries.len());
     }

@@ -200,6 +200,7 @@ impl Queue {
                 _ => true,
             }
         };
+
         let older = ..own.map_or(u64::MAX, |own| own.number);
         let found = if to_all {
             state.tickets.range(older).map(|(number, _)| number).rfind(is_in_the_way)

@@ -76,9 +76,11 @@ impl Db {
         });
         step.counts.key_hits += moved;
         progress?;
+
         stages.stage(Arena::STAGES, |next| self.table.defrag(next, step))?;
         stages.stage(Arena::STAGES + 1, |next| self.lower_objects(next, step))?;
         stages.stage(Arena::STAGES + 2, |_| self.objects.trim(step))?;
+
         stages.stage(Arena::STAGES + 3, |next| {
             while *next < self.objects.end() {
                 if let Some(value) = self.objects.get_mut(*next as u32) {
@@ -89,6 +91,7 @@ impl Db {
                     step.counts.key_hits += u64::from(*value_moved);
                     step.counts.key_misses += u64::from(!*value_moved);
                 }
+
                 *within = Cursor::default();
                 *value_moved = false;
                 *next += 1;
@@ -96,6 +99,7 @@ impl Db {
             }
             Ok(())
         })?;
+
         self.scratch = Vec::new();
         Ok(())
     }

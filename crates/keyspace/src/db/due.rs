@@ -26,6 +26,7 @@ impl Db {
             if !Entry::expires(bytes) {
                 continue;
             }
+
             let entry = Entry::parse(bytes);
             let Some(at) = entry.expiry else { continue };
             if entry.is_live(now) {
@@ -36,6 +37,7 @@ impl Db {
                 return false;
             }
         }
+
         // The due keys are about to be deleted, so the bound can exclude them.
         self.table.set_earliest(segment, earliest);
         true

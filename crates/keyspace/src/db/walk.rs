@@ -114,16 +114,19 @@ impl Db {
         let walk = self.walk.as_mut()?;
         let mut bytes = 0;
         let mut objects = Vec::new();
+
         for _ in 0..WALK_PAGES {
             let Some((mut page, next)) = self.arena.page(walk.next) else {
                 self.walk = None;
                 return None;
             };
+
             bytes += page.bytes.len();
             let is_all = mark_page(&mut page, self.mark, &mut objects);
             if !page.live.is_empty() && walk.shared.capture.is_wanted() {
                 walk.shared.capture.take_page(walk.db, &page);
             }
+
             // A page with large values left over is scanned again by the next call.
             if is_all {
                 walk.next = next;
@@ -132,6 +135,7 @@ impl Db {
                 break;
             }
         }
+
         let next = self.arena.stretch(walk.next, WALK_BYTES);
         for object in objects {
             self.capture_block(object, By::Walk);

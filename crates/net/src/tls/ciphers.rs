@@ -95,12 +95,14 @@ pub(super) fn ciphers(list: &str) -> Chosen<SupportedCipherSuite> {
     let mut banned: Vec<usize> = Vec::new();
     let mut left_out = Vec::new();
     let list = if list.is_empty() { "DEFAULT" } else { list };
+
     for word in list.split([':', ',', ';', ' ']).filter(|word| !word.is_empty()) {
         let (operation, name) = match word.as_bytes()[0] {
             b'@' => continue,
             first @ (b'!' | b'-' | b'+') => (first, &word[1..]),
             _ => (b' ', word),
         };
+
         let meant: Vec<usize> =
             (0..SUITES.len()).filter(|&index| is_in(&SUITES[index], name)).collect();
         let old: Vec<usize> = offered.iter().copied().filter(|i| meant.contains(i)).collect();
@@ -122,6 +124,7 @@ pub(super) fn ciphers(list: &str) -> Chosen<SupportedCipherSuite> {
             }
         }
     }
+
     Chosen { offered: offered.into_iter().map(|index| SUITES[index].suite).collect(), left_out }
 }
 

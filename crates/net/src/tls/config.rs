@@ -153,6 +153,7 @@ impl Acceptor {
         let key_file = options.key_file.as_deref().ok_or(ConfigError::NoKey)?;
         let mut allowed = Allowed::new(options)?;
         let key = certified_key(cert_file, key_file, &options.key_pass, &allowed.provider)?;
+
         let builder = ServerConfig::builder_with_provider(Arc::clone(&allowed.provider))
             .with_protocol_versions(&allowed.versions)
             .map_err(other)?;
@@ -169,6 +170,7 @@ impl Acceptor {
                 builder.with_client_cert_verifier(clients.build().map_err(other)?)
             }
         };
+
         let expiry_s = key.cert.first().and_then(|der| super::subject::expiry_s(der));
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         config.ignore_client_order = options.prefer_server_ciphers;
@@ -179,6 +181,7 @@ impl Acceptor {
                 config.send_tls13_tickets = 0;
             }
         }
+
         Ok(Made { made: Self(Arc::new(config), expiry_s), notices: allowed.notices })
     }
 
@@ -226,11 +229,13 @@ impl Connector {
                 WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&allowed.provider));
             verifier.chains = Some(chains.build().map_err(other)?);
         }
+
         let builder = ClientConfig::builder_with_provider(Arc::clone(&allowed.provider))
             .with_protocol_versions(&allowed.versions)
             .map_err(other)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
+
         let own = (&options.client_cert_file, &options.client_key_file, &options.client_key_pass);
         let pair = match own {
             (Some(_), Some(_), _) => own,
@@ -241,6 +246,7 @@ impl Connector {
                         other is not set";
             allowed.notices.push(line.to_owned());
         }
+
         let config = match pair {
             (Some(cert), Some(key), pass) => {
                 let key = certified_key(cert, key, pass, &allowed.provider)?;
@@ -249,6 +255,7 @@ impl Connector {
             (Some(_), None, _) => return Err(ConfigError::NoKey),
             (None, _, _) => builder.with_no_client_auth(),
         };
+
         let made =
             Self { config: Arc::new(config), name: None, verifies_host: options.verifies_host };
         Ok(Made { made, notices: allowed.notices })
@@ -265,14 +272,17 @@ impl Allowed {
         if versions.offered.is_empty() {
             return Err(ConfigError::NoProtocol);
         }
+
         let suites = ciphers::cipher_suites(&options.cipher_suites);
         if suites.offered.is_empty() {
             return Err(ConfigError::CipherSuites(options.cipher_suites.clone()));
         }
+
         let older = ciphers::ciphers(&options.ciphers);
         if older.offered.is_empty() {
             return Err(ConfigError::Ciphers(options.ciphers.clone()));
         }
+
         let mut notices = Vec::new();
         for (directive, words) in [
             ("tls-protocols", versions.left_out),
@@ -284,6 +294,7 @@ impl Allowed {
                 notices.push(format!("{directive}: not available and left out: {words}"));
             }
         }
+
         let cipher_suites = [suites.offered, older.offered].concat();
         let provider = CryptoProvider { cipher_suites, ..ring::default_provider() };
         Ok(Self { provider: Arc::new(provider), versions: versions.offered, notices })
@@ -356,6 +367,7 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
         Ok(())
     };
     let failed = |path: &Path, why| ConfigError::Authorities(path.to_owned(), why);
+
     if let Some(file) = &options.ca_file {
         add(file).map_err(|why| failed(file, why))?;
     }
@@ -366,6 +378,7 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
             }
         }
     }
+
     match (&options.ca_file, &options.ca_dir) {
         (None, None) => Err(ConfigError::NoAuthority),
         (_, Some(folder)) if roots.is_empty() => {

@@ -213,6 +213,7 @@ impl TlsStream {
             }
             self.greeted = true;
         }
+
         while !records.is_empty() {
             if self.readable > 0 {
                 self.unfed = records.to_vec();
@@ -222,6 +223,7 @@ impl TlsStream {
                 // Ignore data after close_notify.
                 break;
             }
+
             let state = match self.tls.process_new_packets() {
                 Ok(state) => state,
                 Err(error) => {
@@ -230,6 +232,7 @@ impl TlsStream {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
             };
+
             self.readable = state.plaintext_bytes_to_read();
             filled += self.take(&mut into[filled..])?;
             if state.peer_has_closed() {

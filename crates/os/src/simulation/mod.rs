@@ -130,9 +130,11 @@ impl Simulation {
             network: Network::default(),
             settings,
         };
+
         assert!(KERNEL.set(Mutex::new(kernel)).is_ok(), "a simulation has begun already");
         HAS_BEGUN.store(true, Ordering::Relaxed);
         CURRENT.set(Some(simulation));
+
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             usual(info);
@@ -141,6 +143,7 @@ impl Simulation {
                 crate::process::abort();
             }
         }));
+
         // On one processor a turn passes several times faster. New threads inherit it.
         let mut processor = rustix::thread::CpuSet::new();
         processor.set(rustix::thread::sched_getcpu());

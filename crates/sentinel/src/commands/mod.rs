@@ -106,6 +106,7 @@ impl Sentinel {
         let Some(epoch) = parse_i64(epoch) else { return reply.error(NO_INTEGER) };
         let port = u16::try_from(port).unwrap_or(0);
         let epoch = u64::try_from(epoch).unwrap_or(0);
+
         let core = &mut self.core;
         let asked = core.addr(host, port);
         let is_it = |primary: &&mut Primary| {
@@ -113,6 +114,7 @@ impl Sentinel {
             addr.port == port
                 && (addr.host == host || asked.as_ref().is_some_and(|asked| asked.is_same(addr)))
         };
+
         let mut down = false;
         let mut leader = "*".to_owned();
         let mut leader_epoch = 0;
@@ -126,6 +128,7 @@ impl Sentinel {
                 }
             }
         }
+
         reply.array(3);
         reply.integer(i64::from(down));
         reply.bulk(leader);
@@ -145,6 +148,7 @@ impl Sentinel {
                 return;
             }
         };
+
         if primary.is_failing_over() {
             reply.error("INPROG Failover already in progress");
             return;
@@ -155,6 +159,7 @@ impl Sentinel {
             reply.error("NOGOODSLAVE No suitable replica to promote");
             return;
         }
+
         let log = format!("Executing user requested FAILOVER of '{name}'");
         self.core.event(Level::Debug, "", log, None);
         failover::start(&mut self.core, primary, cause);

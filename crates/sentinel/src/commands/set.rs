@@ -42,6 +42,7 @@ impl Sentinel {
         if let Err(error) = check_printable("MONITOR", 2, &[name.as_bytes(), host.as_bytes()]) {
             return reply.error(error.to_string());
         }
+
         let Some(quorum) = parse_i64(quorum) else {
             reply.error("ERR Invalid quorum");
             return;
@@ -62,6 +63,7 @@ impl Sentinel {
             reply.error("ERR Invalid IP address or hostname specified");
             return;
         };
+
         if let Err(refusal) = self.monitor(name, addr, quorum) {
             return reply.error(format!("ERR {refusal}"));
         }
@@ -70,6 +72,7 @@ impl Sentinel {
             // Never vote twice.
             primary.leader_epoch = self.core.current_epoch;
         }
+
         self.core.persist();
         let text = format!("master {name} {host} {port} quorum {quorum}");
         self.core.event(Level::Warning, "+monitor", text, None);
@@ -107,6 +110,7 @@ impl Sentinel {
                 return unknown(options[at], changed, reply);
             };
             let values: Vec<&str> = values.iter().map(|value| text(value)).collect();
+
             match self.set_option(primary, &option, &values) {
                 Ok(()) => {}
                 Err(SetError::Unknown) => return unknown(options[at], changed, reply),
@@ -131,12 +135,14 @@ impl Sentinel {
                     return changed;
                 }
             }
+
             changed += 1;
             let shown = if option == "auth-pass" { "******".into() } else { values.join(" ") };
             let text = format!("{} {option} {shown}", self.core.describe_primary(primary));
             self.core.event(Level::Warning, "+set", text, None);
             at += 1 + count;
         }
+
         reply.ok();
         changed
     }
@@ -151,12 +157,14 @@ impl Sentinel {
         if !values.iter().all(|value| may_be_kept(value)) {
             return Err(SetError::Value);
         }
+
         let number = || parse_i64(value.as_bytes()).ok_or(SetError::Value);
         let positive = || number().and_then(|n| if n > 0 { Ok(n) } else { Err(SetError::Value) });
         let count = || u32::try_from(positive()?).map_err(|_| SetError::Value);
         let some = || (!value.is_empty()).then(|| value.to_owned());
         let deny = self.core.globals.deny_scripts_reconfig;
         let options = &mut primary.options;
+
         match option {
             "down-after-milliseconds" => options.down_after = positive()?,
             "failover-timeout" => options.failover_timeout = positive()?,
@@ -284,6 +292,7 @@ impl Sentinel {
         if !may_be_kept(value) {
             return Err(invalid());
         }
+
         let core = &mut self.core;
         match option.to_ascii_lowercase().as_str() {
             "resolve-hostnames" => {
@@ -330,6 +339,7 @@ impl Sentinel {
             }
             return;
         }
+
         for pair in args.chunks(2) {
             let name = String::from_utf8_lossy(pair[0]);
             let row = TIMES.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));

@@ -46,6 +46,7 @@ impl Sentinel {
         if primary.rebooted_at.is_some() {
             flags.push("master_reboot");
         }
+
         let mut fields = Fields(Vec::new());
         self.head(&mut fields, &primary.name, &primary.node, &flags);
         if primary.is_failing_over() {
@@ -53,6 +54,7 @@ impl Sentinel {
         }
         self.times(&mut fields, &primary.node, primary.odown_since, options.down_after);
         self.reported(&mut fields, &primary.node);
+
         fields.put("config-epoch", primary.config_epoch);
         fields.put("num-slaves", primary.replicas.len());
         fields.put("num-other-sentinels", primary.sentinels.len());
@@ -89,10 +91,12 @@ impl Sentinel {
             Reconf::InProgress => flags.push("reconf_inprog"),
             Reconf::Done => flags.push("reconf_done"),
         }
+
         let mut fields = Fields(Vec::new());
         self.head(&mut fields, &name, &replica.node, &flags);
         self.times(&mut fields, &replica.node, None, primary.options.down_after);
         self.reported(&mut fields, &replica.node);
+
         fields.put("master-link-down-time", replica.link_down_ms);
         fields.put("master-link-status", if replica.link_up { "ok" } else { "err" });
         let (host, port) = &replica.follows;
@@ -186,6 +190,7 @@ impl Sentinel {
             for word in &job.argv {
                 reply.bulk(word);
             }
+
             reply.bulk("flags");
             reply.bulk(if job.running_since.is_some() { "running" } else { "scheduled" });
             reply.bulk("pid");

@@ -107,6 +107,7 @@ pub(super) fn run<W: Write>(
             return false;
         }
     };
+
     let path = Path::new(path);
     let mut check = Check { task, report, answers, valid: Vec::new() };
     let result = check.all(path).and_then(|()| copy.map_or(Ok(()), |copy| check.copy_to(copy)));
@@ -175,6 +176,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             .map_err(|error| CheckError::Open { name: path.display().to_string(), error })?;
         let manifest = Manifest::parse(&text)
             .map_err(|invalid| CheckError::Manifest { path: path.to_owned(), invalid })?;
+
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
         let last = manifest.increments.last().or(manifest.base.as_ref());
         let last = last.ok_or(CheckError::NoFiles)?.name.clone();
@@ -184,6 +186,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             label,
             is_last: *name == last,
         };
+
         if let Some(base) = &manifest.base {
             let base = part(&base.name, "BASE AOF");
             let (_, has_snapshot) = self.open(&base)?;
@@ -193,12 +196,14 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             manifest.check_base(bytes).map_err(CheckError::ShortBase)?;
             self.part(&base)?;
         }
+
         if !manifest.increments.is_empty() {
             self.report.line("Start to check INCR files.");
         }
         for increment in &manifest.increments {
             self.part(&part(&increment.name, "INCR AOF"))?;
         }
+
         self.report.line("All AOF files and manifest are valid");
         Ok(())
     }
@@ -218,6 +223,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             self.report.line(&format!("Successfully truncated AOF {name} to timestamp {time}"));
             return Ok(());
         }
+
         let Found { bytes, good, .. } = found;
         // Like Redis, report the number of the next line.
         let line = found.lines + 1;
@@ -229,11 +235,13 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
              diff={}",
             bytes - good
         ));
+
         if found.wrong.is_none() {
             self.report.line(&format!("{} {name} is valid", part.label));
             self.valid.push((part.path.clone(), found.start..good));
             return Ok(());
         }
+
         if self.task != Task::Fix {
             return Err(CheckError::NotValid { name: name.clone() });
         }
@@ -241,9 +249,11 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             self.remove_note(part, note)?;
             return self.part(part);
         }
+
         if !part.is_last {
             return Err(CheckError::DamageInEarlierFile { name: name.clone() });
         }
+
         self.report.line(&format!(
             "This will shrink the AOF {name} from {bytes} bytes, with {} bytes, to {good} bytes",
             bytes - good
@@ -321,6 +331,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         let cannot = |error| CheckError::Open { name: part.name.clone(), error };
         let (mut file, has_snapshot) = self.open(part)?;
         let bytes = file.metadata().map_err(cannot)?.bytes;
+
         let mut at = 0;
         if has_snapshot {
             self.report.line("The AOF appears to start with an RDB preamble.");
@@ -330,12 +341,14 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             at = file.stream_position().map_err(cannot)? - ahead.len() as u64;
             self.report.line("RDB preamble is OK, proceeding with AOF tail...");
         }
+
         let verdict = verify(&mut file, at..bytes).map_err(cannot)?;
         let is_whole = verdict.tail == Tail::Whole;
         let unsealed = (is_whole && verdict.sealed < verdict.good).then_some(verdict.sealed);
         if let Some(offset) = verdict.edited.as_ref().map(|part| part.start).or(unsealed) {
             self.report.line(&format!("No checksum covers the commands at offset {offset}"));
         }
+
         file.seek(SeekFrom::Start(at)).map_err(cannot)?;
         let mut walk = Walk::new(file, Vec::new(), at);
         let mut found = Found {
@@ -348,6 +361,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             torn_note: None,
         };
         let mut torn_note = None;
+
         loop {
             let step = walk.step(RUN).map_err(cannot)?;
             let wrong = match step {
@@ -376,6 +390,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
                 }
                 Step::Broken(why) => Some(format!("Expected another record: {why}")),
             };
+
             torn_note = match step {
                 Step::Note(_) => torn_length(walk.bytes())
                     .map(|length| walk.offset()..walk.offset() + length as u64),

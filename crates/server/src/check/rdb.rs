@@ -93,6 +93,7 @@ pub(super) fn check<R: Read, W: Write>(
             return None;
         }
     };
+
     let now_ms = Clock::new().now().unix_ms;
     loop {
         match reader.next_item() {
@@ -105,6 +106,7 @@ pub(super) fn check<R: Read, W: Write>(
             }
         }
     }
+
     let offset = reader.offset();
     match reader.checksum() {
         None => {}
@@ -117,6 +119,7 @@ pub(super) fn check<R: Read, W: Write>(
         let keys = reader.skipped_empty();
         report.line(&format!("[info] {keys} empty keys skipped"));
     }
+
     report.line(&format!("[offset {offset}] \\o/ RDB looks OK! \\o/"));
     say_counts(&counts, report);
     Some(reader.into_rest())

@@ -92,18 +92,21 @@ impl Driver {
             "Redis port number too high for cluster mode. Cluster bus port number is calculated by adding \
              10,000 to the port number. Set port lower than 55536, or set cluster-port.",
         )?;
+
         let (file, text) = NodesFile::open(&settings.cluster.config_file)?;
         let config = settings::config(&settings, bus_port);
         let machine = Machine::new(config, text.as_deref(), parts.seed, parts.clock.now())
             .map_err(|error| {
                 anyhow!("Unrecoverable error: corrupted cluster config file: {error}")
             })?;
+
         let id = machine.view().me().id;
         log::notice(&match text {
             Some(_) => format!("Node configuration loaded, I'm {id}"),
             None => format!("No cluster configuration found, I'm {id}"),
         });
         trace::emit(|| Trace::Identified { id: id.to_string() });
+
         let failed = |error: io::Error| anyhow!("The cluster bus cannot start: {}", reason(&error));
         let poll = Poll::new().map_err(failed)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(failed)?);
@@ -112,6 +115,7 @@ impl Driver {
         let wake = Box::new(move || drop(waker.wake()));
         let handle = Arc::new(Handle::new(machine.view(), wake));
         let listeners = listen(&settings, bus_port, &poll)?;
+
         Ok(Self {
             parts,
             settings,
@@ -166,6 +170,7 @@ impl Driver {
             while (self.parts.stands_still)() {
                 thread::sleep(SUSPENDED_POLL_INTERVAL);
             }
+
             self.report_facts();
             for event in events.iter() {
                 match event.token.0 {
@@ -174,6 +179,7 @@ impl Driver {
                     number => self.on_link(number as LinkId),
                 }
             }
+
             self.serve_requests();
             if self.now_ms() >= next_tick {
                 next_tick = self.now_ms() + TICK;
@@ -247,6 +253,7 @@ impl Driver {
                 }
             }
         }
+
         while let Some((host, addresses)) = self.names.next() {
             self.step(Input::Resolved { host, addresses });
         }

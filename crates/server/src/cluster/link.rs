@@ -100,6 +100,7 @@ impl Link {
                 Err(error) => return Err(error),
             }
         }
+
         if self.phase == Phase::Open {
             return Ok(None);
         }
@@ -109,6 +110,7 @@ impl Link {
                 return Ok(None);
             }
         }
+
         self.phase = Phase::Open;
         let stream = self.socket.raw();
         stream.set_nodelay(true)?;

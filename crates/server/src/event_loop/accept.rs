@@ -180,11 +180,13 @@ impl EventLoop {
         let Arrival { mut socket, guest } = arrival;
         let settings = &self.worker.runtime.settings;
         socket.prepare(settings.tcp_keepalive_s)?;
+
         let is_tls = socket.is_tls();
         let is_local = guest.as_ref().map_or_else(|| socket.is_local(), |guest| guest.is_local);
         if !is_tls && is_denied(settings, self.engine.acl.needs_no_password(), is_local) {
             return self.turn_away(&mut socket, DENIED);
         }
+
         let (addr, laddr) = socket.addresses(&self.shared.unix_path);
         let mut info = client_info(self.engine, &self.worker, &socket, addr, laddr);
         info.is_local = is_local;
@@ -193,27 +195,32 @@ impl EventLoop {
             info.is_unix = false;
             info.change_names(|names| names.name = guest.name.to_owned());
         }
+
         let info = Arc::new(info);
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
             return self.turn_away(&mut socket, TOO_MANY);
         }
+
         let mut session = Session::new(info, false);
         ochre_engine::actions::acl::admit(self.engine, &mut session);
         if let Some(guest) = guest {
             ochre_engine::actions::acl::become_user(&mut session, guest.user);
             session.set_protocol(Protocol::Resp3);
         }
+
         let index = self.io.connections.next_index();
         if let Err(error) = socket.register(self.io.registry()?, Token(index)) {
             self.engine.clients.remove(session.id());
             return Err(error);
         }
+
         let mut connection = Box::new(Connection::new(socket, session));
         if is_tls {
             let until = self.worker.now.steady_ms + HANDSHAKE_MS;
             connection.handshake_until = Some(until);
             self.io.timers.insert((until, connection.session.id()));
         }
+
         self.io.connections.insert(connection);
         self.count_memory(index);
         if !is_tls {
@@ -226,6 +233,7 @@ impl EventLoop {
     pub(super) fn shake_hands(&mut self, index: usize) -> bool {
         let Some(connection) = self.io.connections.here(index) else { return false };
         let Some(until) = connection.handshake_until else { return true };
+
         match connection.socket.handshake() {
             Ok(true) => {
                 connection.handshake_until = None;
@@ -275,6 +283,7 @@ impl EventLoop {
         let open = self.engine.acl.needs_no_password();
         let denied = is_denied(settings, open, connection.socket.is_local());
         let user = settings.tls.user;
+
         let mut stats = self.engine.stats(self.worker.index);
         if denied {
             stats.rejected_connections += 1;
@@ -284,10 +293,12 @@ impl EventLoop {
         }
         stats.connections += 1;
         drop(stats);
+
         let Some(certificate) = connection.socket.certificate() else { return };
         if user == TlsUser::Off {
             return;
         }
+
         let names = user_names(user, certificate);
         let session = &mut connection.session;
         match ochre_engine::actions::acl::admit_certified(

@@ -174,6 +174,7 @@ impl Connection {
                 self.unread = true;
                 return Ok(Next::Stay);
             }
+
             let was_empty = self.input.is_empty();
             let got = match ahead.take() {
                 Some(got) => got?,
@@ -191,6 +192,7 @@ impl Connection {
                 Got::Closed => return Ok(Next::Close),
                 Got::Bytes { read, asked, in_scratch } => (read, asked, in_scratch),
             };
+
             let ThreadResources { engine, worker, traffic, .. } = resources;
             self.sends_small = bytes <= SMALL;
             traffic.reads += 1;
@@ -202,10 +204,12 @@ impl Connection {
                 // A replica that is loading an RDB sends only newlines.
                 state.replica.acknowledged_ms.store(worker.now.steady_ms, Ordering::Relaxed);
             }
+
             // A command completed by this read may also exceed the limit.
             if !was_empty && self.over_query_limit(engine, worker, in_scratch) {
                 return Ok(Next::Close);
             }
+
             if in_scratch > 0 {
                 self.run_slice(resources, &mut scratch[..in_scratch]);
             } else {
@@ -215,6 +219,7 @@ impl Connection {
             if self.over_query_limit(engine, worker, 0) {
                 return Ok(Next::Close);
             }
+
             let more = self.socket.may_hold_more(bytes, asked);
             if (!more && !self.hung_up) || self.over_hard_limit(worker) {
                 // Either the socket is drained and an event will signal more, or the client is
@@ -222,6 +227,7 @@ impl Connection {
                 return Ok(Next::Stay);
             }
         }
+
         self.unread = true;
         Ok(Next::Stay)
     }
@@ -262,6 +268,7 @@ impl Connection {
         let ThreadResources { engine, shared, worker, traffic, .. } = resources;
         let mut at = 0;
         let mut window = WINDOW;
+
         loop {
             let end = bytes.len().min(at + window);
             let part = &mut bytes[at..end];
@@ -277,6 +284,7 @@ impl Connection {
             if done.broken {
                 self.session.close_after_reply = true;
             }
+
             let is_last =
                 end == bytes.len() || self.session.is_waiting() || self.session.close_after_reply;
             let may_flush = is_last || self.output.pending() > WRITE_AT;
@@ -290,6 +298,7 @@ impl Connection {
             if is_last {
                 return (at, done.wanted);
             }
+
             if self.output.pending() > WRITE_AT {
                 if !self.stuck {
                     // If the client has gone, the commands that it has sent still run.
@@ -299,6 +308,7 @@ impl Connection {
                     return (at, done.wanted);
                 }
             }
+
             // A command longer than the window needs a larger one.
             window = if done.consumed == 0 { window.saturating_mul(4) } else { WINDOW };
             window = window.max(done.wanted.saturating_add(WINDOW));
@@ -376,12 +386,14 @@ impl Connection {
                 self.stuck = true;
                 return Ok(Next::Stay);
             };
+
             traffic.writes += 1;
             traffic.net_out += bytes as u64;
             ClientInfo::add(&self.session.info.net_out, bytes as u64);
             self.output.advance(bytes);
             self.session.held.advance(bytes);
         }
+
         self.stuck = !self.socket.finish_write()?;
         if !self.output.is_empty() {
             // The rest waits for a majority of the group.

@@ -135,6 +135,7 @@ impl Defragmenter {
         if self.slabs.is_none() {
             return u64::MAX;
         }
+
         let settings = &runtime.settings.defrag;
         if began_ns >= self.look_due_ns || (self.is_outrun && self.pass.is_none()) {
             let may_pass = settings.is_on && !engine.loading.is_on();
@@ -144,6 +145,7 @@ impl Defragmenter {
         if !self.is_outrun {
             return self.look_due_ns;
         }
+
         let end_ns = began_ns + BACK_PRESSURE_NS;
         let mut now_ns = clock.ticks_ns();
         while now_ns < end_ns && self.continue_pass(engine, settings, clock, now_ns) {
@@ -162,6 +164,7 @@ impl Defragmenter {
             self.look_ns = LOOK_NS;
             return;
         };
+
         let has_grown = resident > self.urgent_from + maxmemory / 64;
         if self.pass.as_ref().is_some_and(|pass| pass.is_urgent) {
             self.is_outrun |= has_grown;
@@ -176,6 +179,7 @@ impl Defragmenter {
                 self.due_ns = now_ns;
             }
         }
+
         if has_grown {
             self.look_ns = LOOK_NS;
         }

@@ -276,11 +276,13 @@ impl EventLoop {
             pool.spares.fetch_sub(1, Ordering::Relaxed);
             return false;
         }
+
         let taken = {
             let _watch = pool.watch.lock();
             *pool.watchdog.lock() = Some(thread::current());
             self.watch()
         };
+
         let others = pool.spares.fetch_sub(1, Ordering::Relaxed) - 1;
         // Each loop may begin one more slow command before admission sees the limit.
         let may_grow = pool.count.load(Ordering::Relaxed) < 2 * pool.loops.len() + SLOW_MAX;
@@ -303,15 +305,18 @@ impl EventLoop {
         let pool = &self.shared.pool;
         let mut all = vec![Seen::default(); pool.loops.len()];
         let mut quiet = 0;
+
         while !self.engine.stopping.load(Ordering::Relaxed) {
             if quiet >= QUIET && pool.may_rest() {
                 thread::park();
                 quiet = 0;
                 continue;
             }
+
             let is_long = all.iter().any(|seen| seen.looks > 0);
             thread::park_timeout(if is_long { LOOK_AGAIN } else { LOOK });
             quiet += 1;
+
             for (index, seen) in all.iter_mut().enumerate() {
                 let event_loop = &pool.loops[index];
                 let (runs, is_busy) = event_loop.slot.look();
@@ -321,11 +326,13 @@ impl EventLoop {
                 if now.client_runs != seen.client_runs || is_busy {
                     quiet = 0;
                 }
+
                 let may_be_slow = is_busy && (says_long || now.runs == seen.runs);
                 if !may_be_slow {
                     *seen = now;
                     continue;
                 }
+
                 let used_ns = if says_long {
                     0
                 } else {
@@ -335,6 +342,7 @@ impl EventLoop {
                     seen.used_ns = used_ns;
                 }
                 seen.looks += 1;
+
                 // A thread that has used no CPU may only be preempted, so it gets more time.
                 let works = used_ns.saturating_sub(seen.used_ns) >= WORK_NS;
                 let is_long = says_long || works || seen.looks >= PATIENCE;
@@ -374,6 +382,7 @@ impl EventLoop {
         event_loop.is_long.store(false, Ordering::Relaxed);
         debug_assert!(self.parked.poll.is_some(), "only the owner parks an event loop");
         event_loop.slot.park(&mut self.parked);
+
         if is_for_client {
             // Only the owning thread writes this counter.
             let runs = event_loop.client_runs.load(Ordering::Relaxed);
@@ -383,10 +392,12 @@ impl EventLoop {
                 self.shared.pool.wake_watchdog();
             }
         }
+
         let Self { engine, shared, worker, scratch, traffic, .. } = self;
         let result = run(&mut ThreadResources { engine, shared, worker, scratch, traffic });
         #[cfg(test)]
         crate::testing::preemption_point();
+
         if !event_loop.slot.take_back(&mut self.parked, self.owner) {
             return Err(result);
         }
@@ -452,18 +463,22 @@ impl EventLoop {
         if returned.maintenance.is_some() {
             self.io.maintenance = returned.maintenance;
         }
+
         let Some(ReturnedConnection { index, mut connection, close }) = returned.connection else {
             return;
         };
+
         // The event loop may have drained its lists while the connection was away.
         connection.dirty = false;
         connection.is_listed_as_paused = false;
         connection.is_listed_as_held = false;
+
         let Connection { session, output, .. } = &mut *connection;
         for push in self.mailbox().take_pushes_of(session.id()) {
             inbox::write(self.engine, session, &push, output.buffer());
         }
         self.io.outdated.push(session.id());
+
         let Away { messages, read, write, closed, closes_on_return } =
             self.io.connections.take_back(index, connection);
         if read || write || closed {
@@ -473,6 +488,7 @@ impl EventLoop {
         for message in messages.into_iter().rev() {
             self.io.messages.push_front(message);
         }
+
         self.review(index, close || closes_on_return);
     }
 

@@ -148,9 +148,11 @@ impl EventLoop {
             .filter(|info| !info.is_killed.load(Ordering::Relaxed) && !is_link(info))
             .map(|info| (memory_of(&info), info))
             .collect();
+
         let listed: i64 = clients.iter().map(|(bytes, _)| *bytes as i64).sum();
         // Eviction is irreversible, so use the smaller total and ignore a transient peak.
         let mut excess = listed.min(published) - limit;
+
         clients.retain(|(_, info)| !info.has_flag(FLAG_NO_EVICT));
         clients.sort_by_key(|(bytes, info)| (Reverse(*bytes), info.id));
         for (bytes, info) in clients {
@@ -162,6 +164,7 @@ impl EventLoop {
             if info.is_killed.swap(true, Ordering::Relaxed) {
                 continue;
             }
+
             crate::process::log::verbose(&format!("Evicting client: {}", shown(&info)));
             self.engine.stats(self.worker.index).evicted_clients += 1;
             if info.event_loop == self.worker.index {
@@ -196,6 +199,7 @@ impl EventLoop {
                 moves::say(connection.output.buffer(), &["ACK"]);
                 self.note_output(index);
             }
+
             let Some(connection) = self.io.connections.here(index) else { continue };
             let session = &connection.session;
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
@@ -205,6 +209,7 @@ impl EventLoop {
                 self.close(index);
                 continue;
             }
+
             if idle >= IDLE_S {
                 connection.release_rooms();
             }

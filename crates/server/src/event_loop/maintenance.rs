@@ -173,18 +173,21 @@ impl Maintenance {
     fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
         self.more = false;
+
         let is_tick = now_ns - self.tick_ns >= Self::tick_ms(worker) * 1_000_000;
         if is_tick {
             self.tick_ns = now_ns;
             self.has_keys_left = true;
             self.has_fields_left = true;
         }
+
         // Steps run back to back; query the kernel only once per tick.
         if self.owner == 0 && is_tick {
             let used = ochre_base::memory::used() as u64;
             let resident = resident() as u64;
             self.huge_pages.look(worker.runtime.settings.huge_pages, used, resident);
         }
+
         // A replica leaves expiry to its primary, and the log must not grow during a failover.
         let paused = engine.pause(worker.now.steady_ms) != Pause::Off;
         let rests = worker.leaves_data_alone()
@@ -194,12 +197,14 @@ impl Maintenance {
         if engine.debug.active_expire.load(Ordering::Relaxed) && !rests {
             self.expire(engine, worker, clock, now_ns, STEP_NS);
         }
+
         if self.owner == 0 && !paused && engine.cluster.is_on() {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
         if engine.debug.active_expire.load(Ordering::Relaxed) && !paused {
             ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
+
         if over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting) {
             self.more = true;
         }
@@ -226,6 +231,7 @@ impl Maintenance {
         if self.has_fields_left {
             self.has_fields_left = field_expiry::run(engine, worker, share, out_of_time);
         }
+
         let elapsed_us = (clock.ticks_ns() - began_ns) / 1000;
         let elapsed_ms = elapsed_us / 1000;
         let threshold_ms = worker.runtime.settings.latency_monitor_threshold_ms;
@@ -233,6 +239,7 @@ impl Maintenance {
             let now_s = worker.now.unix_ms / 1000;
             engine.latency(|monitor| monitor.add("expire-cycle", now_s, elapsed_ms));
         }
+
         self.more = self.has_keys_left || self.has_fields_left;
         let mut stats = engine.stats(worker.index);
         stats.expire_cycle_us += elapsed_us;

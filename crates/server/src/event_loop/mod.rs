@@ -335,19 +335,23 @@ impl EventLoop {
             EventLoop::update_waiting,
             EventLoop::run_timers,
         ];
+
         let began = self.shared.clock.ticks_ns();
         self.begin_iteration();
         self.note(events);
+
         for phase in PHASES {
             phase(self);
             if !self.has_loop() {
                 return;
             }
         }
+
         self.pass_on(events.is_empty(), began);
         self.worker.flush_counts(self.engine);
         let primary_link = &self.engine.primary_link;
         self.shared.oom_score.follow_role(primary_link.version(), || primary_link.is_on());
+
         self.flush_all();
         self.end_iteration(began);
         self.work_on_data();
@@ -376,12 +380,14 @@ impl EventLoop {
                 looked_at = self.read_ahead();
             }
             looked_at -= 1;
+
             let Some(ready) = self.io.ready.pop_front() else { break };
             let index = ready.token;
             if index >= FIRST_TOKEN {
                 self.accept(index);
                 continue;
             }
+
             match self.io.connections.presence(index) {
                 // No further event follows a hang-up, so the socket is read to its end.
                 Presence::Here(connection) => connection.hung_up |= ready.closed,
@@ -393,6 +399,7 @@ impl EventLoop {
                 }
                 Presence::Gone => continue,
             }
+
             if ready.write {
                 self.writable(index);
             }
@@ -405,6 +412,7 @@ impl EventLoop {
     fn take_messages(&mut self) {
         let (mut messages, mut pushes) = std::mem::take(&mut self.mail);
         self.mailbox().take(&mut messages, &mut pushes, self.io.connections.away());
+
         // No command runs before all pushes are written.
         for (clients, push) in pushes.drain(..) {
             for client in clients {
@@ -418,8 +426,10 @@ impl EventLoop {
                 self.note_output(index);
             }
         }
+
         self.io.messages.extend(messages.drain(..));
         self.mail = (messages, pushes);
+
         while let Some(message) = self.io.messages.pop_front() {
             if self.gives_turn(&message) {
                 self.worker.keep_turn();
@@ -616,6 +626,7 @@ impl EventLoop {
         {
             return away.messages.push_back(message);
         }
+
         match (message, index) {
             (Message::Served { reply, time_ns, written_to, .. }, Some(index)) => {
                 self.end_block(index, Unblocked::Served { reply: &reply, time_ns, written_to });

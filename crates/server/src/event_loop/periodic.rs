@@ -72,10 +72,12 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     maintenance.run(engine, worker, &shared.clock);
     worker.runner.leave();
     worker.flush_counts(engine);
+
     let now_ms = worker.now.steady_ms;
     if worker.index != 0 {
         return;
     }
+
     engine.revisit_shards();
     ochre_engine::request::services::start_threads(engine);
     if engine.failover.is_on() {
@@ -87,6 +89,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     if engine.debug.cron_paused.load(Ordering::Relaxed) || !maintenance.files_are_due(now_ms) {
         return;
     }
+
     if !loading {
         keep_aof(engine, shared, worker);
     }
@@ -97,6 +100,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
         // logged, shown in INFO and retried later.
         drop(engine.host.save_in_background(engine, claim, true));
     }
+
     let max = worker.runtime.settings.tracking_table_max_keys;
     if max > 0 {
         tracking::trim(engine, max, TRACKED_KEYS);

@@ -19,12 +19,14 @@ impl EventLoop {
         if self.io.ready.len() < 2 {
             return 1;
         }
+
         let io = &mut *self.io;
         let next = io.ready.iter().take(AHEAD);
         let looked_at = next.len();
         let mut hashes = Vec::with_capacity(AHEAD);
         let mut args = std::mem::take(&mut self.args);
         let mut db = None;
+
         for ready in next.filter(|ready| ready.read && !ready.closed && ready.token < FIRST_TOKEN) {
             let Some(connection) = io.connections.here(ready.token) else { continue };
             let its_db = connection.session.db;
@@ -34,11 +36,13 @@ impl EventLoop {
                 hashes.extend(first_key(self.engine, bytes, &mut args));
             }
         }
+
         if let Some(db) = db
             && hashes.len() > 1
         {
             fetch_keys(&self.engine.shards, db, hashes.iter().copied());
         }
+
         self.args = args;
         looked_at
     }

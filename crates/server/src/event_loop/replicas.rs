@@ -50,11 +50,13 @@ impl EventLoop {
             self.close(index);
             return;
         };
+
         let Some(connection) = self.io.connections.here(index) else { return };
         let Connection { session, output, .. } = connection;
         let Some(state) = &mut session.replica else { return };
         state.offset = snapshot.offset;
         self.engine.log.pin(client, snapshot.offset);
+
         let out = output.buffer();
         if snapshot.announces {
             let relation = session.replica_says.relation.map(|it| format!(" {}", it.name()));
@@ -66,10 +68,12 @@ impl EventLoop {
             );
             out.extend_from_slice(line.as_bytes());
         }
+
         // Only Ochre's replicas send a lineage, and only they find the definitions in the snapshot.
         if session.replica_says.lineage.is_none() && !session.replica_says.rdb_only {
             self.engine.services.repeat_definitions();
         }
+
         state.took_ms = self.worker.now.steady_ms;
         state.supply = match snapshot.form {
             Form::File { file, bytes } => {
@@ -131,6 +135,7 @@ impl EventLoop {
         };
         let epoch = self.engine.history.epoch();
         let now_ms = self.worker.now.steady_ms;
+
         for _ in 0..ROUNDS {
             let Some(connection) = self.io.connections.here(index) else { return false };
             if connection.session.replica.as_ref().is_some_and(|state| state.epoch != epoch) {
@@ -144,11 +149,13 @@ impl EventLoop {
             if self.cut_off_when_behind(index, limit) {
                 return false;
             }
+
             let Some(connection) = self.io.connections.here(index) else { return false };
             // A replica gets no write that has followed its CLIENT KILL.
             if connection.stuck || connection.session.info.is_killed.load(Ordering::Acquire) {
                 return false;
             }
+
             let Connection { session, output, .. } = connection;
             let Some(state) = &mut session.replica else { return false };
             let room = FILL.saturating_sub(output.pending());
@@ -159,6 +166,7 @@ impl EventLoop {
                 return false;
             };
             self.engine.replicas.bytes_out.fetch_add(filled as u64, Ordering::Relaxed);
+
             if filled == 0 && output.is_empty() {
                 let is_served = state.rdb_only && matches!(state.supply, Supply::Log);
                 if is_served {
@@ -219,10 +227,12 @@ impl EventLoop {
             let Some(connection) = self.io.connections.here(index) else { continue };
             let output = &mut connection.output;
             let Some(state) = &connection.session.replica else { continue };
+
             let replica = &state.replica;
             let silent_ms = now_ms - replica.acknowledged_ms.load(Ordering::Relaxed);
             let online = replica.online.load(Ordering::Relaxed);
             let streams = matches!(state.supply, Supply::Stream(_));
+
             if online && replica.acknowledges && silent_ms > timeout_ms {
                 log::warning(&format!(
                     "Disconnecting timedout replica (streaming sync): {}",
@@ -337,6 +347,7 @@ fn fill(
             engine.log.pin(state.replica.client, state.offset);
         }
     }
+
     let filled = out.len() - before;
     if filled > 0 {
         state.took_ms = now_ms;

@@ -142,6 +142,7 @@ impl EventLoop {
             return;
         };
         end_subscriptions(&mut Context { engine, worker, session, out, held: None });
+
         let waits_for_key = session.blocked().is_some_and(|blocked| blocked.first_key().is_some());
         let waiter = session.blocked().and_then(|blocked| blocked.waiter.as_ref());
         let reads_on = session.info.has_flag(FLAG_READONLY)
@@ -154,6 +155,7 @@ impl EventLoop {
             && session
                 .blocked()
                 .is_some_and(|it| engine.primary_link.has_copied_since(it.role_version));
+
         let mut closes = has_copied;
         let error = if has_copied {
             Some(DEMOTED.to_owned())
@@ -171,6 +173,7 @@ impl EventLoop {
         } else {
             None
         };
+
         // A writer may be serving the client at this moment. Only one side wins the claim (I3).
         if let Some(error) = error
             && session.info.claim_wait()

@@ -103,12 +103,14 @@ pub(crate) fn start(
         while !engine.cluster.reserve(&job) {
             thread::sleep(POLL);
         }
+
         log::notice(&format!(
             "Slot migration {} has started: exporting to node {}",
             job.name, job.target
         ));
         let result = Export::connect(engine, tls, clock, &job).and_then(Export::run);
         engine.cluster.unreserve(&job);
+
         let now_s = clock.now().steady_ms / 1000;
         match result {
             Ok(()) => {
@@ -220,6 +222,7 @@ impl Export {
     fn establish(&mut self) -> Result<(), ExportError> {
         let job = Arc::clone(&self.job);
         self.set(State::Establishing);
+
         let ranges: Vec<String> =
             job.ranges.iter().flat_map(|(first, last)| [first, last]).map(u16::to_string).collect();
         let mut words = vec![
@@ -231,9 +234,11 @@ impl Export {
             "SLOTSRANGE",
         ];
         words.extend(ranges.iter().map(String::as_str));
+
         let own = group::party(self.engine, &job).map_err(ExportError::Group)?;
         let own_text = own.map(|own| own.to_string());
         words.extend(own_text.iter().flat_map(|text| ["GROUP", text]));
+
         let mut out = Vec::new();
         say(&mut out, &words);
         let reply = self.target.ask(&out, self.patience())?;
@@ -241,6 +246,7 @@ impl Export {
         if let Some((own, partner)) = own.zip(partner) {
             job.parties.get_or_init(|| Parties { own, partner });
         }
+
         self.heard_ms = self.now_ms();
         self.send_control("ACK")
     }
@@ -353,6 +359,7 @@ impl Export {
             self.send(&batch)?;
             debt += batch.len() as u64;
             let sent_ms = self.now_ms();
+
             loop {
                 self.send_logged()?;
                 let settings = &self.engine.runtime().0.settings;
@@ -360,6 +367,7 @@ impl Export {
                 let rate = settings.cluster.move_rate;
                 let delay_us =
                     settings.key_save_delay.saturating_mul(self.exporter.batch_keys as i64);
+
                 let earned = match rate {
                     0 => u64::MAX,
                     rate => rate.saturating_mul(now_ms.abs_diff(paid_ms)) / 1000,
@@ -368,6 +376,7 @@ impl Export {
                     debt = debt.saturating_sub(earned);
                     paid_ms = now_ms;
                 }
+
                 // A burst of 20 ms makes up for sleeps that last too long.
                 if debt <= rate / 50 && now_ms - sent_ms >= delay_us / 1000 {
                     break;
@@ -410,6 +419,7 @@ impl Export {
     fn execute(&mut self) -> Result<(), ExportError> {
         self.set(State::Snapshotting);
         self.send_snapshot()?;
+
         self.set(State::Replicating);
         // Catching up first makes REQUEST-PAUSE prove that the target has little left to apply.
         self.catch_up()?;
@@ -418,18 +428,21 @@ impl Export {
             self.send_changes()?;
             self.read_control()?;
         }
+
         self.set(State::WaitingToPause);
         while self.engine.cluster.prevents_pause.load(Ordering::Relaxed) {
             self.send_changes()?;
             self.read_control()?;
         }
         self.catch_up()?;
+
         let engine = self.engine;
         let job = Arc::clone(&self.job);
         let began_us = self.clock.now().mono_us;
         engine.hold_slots(job.slots());
         let result = self.hand_over();
         engine.release_slots(job.slots());
+
         let held_us = self.clock.now().mono_us - began_us;
         log::notice(&format!("Slot migration {} held writes for {held_us} microseconds", job.name));
         result
@@ -439,6 +452,7 @@ impl Export {
     fn hand_over(&mut self) -> Result<(), ExportError> {
         let patience_ms = 2 * self.engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
         let until_ms = self.now_ms() + patience_ms;
+
         self.send_changes()?;
         self.set(State::Paused);
         self.send_control("PAUSED")?;
@@ -449,16 +463,19 @@ impl Export {
                 return Err(ExportError::NotRequested);
             }
         }
+
         self.engine.hold_reads(self.job.slots());
         self.set(State::Granted);
         // A cancellation before this state must win.
         if self.job.is_over() {
             return Err(ExportError::Cancelled);
         }
+
         if !group::record(self.engine, &self.job) {
             return Err(ExportError::NotSettled);
         }
         self.send_control("FAILOVER-GRANTED")?;
+
         // The target accepts a grant for up to two seconds, however short the time-out is.
         // A group need not outwait it, because it can ask for the outcome.
         let is_group = self.job.parties.get().is_some();
@@ -473,6 +490,7 @@ impl Export {
             drop(self.keep_alive());
             thread::sleep(CLAIM_POLL);
         }
+
         Err(if is_group { ExportError::NotSettled } else { ExportError::NotClaimed })
     }
 }

@@ -270,18 +270,21 @@ impl PeerLink {
                 NodeClient::dial(engine, tls, &self.address.host, self.address.port, PATIENCE)?
             }
         };
+
         let local = client.client.stream().socket().local_addr().map_err(NodeError::Socket)?;
         let address = own_address(engine, self.services, &local.ip().to_string());
         let sent_at = engine.host.boot_time();
         let Some(request) = group::with(engine, |machine| machine.request(address)) else {
             return Ok(());
         };
+
         let mut command = Vec::new();
         push_command(&mut command, &["REPLCONF", request.option(), &request.to_string()]);
         let reply = client.ask(&command, PATIENCE)?;
         let response = reply.bytes().and_then(|text| Response::parse(str::from_utf8(text).ok()?));
         let response =
             response.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
+
         group::with(engine, |machine| {
             machine.handle_response(&self.address, &request, sent_at, response)
         });

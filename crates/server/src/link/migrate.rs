@@ -123,6 +123,7 @@ impl MigrateWorkers {
             }
         };
         drop(queues);
+
         if let Some(mut round) = left {
             round.broken = Some(Broken::Connecting);
             finish(engine, *round);
@@ -203,6 +204,7 @@ impl MigrateWorker {
         if self.connection.as_ref().is_some_and(|connection| !is_reusable(connection)) {
             self.connection = None;
         }
+
         let connection = match self.connection.take() {
             Some(connection) => self.connection.insert(connection),
             None => {
@@ -216,10 +218,12 @@ impl MigrateWorker {
             }
         };
         connection.wait_at_most(target.timeout)?;
+
         let engine = self.engine;
         let client = round.client();
         let is_awaited =
             |silence| silence < target.timeout && engine.clients.by_id(client).is_some();
+
         // The target's password may have changed since the last round.
         let (greeting, count) = round.greeting(connection.db != Some(target.db));
         connection.send(&greeting)?;
@@ -230,6 +234,7 @@ impl MigrateWorker {
             }
         }
         connection.db = Some(target.db);
+
         connection.send(&round.commands())?;
         for _ in 0..round.len() {
             let answer = connection.read_reply(&is_awaited)?;

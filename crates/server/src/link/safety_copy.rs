@@ -55,11 +55,13 @@ impl SafetyCopy {
         let has_data = !is_empty(engine) || !engine.scripts.sources().is_empty();
         let mut is_needed = settings.restart_protection && has_data && !is_proved && !is_left;
         plant!(NoCopyAfterRestart, is_needed &= view.freshness != Freshness::Unknown);
+
         // This forgets a copy that has failed.
         self.await_end(Duration::ZERO);
         if !is_needed || self.copied.as_ref() == Some(lineage) {
             return;
         }
+
         log::warning(match relation {
             Relation::Ahead => "The primary lacks writes that this server has. They are dropped.",
             _ => "The primary may lack writes that this server has.",
@@ -67,6 +69,7 @@ impl SafetyCopy {
         if settings.rdb_del_sync_files && settings.save_points.is_empty() && !settings.append_only {
             return log::warning("rdb-del-sync-files forbids a copy of the old data on disk.");
         }
+
         let (sender, outcome) = channel();
         let spawned = instance::spawn("set-aside", move || {
             let result = copy(engine);
@@ -79,6 +82,7 @@ impl SafetyCopy {
         if let Err(error) = spawned {
             warn(&error);
         }
+
         *self = Self { copied: Some(lineage.clone()), outcome: Some(outcome) };
     }
 

@@ -66,6 +66,7 @@ pub(super) fn receive(
 ) -> Result<(), LinkError> {
     let engine = connection.context.engine;
     connection.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
+
     let mode = engine.runtime().0.settings.replica.diskless_load;
     let is_in_group = engine.group.is_on();
     let is_direct = match mode {
@@ -74,15 +75,18 @@ pub(super) fn receive(
         DisklessLoad::WhenEmpty => is_empty(engine),
         DisklessLoad::Swap | DisklessLoad::Always => true,
     };
+
     let size = total.map_or("streamed".to_owned(), |bytes| format!("{bytes} bytes"));
     let to = if is_direct { "parser" } else { "disk" };
     log::notice(&format!("MASTER <-> REPLICA sync: receiving {size} from master to {to}"));
+
     if is_direct {
         let mut ready = Vec::new();
         let mut is_complete = false;
         while !is_complete && ready.len() < header_size(&ready) {
             is_complete = connection.read_snapshot(&mut ready)?;
         }
+
         let origin = Origin::read(&ready[..]);
         let from = Payload::Link { ready, at: 0, is_complete };
         let position = origin.position_at(id, offset);
@@ -92,14 +96,17 @@ pub(super) fn receive(
             replace(connection, from, total, position)?;
         }
         adopt_open_slots(engine, origin);
+
         let settings = &engine.runtime().0.settings;
         let is_saved = !settings.save_points.is_empty() && !settings.append_only;
         engine.saves.change(|state| state.scheduled |= is_saved);
         return Ok(());
     }
+
     let mut received = Received::create(&engine.runtime().0.settings.dir, total)?;
     to_file(connection, &mut received)?;
     let received = received.finish()?;
+
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
     let bytes = file.metadata()?.bytes;
@@ -133,6 +140,7 @@ fn keep(connection: &PrimaryConnection<'_>, received: Replacement) {
         log::notice("Removing the RDB file used to load the data from the primary");
         return;
     }
+
     // A running save holds the old data and must not overwrite this file.
     let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms / 1000);
     let dirty = engine.counters().dirty;
@@ -141,6 +149,7 @@ fn keep(connection: &PrimaryConnection<'_>, received: Replacement) {
         .commit(&settings.dbfilename)
         // The AOF holds the old data until it is restarted.
         .and_then(|()| if is_logged { Ok(()) } else { directory::outdate(settings) });
+
     if let Err(error) = &kept {
         log::warning(&format!(
             "Failed to keep the primary's snapshot as {}: {}",
@@ -299,17 +308,20 @@ fn swap(
     position: Position,
 ) -> Result<(), LinkError> {
     connection.await_copy()?;
+
     let engine = connection.context.engine;
     let services = connection.context.services;
     let bin = connection.context.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
+
     let is_same = *connection.resumable && engine.history.id() == position.lineage.current.id;
     let loading = if is_same {
         engine.loading.begin_aside()
     } else {
         engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0))
     };
+
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     trace::emit(|| Trace::FullSyncLoading);
     let aside = Aside::new(engine.shards.count());
@@ -319,6 +331,7 @@ fn swap(
         Ok((counts, _)) => source.drain().map(|()| counts),
         Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
     };
+
     let definitions = std::mem::take(&mut *aside.definitions.lock());
     let (fresh, functions) = aside.into_parts();
     let counts = match result {
@@ -331,11 +344,13 @@ fn swap(
             return Err(error);
         }
     };
+
     let _batch = engine.primary_link.begin_batch(connection.version).ok_or(LinkError::Obsolete)?;
     let replacing = discard_data(connection, &position)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *connection.resumable = false;
     apply::exchange(engine, &bin, lazy, now, fresh, position);
+
     load::load_definitions(engine, &definitions);
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
     engine.loading.set_incomplete(loaded.is_err());
@@ -344,6 +359,7 @@ fn swap(
         apply::empty(engine, &bin, now, lazy);
         return Err(LinkError::Unreadable(why));
     }
+
     *connection.resumable = true;
     replacing.complete();
     show_counts(engine, counts);
@@ -386,11 +402,13 @@ fn replace(
     position: Position,
 ) -> Result<(), LinkError> {
     connection.await_copy()?;
+
     let engine = connection.context.engine;
     let services = connection.context.services;
     let bin = connection.context.bin.clone();
     let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
+
     let replacing;
     let loading = {
         let _role = engine.failover.change_role();
@@ -403,6 +421,7 @@ fn replace(
         apply::empty(engine, &bin, now, lazy);
         loading
     };
+
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     trace::emit(|| Trace::FullSyncLoading);
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
@@ -412,6 +431,7 @@ fn replace(
         Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
     };
     let counts = result.inspect_err(|_| apply::empty(engine, &bin, now, lazy))?;
+
     let batch = engine.primary_link.begin_batch(connection.version);
     if batch.is_none() && !must_finish(engine) {
         return Err(LinkError::Obsolete);
@@ -421,6 +441,7 @@ fn replace(
         history::adopt(engine, position);
         engine.loading.set_incomplete(false);
     }
+
     drop(loading);
     *connection.resumable = true;
     replacing.complete();

@@ -152,6 +152,7 @@ impl BackupTask {
         if self.url.is_empty() {
             return LOOK;
         }
+
         let schedule = schedule(settings);
         let now_s = self.now_s();
         let next_s = if self.is_listed { schedule.next(self.newest_s, now_s) } else { now_s };
@@ -161,6 +162,7 @@ impl BackupTask {
         if next_s > now_s || self.engine.loading.is_on() {
             return LOOK.min(until(next_s, self.clock.now().unix_ms));
         }
+
         match self.attempt(settings, schedule) {
             Ok(()) => {
                 self.failures = 0;
@@ -187,6 +189,7 @@ impl BackupTask {
         let engine = self.engine;
         let stop = move || engine.stopping.load(Ordering::Relaxed);
         let destination = Destination::open(&settings.url, &stop)?;
+
         if !self.is_listed {
             let found = destination.list()?;
             if let Some(newest) = found.first() {
@@ -199,9 +202,11 @@ impl BackupTask {
             }
             self.is_listed = true;
         }
+
         if !schedule.is_due(self.newest_s, self.now_s()) {
             return Ok(());
         }
+
         self.publish(|backup| backup.in_progress = true);
         let result = self.back_up(&destination, settings);
         self.publish(|backup| backup.in_progress = false);
@@ -216,12 +221,14 @@ impl BackupTask {
         let folder = self.engine.runtime().0.settings.dir.clone();
         let path = folder.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
         let (file, at_s) = self.take(&path)?;
+
         let name = name::of(&self.run_id, at_s);
         let sent = destination.send(file.path(), &name)?;
         drop(file);
         if settings.verify {
             verify(destination, &name, sent)?;
         }
+
         let url = destination.url_of(&name);
         log::notice(&format!("Backup of {} bytes saved to {url}", sent.bytes));
         self.newest_s = Some(at_s);
@@ -230,6 +237,7 @@ impl BackupTask {
             backup.last_bytes = sent.bytes;
             backup.last_url = url;
         });
+
         let keep = Keep {
             hourly: settings.keep_hourly,
             daily: settings.keep_daily,

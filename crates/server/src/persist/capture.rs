@@ -122,15 +122,18 @@ impl Records {
             let _uncounted = Uncounted::new(encoded.bytes.capacity());
             write(&encoded);
         };
+
         let mut parts = self.parts();
         let current = parts.encoded.last().map(|last| last.db).or(current);
         for encoded in std::mem::take(&mut parts.encoded) {
             write(encoded);
         }
+
         // No other record may be written into the middle of an open one.
         if parts.open.is_some() {
             return;
         }
+
         parts.steps += 1;
         let with_writers = is_last || parts.steps >= LOOK_EVERY;
         if with_writers {

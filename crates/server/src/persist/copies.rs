@@ -159,6 +159,7 @@ impl Queue {
             self.runs.push(Run { db, ..spare });
         }
         let Some(run) = self.runs.last_mut() else { return 0 };
+
         let before = run.len() + run.retained.bytes();
         match captured {
             Captured::Entry(entry) => run.entries.extend_from_slice(entry.bytes),
@@ -179,6 +180,7 @@ impl Queue {
                 run.shared.push(shared);
             }
         }
+
         run.count_buffers();
         run.len() + run.retained.bytes() - before
     }
@@ -234,6 +236,7 @@ impl Copies {
             };
             runs.extend(taken.into_iter().map(|run| (lane, run)));
         }
+
         runs.sort_by_key(|(_, run)| (Some(run.db) != first, run.db));
         for (lane, mut run) in runs {
             each(&run);

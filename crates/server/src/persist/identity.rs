@@ -141,6 +141,7 @@ impl IdentityFile {
         let state = *self.state.lock();
         let identity = group::with(engine, |machine| machine.identity());
         let Some(mut identity) = identity.filter(|_| state.is_wanted) else { return Ok(()) };
+
         identity.current_term = identity.current_term.max(term);
         if let Some(old) = state.written.filter(|old| old.id == identity.id) {
             let has_term = old.acknowledged.term == identity.acknowledged.term;
@@ -159,6 +160,7 @@ impl IdentityFile {
             }
             aof.sync_now(engine)?;
         }
+
         let result = write(&path(engine), ALWAYS, identity);
         *self.state.lock() = State { written: Some(identity), is_durable: result.is_ok(), ..state };
         result

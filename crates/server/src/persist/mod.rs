@@ -74,6 +74,7 @@ impl Form {
             // A replica of Redis does not tell its version.
             Reader::Replica(_) => Dialect::choose(Readers { named: None, ..readers }, content),
         };
+
         let backlen = match reader {
             Reader::Replica(ReplicaVersion::Valkey91) => Some(Backlen::Short),
             Reader::Replica(ReplicaVersion::Valkey8 | ReplicaVersion::Valkey90) => {
@@ -85,9 +86,11 @@ impl Form {
             }
             _ => readers.backlen,
         };
+
         let server = if asked == readers.named { readers.server() } else { settings.compat };
         let dialect =
             dialect.read_by(Readers { backlen, ..readers }).compress(settings.rdb_compression);
+
         let strict = asked.map(|server| match server {
             Compat::Redis70 => "redis-7.0",
             Compat::Redis72 => "redis-7.2",

@@ -91,6 +91,7 @@ fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, Re
         log_restored(&good, "the object");
         return Ok(file);
     }
+
     let found = destination.list()?;
     for backup in &found {
         let object = destination.read(&backup.name)?;
@@ -106,6 +107,7 @@ fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, Re
             }
         }
     }
+
     Err(match found.len() {
         0 => RestoreError::NoBackup,
         count => RestoreError::AllCorrupt(count),

@@ -73,6 +73,7 @@ pub(super) fn after_aof(
     verdicts: &[Verdict],
 ) -> io::Result<()> {
     let last = manifest.files().zip(verdicts).filter(|(_, verdict)| verdict.sealed > 0).last();
+
     // The bytes after the last seal of the whole AOF. They may span several files.
     let mut unsealed = 0;
     for verdict in verdicts {
@@ -81,6 +82,7 @@ pub(super) fn after_aof(
         }
         unsealed += verdict.good.saturating_sub(verdict.sealed);
     }
+
     let base =
         manifest.base.as_ref().map(|base| File::open(&folder.join(&base.name))).transpose()?;
     // After an edit, a replaced base or a failed command, the data is that of no position.
@@ -88,6 +90,7 @@ pub(super) fn after_aof(
         && !base.is_some_and(|file| Origin::read(file).is_no_base)
         && engine.replicas.stream_errors.load(Ordering::Relaxed) == 0
         && (unsealed == 0 || !(engine.primary_link.is_on() || engine.group.has_group_data()));
+
     let mut found = None;
     let mut backlog = Vec::new();
     if is_sound && let Some((entry, verdict)) = last {
@@ -100,6 +103,7 @@ pub(super) fn after_aof(
         after_recovery(engine);
         return Ok(());
     };
+
     let current = &position.lineage.current;
     if unsealed > 0 {
         log::notice("The AOF has no replication position after its last checksum");
@@ -107,6 +111,7 @@ pub(super) fn after_aof(
     } else if let Point::Logged(offset) = current.end {
         log::notice(&format!("The AOF ends at replication ID {}, offset {offset}", current.id));
     }
+
     let _all = engine.shards.lock_all();
     // The replay has found the newest membership.
     history::adopt(engine, Position { membership: engine.group.membership(), ..position });

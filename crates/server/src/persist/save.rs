@@ -60,6 +60,7 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
     let dirty = cut.dirty;
     let result = replace_file(engine, settings, cut);
     let ended_s = engine.host.now().steady_ms / 1000;
+
     match result {
         Ok(()) => {
             log::notice("DB saved on disk");
@@ -121,10 +122,12 @@ pub(super) fn write_base(
             }
         }
     });
+
     if let Err(error) = switched {
         cut.abandon(engine);
         return Err(error);
     }
+
     if settings.aof_has_snapshot {
         return cut.write(engine, settings, path, true)?.finish();
     }
@@ -251,9 +254,11 @@ impl Cut {
             decay_minutes: settings.lfu_decay_minutes,
         };
         let with_access = settings.maxmemory > 0 && runtime.policy.uses_access();
+
         let sizes = sizes(engine);
         let keys = sizes.values().map(|(keys, _)| keys).sum();
         engine.saves.change(|state| state.progress = (0, keys));
+
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
         let mut libraries = Vec::new();
@@ -267,6 +272,7 @@ impl Cut {
             let content = Content { has_field_expiry, has_functions: !libraries.is_empty() };
             let form = Form::of(settings, predecessor, reader, content);
             let records = Arc::new(Records::new(form, clock, with_access));
+
             if engine.loading.is_incomplete() {
                 log::warning("No snapshot is taken before the full synchronization is complete");
                 engine.saves.cancel();
@@ -277,6 +283,7 @@ impl Cut {
                 engine.saves.cancel();
                 records.give_up();
             }
+
             at_cut();
             // After a restart, a replica that lacks a write must synchronize in full.
             let is_sound = engine.primary_link.divergence().is_none();
@@ -286,10 +293,12 @@ impl Cut {
                 );
                 records.give_up();
             }
+
             let origin = is_sound.then(|| Origin::at_cut(engine));
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.counters().dirty))
         });
+
         // The operator is told if the content has forced a newer format than the settings ask for.
         let plainest = Form::of(settings, predecessor, reader, Content::default());
         if form.dialect != plainest.dialect {
@@ -298,6 +307,7 @@ impl Cut {
             let readers = form.dialect.readers();
             log::notice(&format!("The snapshot needs {readers} or later, because it has {what}"));
         }
+
         // The cut may have waited for a slow command. The file must not be dated before that write.
         let now = engine.host.now();
         let cut_ns = timer.ticks_ns() - began_ns;
@@ -385,6 +395,7 @@ impl Cut {
         let mut sections = Sections::default();
         let mut synced = 0;
         let mut share = Share::new(&self.clock);
+
         let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), || {
             if engine.saves.is_cancelled() {
                 records.give_up();
@@ -392,6 +403,7 @@ impl Cut {
             if result.is_err() || records.is_given_up() {
                 return records.discard();
             }
+
             let is_pressed = records.is_pressed();
             match drain(records, false, &self.sizes, &mut sections, writer) {
                 Ok(keys) => after_keys(engine, keys),
@@ -400,6 +412,7 @@ impl Cut {
             if self.rests {
                 share.rest(is_pressed);
             }
+
             if result.is_ok()
                 && settings.rdb_incremental_fsync
                 && writer.written() - synced > SYNC_EVERY
@@ -411,6 +424,7 @@ impl Cut {
                 records.give_up();
             }
         });
+
         log::debug(&format!(
             "Snapshot: cut took {} us; shard locks held {} times, {} us in total, longest {} us, \
              {} holds above {} us",
@@ -421,11 +435,13 @@ impl Cut {
             holds.long,
             snapshot::LONG_NS / 1000,
         ));
+
         result?;
         if records.is_given_up() && records.refusal().is_none() {
             let why = if engine.saves.is_cancelled() { "cancelled" } else { "a value was lost" };
             return Err(io::Error::other(why));
         }
+
         after_keys(engine, drain(records, true, &self.sizes, &mut sections, writer)?);
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));
@@ -531,6 +547,7 @@ fn drain(
         }
         writer.records(&run.bytes)
     };
+
     records.drain(is_last, current, |run| {
         let Ok(before) = keys else { return };
         keys = write(run).map(|()| before + run.keys);
@@ -548,6 +565,7 @@ fn after_keys(engine: &Engine, keys: u64) {
     if engine.saves.running() == Some(Work::Copy) {
         return;
     }
+
     for key in 1..=keys {
         let delay = engine.runtime().0.settings.key_save_delay;
         let mut left = match delay {
@@ -557,6 +575,7 @@ fn after_keys(engine: &Engine, keys: u64) {
             _ if key % delay.unsigned_abs() == 0 => Duration::from_micros(1),
             _ => Duration::ZERO,
         };
+
         while !left.is_zero() {
             let is_over = engine.saves.is_cancelled() || engine.stopping.load(Ordering::Relaxed);
             if is_over || engine.runtime().0.settings.key_save_delay == 0 {
@@ -618,11 +637,13 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
 pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
     /// Seconds after a failed save during which save points are ignored.
     const REST_S: i64 = 5;
+
     let saves = &engine.saves;
     let state = saves.state();
     if state.scheduled {
         return saves.try_claim(Work::BackgroundSave, now_s);
     }
+
     let points = &engine.runtime().0.settings.save_points;
     if points.is_empty() || (saves.has_failed() && now_s - state.tried_s < REST_S) {
         return None;
@@ -633,12 +654,14 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
         log::notice("The last save has failed. Trying again...");
         return Some(claim);
     }
+
     let dirty = i64::try_from(engine.unsaved_changes()).unwrap_or(i64::MAX);
     if dirty == 0 {
         return None;
     }
     let age_s = now_s - state.last_s;
     let point = points.iter().find(|point| dirty >= point.changes && age_s > point.seconds)?;
+
     let claim = saves.try_claim(Work::BackgroundSave, now_s)?;
     log::notice(&format!("{} changes in {} seconds. Saving...", point.changes, point.seconds));
     trace::emit(|| Trace::SavePointReached);

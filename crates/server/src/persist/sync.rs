@@ -158,6 +158,7 @@ impl Syncs {
         if rules.is_diskless && request.takes_stream && rules.delay_ms > 0 {
             log::notice("Delay next BGSAVE for diskless SYNC");
         }
+
         let client = request.client;
         let mut queue = self.lock();
         queue.waiting.push(Waiting { request, since_ms: clock.now().steady_ms });
@@ -168,6 +169,7 @@ impl Syncs {
         }
         queue.attended = true;
         drop(queue);
+
         let syncs = Arc::clone(self);
         let started = instance::spawn("sync", move || syncs.attend(engine, clock));
         if started.is_err() {
@@ -301,6 +303,7 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
     let mut start = Start::default();
     let mut at_cut = || start.note(engine, requests);
     let content = requests.first().map(|request| request.wants.content).unwrap_or_default();
+
     let written = if content == SnapshotContent::All {
         let cut = Cut::take(reader(requests), engine, now, at_cut);
         cut.write(engine, settings, &path, false)
@@ -311,12 +314,14 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
         let with_functions = content == SnapshotContent::Functions;
         save::without_keys(engine, &path, now, reader(requests), with_functions)
     };
+
     let sent = written.and_then(|temporary| {
         let bytes = temporary.file().metadata()?.bytes;
         // Each replica needs a position of its own. The open files outlive the temporary name.
         let open = |_| Ok(Form::File { file: Box::new(File::open(&path)?), bytes });
         requests.iter().map(open).collect::<io::Result<Vec<Form>>>()
     });
+
     match sent {
         Ok(forms) => {
             for (request, form) in requests.iter().zip(forms) {

@@ -54,6 +54,7 @@ impl Checks {
             }
             return state.error.clone();
         }
+
         let shared = Arc::clone(&self.0);
         let started = instance::spawn("dir-check", move || {
             let error = check();
@@ -63,6 +64,7 @@ impl Checks {
         if let Err(error) = started {
             return Some(format!("No thread could be started: {}", reason(&error)));
         }
+
         state.began = Some(now);
         ended.wait_for(&mut state, WAIT);
         state.error.clone()

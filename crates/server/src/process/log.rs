@@ -239,6 +239,7 @@ fn format(rules: &Rules, role: Role, level: LogLevel, unix_ms: i64, text: &str) 
         LogLevel::Notice | LogLevel::Nothing => ('*', "notice"),
         LogLevel::Warning => ('#', "warning"),
     };
+
     // Writing to a string cannot fail.
     let _ = match rules.format {
         LogFormat::Legacy => write!(out, "{pid}:{letter} {stamp} {mark} {text}"),

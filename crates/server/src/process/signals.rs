@@ -28,6 +28,7 @@ const STEP: Duration = Duration::from_millis(10);
 /// Starts the thread that waits for signals.
 pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Result<()> {
     let signals = Signals::catch(&[SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM])?;
+
     // The final save may take long, and a second SIGINT must not wait for it.
     let (stops, asked) = channel();
     thread::spawn("shutdown", move || {
@@ -37,6 +38,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
             }
         }
     })?;
+
     thread::spawn("signals", move || {
         let mut interrupts = 0;
         signals.for_each(|signal| {
@@ -46,6 +48,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
                     || engine.shutdown.has_begun()
                     || engine.shutdown.is_on()
             };
+
             match signal {
                 SIGHUP => {}
                 SIGALRM => log::warning("Received SIGALRM. The server keeps running."),

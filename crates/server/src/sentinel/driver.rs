@@ -89,12 +89,15 @@ impl Watcher {
             level: None,
             unsaved: false,
         };
+
         driver.save();
         anyhow::ensure!(!driver.unsaved, "The configuration file cannot be written. Exiting...");
+
         log::notice(&format!("Sentinel ID is {}", driver.machine.globals().myid));
         trace::emit(|| Trace::Identified { id: driver.machine.globals().myid.clone() });
         driver.machine.announce_start();
         driver.perform();
+
         let watcher: &'static Self = Box::leak(Box::new(Self(Mutex::new(driver))));
         engine.set_sentinel(watcher);
         instance::spawn("sentinel", move || watcher.run(engine, poll))?;
@@ -146,6 +149,7 @@ impl sentinel::Sentinel for Watcher {
             }
             _ => driver.machine.command(args, reply),
         }
+
         let is_one_of = |names: &[&str]| {
             args.get(1).is_some_and(|word| names.iter().any(|name| is(word, name)))
         };
@@ -157,6 +161,7 @@ impl sentinel::Sentinel for Watcher {
             driver.save();
             is_saved = !driver.unsaved;
         }
+
         // An unsaved vote could be cast twice, and an operator's changes must survive a restart.
         if !is_saved && (is_one_of(&VOTE_COMMANDS) || is_one_of(&PERSISTED_COMMANDS)) {
             reply.truncate(start);
@@ -281,6 +286,7 @@ impl Driver {
             if outputs.is_empty() {
                 return saved;
             }
+
             for output in outputs {
                 match output {
                     Output::Open { link, ip, port } => self.open(link, &ip, port),

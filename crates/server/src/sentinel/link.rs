@@ -77,6 +77,7 @@ impl Link {
             Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),
         };
         socket.register(registry, token)?;
+
         let limits = ReplyLimits { bulk_bytes: REPLY_MAX, elements: ELEMENTS_MAX, depth: 8 };
         Ok(Self {
             socket,
@@ -153,6 +154,7 @@ impl Link {
             stream.set_nodelay(true)?;
             self.phase = Phase::Handshaking;
         }
+
         if self.phase == Phase::Handshaking {
             if !self.advance_handshake()? {
                 return Ok(());
@@ -162,6 +164,7 @@ impl Link {
             let local = local.map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
             link_events.push(LinkEvent::Opened(local));
         }
+
         self.flush()?;
         self.read(link_events)
     }

@@ -126,10 +126,12 @@ pub(crate) fn machine(
         Some(myid) => myid,
         None => random_hex(20)?,
     };
+
     let port = announced_port(settings);
     let mut globals = Globals::new(myid, port);
     globals.password = String::from_utf8_lossy(&settings.requirepass).into_owned();
     globals.log_level = settings.log_level as usize;
+
     let mut machine = Sentinel::new(globals, Box::new(Machine), seed, now);
     machine.load(&lines).map_err(|(at, wrong)| {
         let (number, words) = loaded.sentinel.get(at).cloned().unwrap_or_default();

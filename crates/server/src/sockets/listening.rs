@@ -192,6 +192,7 @@ impl Listening {
             Endpoint::Unix { .. } => true,
         };
         let (mut kept, mut leaving): (Vec<Open>, Vec<Open>) = state.open.drain(..).partition(stays);
+
         let kept_before = kept.len();
         let mut in_the_way: Vec<Endpoint> = Vec::new();
         let mut failed = false;
@@ -199,6 +200,7 @@ impl Listening {
             if kept.iter().any(|open| open.endpoint == endpoint) {
                 continue;
             }
+
             // An old socket that conflicts with the new one must be closed before the bind.
             for open in leaving.extract_if(.., |open| open.endpoint.overlaps(&endpoint)) {
                 in_the_way.push(open.endpoint);
@@ -218,6 +220,7 @@ impl Listening {
                 }
             }
         }
+
         if !failed {
             drop(leaving);
             state.open = kept;
@@ -226,6 +229,7 @@ impl Listening {
             state.words.clone_from(&settings.bind);
             return Ok(());
         }
+
         // Roll back: close the new sockets and reopen the closed ones.
         kept.truncate(kept_before);
         kept.append(&mut leaving);

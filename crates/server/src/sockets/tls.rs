@@ -180,6 +180,7 @@ impl Tls {
         if interval_ms == 0 || !(wanted.acceptor || wanted.connector) {
             return;
         }
+
         let version = {
             let mut state = self.state();
             if state.looking || now_ms.abs_diff(state.looked_ms) < interval_ms {
@@ -189,6 +190,7 @@ impl Tls {
             state.looked_ms = now_ms;
             state.version
         };
+
         let options = settings.options.clone();
         let started = instance::spawn("tls-reload", move || {
             self.reload(&options, wanted, version);

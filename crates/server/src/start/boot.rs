@@ -174,8 +174,10 @@ fn take_recovery(args: &mut Vec<OsString>) -> anyhow::Result<Recovery> {
         "--recovery-hold",
         "0",
     ];
+
     let until = take_option(args, "--recover-until", "a target (time:, offset: or before:)")?;
     let until = until.map(|text| Until::parse(&text.to_string_lossy())).transpose()?;
+
     let from =
         take_option(args, "--recover-from", "a directory")?.map(std::path::absolute).transpose();
     let from = from.map_err(|error| anyhow!("--recover-from: {error}"))?;

@@ -161,6 +161,7 @@ fn start(folder: &Path, options: &[&str]) -> anyhow::Result<Running> {
     if options.contains(&"-") {
         bail!("'-' (read the configuration from stdin) is not supported in an embedded server");
     }
+
     let mut config = Config::new(&Surroundings { cores: 1, folder: folder.to_owned() });
     let socket = folder.join("socket");
     let defaults: [&[u8]; 8] = [
@@ -175,12 +176,14 @@ fn start(folder: &Path, options: &[&str]) -> anyhow::Result<Running> {
     ];
     parse::load(&mut config, &parse::options_text(&defaults), &Disk)
         .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
+
     let options: Vec<OsString> = options.iter().map(OsString::from).collect();
     let (config, _) = configuration::load(config, &options)?;
     let settings = Settings::of(&config);
     if let Some(NotApplied { id, cause }) = refused_if_embedded(&settings) {
         bail!("{}: {cause}", id.directive().name);
     }
+
     running::start(
         config,
         &settings,
@@ -232,11 +235,13 @@ fn stop(running: Running, instance: &Instance) {
     let engine = running.engine;
     let shared = running.shared;
     let host = running.host;
+
     let waited_from_ns = shared.clock.ticks_ns();
     let waited = || Duration::from_nanos(shared.clock.ticks_ns() - waited_from_ns);
     while shared.aof.writes_first(engine) && waited() < FIRST_FILE {
         thread::sleep(STEP);
     }
+
     if !engine.stopping.load(Ordering::Relaxed) {
         let order = Order {
             save: LastSave::AsConfigured,
@@ -247,6 +252,7 @@ fn stop(running: Running, instance: &Instance) {
         };
         shutdown::begin(engine, order, shared.clock.now().steady_ms);
     }
+
     // There is no caller to report a failure to. The files stay as they are.
     drop(running.wait());
     host.end();

@@ -331,6 +331,7 @@ impl Process {
         {
             return Err(refused);
         }
+
         let dir = const { table::id("dir") };
         let maxclients = const { table::id("maxclients") };
         let runtime =
@@ -341,21 +342,25 @@ impl Process {
         if let Some(cause) = self.engine.get().and_then(|engine| group_obstacle(engine, settings)) {
             return Err(cause.of(const { table::id("min-sync-replicas") }));
         }
+
         if changed.contains(&maxclients) && instance::owns_process() {
             open_files::allow(settings.maxclients, self.loops)
                 .map_err(|most| Cause::OpenFiles { most }.of(maxclients))?;
         }
+
         let tls_id = changed.iter().copied().find(|id| tls::concerns(*id));
         let prepared = match tls_id {
             Some(id) => Some(Tls::prepare(settings).map_err(|_| Cause::Tls.of(id))?),
             None => None,
         };
+
         let mut before = None;
         if changed.contains(&dir) {
             before = Some(
                 self.change_folder(settings).map_err(|error| Cause::Directory(error).of(dir))?,
             );
         }
+
         let oom = const { table::id("oom-score-adj") };
         let oom_values = const { table::id("oom-score-adj-values") };
         let is_replica = self.engine.get().is_some_and(|engine| engine.primary_link.is_on());
@@ -372,8 +377,10 @@ impl Process {
                 }
             }
         }
+
         // Install TLS before opening the port, so that the first client can use it.
         let tls_before = prepared.map(|prepared| self.listening.tls.put(prepared));
+
         let port = const { table::id("port") };
         let tls_port = const { table::id("tls-port") };
         let bind = const { table::id("bind") };
@@ -394,6 +401,7 @@ impl Process {
             let cause = if id == bind { Cause::Bind } else { Cause::Port };
             return Err(cause.of(id));
         }
+
         let allocator_thread = const { table::id("jemalloc-bg-thread") };
         if changed.contains(&allocator_thread) && instance::owns_process() {
             crate::process::allocator::run_in_background(settings.allocator_thread);
@@ -406,12 +414,14 @@ impl Process {
         {
             engine.primary_link.was_writable.store(true, Ordering::Relaxed);
         }
+
         if let Some(engine) = self.engine.get() {
             self.links.identity.configure(engine, settings);
             group::configure(engine, self.links, settings);
         }
         crate::process::crash::configure(settings.crash_log);
         log::configure(settings);
+
         if changed.contains(&const { table::id("aof-disable-auto-gc") }) {
             self.aof.end_history(settings);
         }

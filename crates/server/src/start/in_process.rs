@@ -152,6 +152,7 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     let threads: usize = threads.parse()?;
     let time = Duration::from_secs_f64(seconds.parse()?);
     anyhow::ensure!((1..=64).contains(&threads), "1 to 64 threads");
+
     let parts = engine(threads)?;
     let mut filler = Driver::new(&parts, 0);
     filler.begin_iteration();
@@ -159,6 +160,7 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     for key in 0..KEYS {
         filler.run(&request(&[b"SET", &key_name(key), &value]));
     }
+
     let ready = Barrier::new(threads + 1);
     let stop = AtomicBool::new(false);
     let parts = &parts;
@@ -170,10 +172,12 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
             let drive = move || drive(parts, index, workload, ready, stop);
             handles.push(std::thread::Builder::new().spawn_scoped(scope, drive)?);
         }
+
         ready.wait();
         let began = parts.shared.clock.ticks_ns();
         std::thread::sleep(time);
         stop.store(true, Ordering::Relaxed);
+
         let mut commands = 0;
         let mut cpu_ns = 0;
         for handle in handles {
@@ -183,6 +187,7 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
         }
         anyhow::Ok((commands, cpu_ns, parts.shared.clock.ticks_ns() - began))
     })?;
+
     Ok(format!(
         "commands_per_s={:.0} cpu_ns_per_command={:.1}",
         commands as f64 * 1e9 / elapsed as f64,
@@ -203,6 +208,7 @@ fn drive(
     let mut driver = Driver::new(parts, index);
     driver.begin_iteration();
     ready.wait();
+
     let mut commands = 0;
     let began = thread_ns();
     'work: loop {
@@ -275,12 +281,14 @@ fn grow(keys: u64) -> anyhow::Result<String> {
     let mut longest = 0;
     let mut over = 0u64;
     let mut peak = 0;
+
     for key in 0..keys {
         let one = request(&[b"SET", &key_name(key), &value]);
         if key.is_multiple_of(1024) {
             driver.begin_iteration();
             peak = peak.max(ochre_base::memory::used());
         }
+
         let began = thread_ns();
         driver.run(&one);
         let took = thread_ns() - began;
@@ -288,6 +296,7 @@ fn grow(keys: u64) -> anyhow::Result<String> {
         longest = longest.max(took);
         over += u64::from(took > 200_000);
     }
+
     let settled = ochre_base::memory::used();
     let (bare_over, bare_longest) = touch(settled);
     let shown: Vec<String> = below

@@ -82,11 +82,13 @@ pub(crate) fn assemble(
         [] => ochre_base::hash::seed(u64::from_le_bytes(random_bytes()?)),
         text => ochre_base::hash::seed(ochre_base::hash::key_of(text)),
     };
+
     ochre_base::pool::configure(usage::memory_max(), usage::memory_room);
     if instance::owns_process() {
         allocator::configure_decay();
         allocator::run_in_background(settings.allocator_thread);
     }
+
     let mut polls = Vec::new();
     let mut mailboxes = Vec::new();
     let mut intakes = Vec::new();
@@ -96,6 +98,7 @@ pub(crate) fn assemble(
         intakes.push(Intake::new(poll.waker()));
         polls.push(poll);
     }
+
     let shared: &'static Shared = Box::leak(Box::new(Shared {
         clock: Clock::new(),
         // Loop 0 accepts.
@@ -110,9 +113,11 @@ pub(crate) fn assemble(
         oom_score: OomScore::default(),
         unix_path: settings.unixsocket.iter().map(|path| path.display().to_string()).collect(),
     }));
+
     let run_id: String = random_bytes::<20>()?.iter().map(|byte| format!("{byte:02x}")).collect();
     let host = Process::new(shared, settings, run_id, manager);
     let host: &'static Process = Box::leak(Box::new(host));
+
     let registry = match config.renames() {
         [] if !is_sentinel => commands::table::standard(),
         renames => {
@@ -120,10 +125,12 @@ pub(crate) fn assemble(
             Box::leak(Box::new(renamed.map_err(|(_, why)| anyhow::anyhow!(why))?))
         }
     };
+
     let runtime = RuntimeConfig::of(settings.clone());
     let engine = Engine::new(mailboxes, runtime, config, registry, host);
     let engine: &'static Engine = Box::leak(Box::new(engine));
     host.attach(engine);
+
     let slots = settings.cluster.enabled.then(|| engine.shards.count());
     anyhow::ensure!(
         slots.is_none() || instance::owns_process(),
@@ -135,6 +142,7 @@ pub(crate) fn assemble(
         is_chosen || slots.is_none(),
         "Another server in this process already uses a different key hashing mode."
     );
+
     Ok(Parts { engine, shared, host, polls, seed })
 }
 
@@ -178,6 +186,7 @@ pub(crate) fn start(
         manager: manager.clone(),
         unixsocket: settings.unixsocket.clone(),
     };
+
     let begun = running.listen(settings, early, polls.len()).and_then(|()| {
         listens();
         running.prepare(settings)?;
@@ -186,6 +195,7 @@ pub(crate) fn start(
             Purpose::Sentinel(loaded) => running.watch(settings, loaded, polls, seed),
         }
     });
+
     if let Err(error) = begun {
         running.stop_loops();
         if !instance::owns_process() {
@@ -219,11 +229,13 @@ impl Running {
         if let Some(watcher) = self.watcher {
             watcher.finish();
         }
+
         shared.aof.finish(engine);
         shared.identity.close(engine);
         // There is such a file only if a background save is running.
         drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
         crate::persist::aof::rewrite::remove_temporary(&engine.runtime().0.settings);
+
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
             log::notice("Removing the unix socket file.");
@@ -231,6 +243,7 @@ impl Running {
             #[expect(clippy::disallowed_methods, reason = "a socket is no stored file")]
             drop(std::fs::remove_file(path));
         }
+
         match shared.pool.take_failure() {
             Some(error) => anyhow::bail!("An event loop failed: {error}"),
             None => Ok(()),
@@ -302,6 +315,7 @@ impl Running {
             None
         };
         log::notice("Server initialized");
+
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
         if let Err(error) = received::remove_left(&settings.dir) {
@@ -311,6 +325,7 @@ impl Running {
         identity::check_before_load(settings, is_recovery).map_err(identity_error)?;
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::role::take_primary(engine);
+
         let bytes = if recovery.from.is_some() {
             // The size is not known here. Any number above 0 begins the loading state.
             1
@@ -319,11 +334,13 @@ impl Running {
         } else {
             load::size_at_start(engine)
         };
+
         // Event loops reply -LOADING if there is data to load.
         let loading = (bytes > 0).then(|| engine.loading.begin(began.steady_ms / 1000, bytes));
         if loading.is_some() {
             self.start_loops(std::mem::take(&mut polls), seed)?;
         }
+
         let now = || shared.clock.now();
         let busy = loading.as_ref().and_then(|_| self.manager.busy("Loading data"));
         let until = recovery.until.as_ref();
@@ -335,6 +352,7 @@ impl Running {
         let loaded = loaded.and_then(|()| keep_foreign_keys(engine));
         let loaded = loaded.and_then(|()| join_group(engine, shared));
         drop(busy);
+
         // A shutdown during loading is not a load failure.
         if loaded.is_err() && !engine.stopping.load(Ordering::Relaxed) {
             // Stop the event loops while still in the loading state, so that they do not touch the
@@ -342,6 +360,7 @@ impl Running {
             self.stop_loops();
             return loaded;
         }
+
         self.host.has_loaded.store(loaded.is_ok(), Ordering::Release);
         instance::spawn("aof-sync", move || shared.aof.sync_forever(engine))?;
         let has_loops = loading.is_some();
@@ -352,6 +371,7 @@ impl Running {
         if !has_loops {
             self.start_loops(polls, seed)?;
         }
+
         if loaded.is_ok() {
             link::start(engine, shared.link_services())?;
             if let Some((driver, data)) = node {

@@ -64,6 +64,7 @@ fn run(
         early = Early::open(&settings);
         background::daemonize().map_err(|error| anyhow::anyhow!("Failed to daemonize: {error}"))?;
     }
+
     if purpose.is_sentinel() {
         log::written_by(log::Writer::Sentinel);
     }
@@ -71,10 +72,12 @@ fn run(
     for notice in notices {
         log::warning(&notice.to_string());
     }
+
     container::check_maxmemory(settings.maxmemory);
     crate::process::data_directory::warn_if_unwritable(&settings);
     manager.begin();
     let settings = fit_clients(&mut config, settings);
+
     let mut pid_file = None;
     let listens = || pid_file = write_pid_file(&settings, background);
     let result =
@@ -85,6 +88,7 @@ fn run(
     if let Some(file) = pid_file {
         file.remove();
     }
+
     let restarts = result?;
     let name = if purpose.is_sentinel() { "Ochre Sentinel" } else { "Ochre" };
     log::warning(&format!("{name} is now ready to exit, bye bye..."));

@@ -82,10 +82,12 @@ impl Console {
             let why = "The user default has no password, so the console serves only this machine.";
             return Err(Response::text(403, why));
         }
+
         let Some(action) = request.path.strip_prefix("/api/") else {
             return Ok(Answer::Whole(assets::serve(request)));
         };
         guard::check_origin(request)?;
+
         let now_ms = engine.host.now().steady_ms;
         let cookie = guard::Cookie::new(runtime.settings.web.console.port, peer.has_tls);
         if action == "login" {
@@ -96,6 +98,7 @@ impl Console {
             let token = self.sessions.begin(Arc::clone(&user), &user.name, random, now_ms);
             return Ok(Answer::Whole(cookie.hand_over(&token)));
         }
+
         // Any change of a user replaces its value, so this comparison notices new rules too.
         let is_current = |user: &Arc<User>| {
             engine.acl.users().find(&user.name).is_some_and(|it| Arc::ptr_eq(it, user))
@@ -106,6 +109,7 @@ impl Console {
             let text = if engine.acl.needs_no_password() { "open" } else { "login" };
             return Err(Response::text(if action == "session" { 200 } else { 401 }, text));
         };
+
         let mut body = Vec::new();
         let mut reply = Reply::new(&mut body, Protocol::Resp3);
         match action {

@@ -133,6 +133,7 @@ impl Exchange {
             None if socket.may_hold_more(0, 1) => return Ok(Progress::More),
             None => return Ok(Progress::Waiting),
         }
+
         let answer = match http::parse(input, S::BODY_MAX) {
             Parsed::Incomplete => return Ok(Progress::More),
             Parsed::Invalid(response) => Answer::Whole(response),
@@ -142,6 +143,7 @@ impl Exchange {
                 site.answer(&request, &Peer { addresses, is_local, has_tls: socket.is_tls() })
             }
         };
+
         self.browser.bytes = match answer {
             Answer::Whole(response) => response.encode(),
             Answer::Relay(stream, commands) => {
@@ -151,6 +153,7 @@ impl Exchange {
                 Response::open_ended_head()
             }
         };
+
         self.request = None;
         self.deadline_ms = now_ms + RESPONSE_MS;
         Ok(Progress::More)
@@ -164,15 +167,18 @@ impl Exchange {
             self.browser.socket.close_notify();
             return Ok(Progress::Done);
         };
+
         // A browser that has gone must not leave a blocked client or a subscriber behind.
         if self.browser.socket.hang_up_probe().has_hung_up() {
             return Ok(Progress::Done);
         }
+
         // A server that refuses the connection stops reading, but has written the reason.
         if server.flush().is_err() {
             server.bytes = Vec::new();
             server.sent = 0;
         }
+
         match server.socket.read(chunk) {
             Ok(None) => return Ok(Progress::Waiting),
             Ok(Some(count @ 1..)) if self.relayed < RELAY_MAX => {

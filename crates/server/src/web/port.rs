@@ -174,6 +174,7 @@ fn serve<S: Site>(
             }
             _ => {}
         }
+
         let now_ms = clock.now().steady_ms;
         // One connection for each turn, so that a flood cannot replace requests before they are read.
         let accepted = listeners.lock().iter().find_map(|listener| listener.accept().ok()?);
@@ -192,6 +193,7 @@ fn serve<S: Site>(
             exchanges.push(new);
             debug_assert!(exchanges.len() <= CONNECTIONS_MAX);
         }
+
         exchanges.retain_mut(|exchange| {
             let progress = exchange.advance(&mut site, poll.registry(), now_ms);
             has_more |= matches!(progress, Ok(Progress::More));

@@ -107,10 +107,12 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
         if let Some(error) = refusal(view, &ranges) {
             return Err(error);
         }
+
         let [word, id, after @ ..] = &words[count..] else { return Err(SYNTAX) };
         if !is(word, "node") {
             return Err(SYNTAX);
         }
+
         let shown = String::from_utf8_lossy(id);
         let target = NodeId::parse(id)
             .ok_or_else(|| ReplyError::new(format!("ERR Invalid node name: {shown}")))?;
@@ -123,6 +125,7 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
         if node.is_replica {
             return Err(ReplyError::fixed("ERR Target node is not a master"));
         }
+
         let overlaps = |(a, b): &(u16, u16)| {
             jobs.iter().flat_map(|(other, _)| other).any(|(c, d)| a <= d && c <= b)
         };
@@ -132,6 +135,7 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
         jobs.push((ranges, target));
         rest = after;
     }
+
     let engine = cx.engine;
     let now_s = cx.worker.now.steady_ms / 1000;
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
@@ -141,8 +145,10 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
         Arc::new(Move::new(flushes, name, Side::Export, ranges, view.me().id, target, now_s))
     };
     let jobs: Vec<Arc<Move>> = jobs.into_iter().map(new).collect();
+
     let begun = engine.cluster.begin_moves(&jobs, remembered);
     begun.map_err(|slot| ReplyError::new(format!("ERR I am already migrating slot {slot}.")))?;
+
     for (at, job) in jobs.iter().enumerate() {
         if let Err(error) = engine.host.export_slots(engine, Arc::clone(job)) {
             for job in &jobs[at..] {
@@ -151,6 +157,7 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
             return Err(ReplyError::new(format!("ERR The migration could not begin: {error}")));
         }
     }
+
     cx.reply().ok();
     Ok(())
 }
@@ -197,6 +204,7 @@ pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View)
             _ => Err(SYNTAX),
         };
     };
+
     import.hear(now_s);
     if let ("CAPA", [_, _, _, name, why]) = (word.as_str(), args)
         && is(name, "failed")
@@ -252,6 +260,7 @@ fn advance(
 ) -> std::result::Result<(), ImportError> {
     let state = import.state();
     let now_s = cx.worker.now.steady_ms / 1000;
+
     if matches!(state, State::Claiming | State::Success) {
         return Ok(());
     }
@@ -264,11 +273,13 @@ fn advance(
     if import.was_flushed(&cx.engine.shards) {
         return Err(ImportError::Flushed);
     }
+
     // The source accepts writes again after twice this time. A later claim would lose them.
     let limit_s = (cx.worker.runtime.settings.cluster.manual_failover_timeout_ms / 1000).max(1);
     if matches!(state, State::Requested | State::Granted) && now_s - import.changed_s() > limit_s {
         return Err(ImportError::TimedOut);
     }
+
     match (word, state) {
         ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
         // The periodic ACK does not reach a connection that is busy all the time.
@@ -291,6 +302,7 @@ fn advance(
         ("FAILOVER-GRANTED", State::Requested) => import.set(State::Granted, now_s),
         _ => return Err(ImportError::OutOfOrder),
     }
+
     let is_prevented = cx.engine.cluster.prevents_failover.load(Ordering::Relaxed);
     if import.state() == State::Granted && !is_prevented {
         import.set(State::Claiming, now_s);
@@ -341,6 +353,7 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     let mut partner = None;
     let mut ranges = Vec::new();
     let mut rest = words;
+
     while let [word, value, after @ ..] = rest {
         rest = after;
         if is(word, "source") && source.is_none() {
@@ -358,11 +371,13 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
             return Err(SYNTAX);
         }
     }
+
     let source = source.ok_or(SYNTAX)?;
     let name = name.ok_or(SYNTAX)?;
     if ranges.is_empty() || !rest.is_empty() {
         return Err(SYNTAX);
     }
+
     let me = view.me();
     check_node(view)?;
     if source == me.id {
@@ -377,10 +392,12 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
             "ERR Target node does not agree about current slot ownership",
         ));
     }
+
     let engine = cx.engine;
     let now_s = cx.worker.now.steady_ms / 1000;
     let job =
         Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, source, me.id, now_s));
+
     let own = group::party(engine, &job)?;
     match (own, partner) {
         (Some(own), Some(partner)) => _ = job.parties.set(Parties { own, partner }),
@@ -391,22 +408,26 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
             ));
         }
     }
+
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(
             "ERR Slot is already being imported on the target by a different migration",
         ));
     }
+
     // Keys of an earlier migration may be left, which the source has deleted since.
     engine.cluster.leaving().retain(|slot| !job.has(*slot));
     for slot in job.slots() {
         purge(cx, slot);
     }
+
     engine.host.log(&format!("Slot migration {name} has started: importing from node {source}"));
     cx.session.import = Some(job);
     cx.session.info.set_flag(FLAG_SLOT_IMPORT, true);
     // The source decides when a key has expired.
     cx.session.imports = true;
+
     match own {
         Some(own) => cx.reply().status(own.to_string()),
         None => cx.reply().ok(),

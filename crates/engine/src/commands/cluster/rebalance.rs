@@ -106,6 +106,7 @@ pub(super) fn rebalance(
     if !view.is_ok {
         return Err(ReplyError::fixed("CLUSTERDOWN The cluster is down"));
     }
+
     let waiter = blocking::waiter(cx);
     let engine = cx.engine;
     let protocol = cx.session.protocol;
@@ -119,6 +120,7 @@ pub(super) fn rebalance(
             engine.send_to(answered.event_loop, Message::reply(client, reply));
         }
     };
+
     let begun = engine.host.run_aside("rebalance", Box::new(work));
     begun.map_err(|error| ReplyError::new(format!("ERR No thread could be started: {error}")))?;
     blocking::begin(cx, row, Some(waiter));
@@ -132,10 +134,12 @@ fn carry_out(engine: &'static Engine, view: &View, options: &Options) -> Result<
         !node.is_replica && !node.in_handshake && node.health != Health::Failed
     };
     let primaries: Vec<usize> = (0..view.nodes.len()).filter(is_asked).collect();
+
     let mut owned = Vec::new();
     for &index in &primaries {
         owned.push(slot_weights(engine, view, index, options.metric)?);
     }
+
     let id = |index: usize| view.nodes[primaries[index]].id;
     let weight =
         |index| options.weights.iter().rfind(|(node, _)| *node == id(index)).map_or(1, |it| it.1);
@@ -143,6 +147,7 @@ fn carry_out(engine: &'static Engine, view: &View, options: &Options) -> Result<
     if weights.iter().all(|weight| *weight == 0) {
         return Err(ReplyError::fixed("ERR At least one primary needs a weight above 0"));
     }
+
     let mut planned = Vec::new();
     for transfer in plan(&owned, &weights, options.tolerance) {
         let source = id(transfer.from);
@@ -218,6 +223,7 @@ fn write(outcome: &Result<Vec<Planned>>, options: &Options, reply: &mut Reply<'_
         Ok(planned) => planned,
         Err(error) => return reply.error(error.0.as_bytes()),
     };
+
     reply.array(planned.len());
     for Planned { source, target, transfer, refusal } in planned {
         let ranges: Vec<String> =
@@ -233,6 +239,7 @@ fn write(outcome: &Result<Vec<Planned>>, options: &Options, reply: &mut Reply<'_
             ("slot_ranges", &ranges.join(" ")),
             ("state", state),
         ];
+
         reply.map(texts.len() + 1);
         for (name, text) in texts {
             reply.bulk(name);

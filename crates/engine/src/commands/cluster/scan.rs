@@ -42,6 +42,7 @@ impl<'a> Query<'a> {
     fn parse(args: &'a [&'a [u8]]) -> Result<Self> {
         let mut query = Self { pattern: None, count: 10, kind: None, slot: None };
         let mut options = Cursor::new(args, 2);
+
         while let Some(word) = options.take_next() {
             let value = options.need()?;
             if is(word, "match") {
@@ -134,14 +135,17 @@ pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> R
     let own = &own_name();
     let query = Query::parse(args)?;
     let slots = query.slots();
+
     if args[1] == b"0" {
         answer(cx, &begin(slots.min()), &[]);
         return Ok(());
     }
+
     let (first, mut next) = parse(args[1], own).ok_or(BAD_CURSOR)?;
     if query.slot.is_some_and(|slot| slot != first) {
         return Err(ReplyError::fixed("ERR Cursor slot mismatch with SLOT argument"));
     }
+
     let view = handle.view();
     let mut names = Vec::new();
     let mut seen = 0;
@@ -152,6 +156,7 @@ pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> R
             answer(cx, &begin(Some(slot)), &names);
             return Ok(());
         }
+
         while seen < query.count {
             let Some(after) = step(cx, slot, next, &query, &mut seen, &mut names) else { break };
             next = after;
@@ -163,6 +168,7 @@ pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> R
         }
         next = 0;
     }
+
     answer(cx, "0", &names);
     Ok(())
 }

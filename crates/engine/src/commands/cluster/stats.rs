@@ -29,6 +29,7 @@ pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> R
     let mut columns: Vec<usize> =
         if cx.worker.runtime.settings.cluster.slot_stats { (0..MEMORY).collect() } else { vec![0] };
     let is_ours = |slot: &u16| view.is_mine(*slot) || view.is_my_primarys(*slot);
+
     let (range, order) = match args[2..] {
         [word, first, last] if is(word, "slotsrange") => {
             let first = parse_slot(first).ok_or(BAD_SLOT)?;
@@ -51,6 +52,7 @@ pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> R
         }
         _ => return Err(SYNTAX),
     };
+
     let used = match columns.len() {
         1 => Vec::new(),
         _ => cx.engine.cluster.usage.totals(),
@@ -62,6 +64,7 @@ pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> R
         (slot, [keys, used.cpu_ns / 1000, used.bytes_in, used.bytes_out, memory])
     };
     let mut slots: Vec<(u16, [u64; METRICS.len()])> = range.filter(is_ours).map(of_slot).collect();
+
     if let Some((column, order)) = order {
         if order.ascending {
             slots.sort_by_key(|(slot, numbers)| (numbers[column], *slot));
@@ -70,6 +73,7 @@ pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> R
         }
         slots.truncate(order.limit);
     }
+
     let mut reply = cx.reply();
     reply.array(slots.len());
     for (slot, numbers) in slots {
@@ -102,6 +106,7 @@ impl Order {
         const LIMIT: ReplyError = ReplyError::fixed(
             "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",
         );
+
         let mut limit = None;
         let mut ascending = None;
         loop {
@@ -123,6 +128,7 @@ impl Order {
                 _ => return Err(SYNTAX),
             }
         }
+
         Ok(Self { limit: limit.unwrap_or(SLOTS), ascending: ascending.unwrap_or(false) })
     }
 }

@@ -121,6 +121,7 @@ impl<'a> Request<'a> {
         let mut replace = false;
         let mut login = None;
         let mut keys = &args[3..4];
+
         let mut cursor = Cursor::new(args, 6);
         while cursor.left() > 0 {
             if cursor.take("copy") {
@@ -145,6 +146,7 @@ impl<'a> Request<'a> {
                 return Err(SYNTAX);
             }
         }
+
         let timeout = int(args[5])?;
         let db = int(args[4])?;
         let timeout = u64::try_from(timeout).ok().filter(|ms| *ms > 0);
@@ -171,6 +173,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     if engine.group.is_on() {
         return Err(ReplyError::fixed("ERR MIGRATE is not allowed with min-sync-replicas").into());
     }
+
     // Wait for slow commands on the keys with a ticket, not with this thread.
     let keys: Vec<Key<'_>> = request.keys.iter().map(|name| Key::new(name)).collect();
     drop(admit::command(cx, Scope::Read(&keys))?);
@@ -182,6 +185,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
         .filter(|name| known.insert(**name))
         .map(|name| Pending { name: name.to_vec(), again: false })
         .collect();
+
     let held = if request.copy {
         Vec::new()
     } else {
@@ -192,6 +196,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     };
     // Writers that have already passed the gate must pass it again.
     engine.shards.raise_version();
+
     let mut migration = Migration {
         client: cx.session.id(),
         event_loop: cx.worker.index,
@@ -206,12 +211,14 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
         error: None,
         written_to: 0,
     };
+
     let items = round::gather(engine, cx.worker, &mut migration);
     if items.is_empty() {
         migration.end(engine);
         cx.reply().status("NOKEY");
         return Ok(());
     }
+
     let round = Round::new(Arc::new(request.target), items, migration);
     blocking::begin(cx, row, None);
     cx.worker.runner.leave();

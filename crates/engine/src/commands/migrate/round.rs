@@ -64,6 +64,7 @@ pub(super) fn gather(
             note_error(migration, Some(STOPS.to_owned()));
             break;
         };
+
         worker.work.writes = false;
         worker.with_data(engine, &mut locked, Caller::server(migration.db), |data| {
             let mut bytes = 0;
@@ -93,6 +94,7 @@ fn take(
     let key = Key::new(&name);
     let now_ms = data.env.now.unix_ms;
     let asks = engine.cluster.is_on();
+
     let put = data.find(key).map(|slot| {
         let expiry = data.expiry_at(key, slot);
         let db = data.db_of(key);
@@ -103,6 +105,7 @@ fn take(
             asks,
         }
     });
+
     // The target would redirect a plain DEL back to this node. A value that expires at once has the
     // same effect.
     let put = put.or_else(|| {
@@ -113,6 +116,7 @@ fn take(
     if put.is_none() && !again {
         return None;
     }
+
     let watch = (!migration.copy).then(|| {
         let flag: WatchFlag = Arc::new(AtomicBool::new(false));
         data.locked.shard_mut(key.hash).watch(migration.db, &name, &flag);
@@ -126,11 +130,13 @@ fn take(
 pub fn finish(engine: &'static Engine, round: Round) {
     let worker = &mut *Worker::new(engine, round.event_loop(), LazyFree::inline(), 0);
     let Round { target, items, refused, answers, broken, mut migration } = round;
+
     note_error(&mut migration, refused.map(|text| replied(&text)));
     settle(engine, worker, &mut migration, items, answers);
     if let Some(broken) = broken {
         note_error(&mut migration, Some(broken.text().to_owned()));
     }
+
     let over = broken.is_some() || migration.tries > TRIES || worker.follows;
     if !over {
         let items = gather(engine, worker, &mut migration);
@@ -138,6 +144,7 @@ pub fn finish(engine: &'static Engine, round: Round) {
             return engine.host.migrate(engine, Box::new(Round::new(target, items, migration)));
         }
     }
+
     // The keys stay held until their deletion is durable: see `gate::before_ask`.
     if engine.cluster.handle().is_some()
         && let Err(error) = engine.host.sync_log(engine)
@@ -145,12 +152,14 @@ pub fn finish(engine: &'static Engine, round: Round) {
         let text = format!("MISCONF Errors writing to the AOF file: {error}");
         note_error(&mut migration, Some(text));
     }
+
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, migration.protocol);
     match &migration.error {
         None => reply.ok(),
         Some(text) => reply.error(text),
     }
+
     worker.flush_counts(engine);
     let Migration { client, event_loop, written_to, .. } = migration;
     migration.end(engine);
@@ -184,6 +193,7 @@ fn settle(
             None => engine.host.sleep(PAUSE_STEP_S),
         }
     };
+
     let mut moved: Vec<Vec<u8>> = Vec::new();
     let mut changed = false;
     let mut is_foreign = false;
@@ -212,6 +222,7 @@ fn settle(
             }
         }
     }
+
     if is_foreign {
         migration.form = Form::Other;
     }
@@ -219,6 +230,7 @@ fn settle(
     if migration.tries > TRIES {
         note_error(migration, Some(CHANGED.to_owned()));
     }
+
     if moved.is_empty() {
         return;
     }
@@ -266,6 +278,7 @@ fn delete(
 ) -> u64 {
     worker.work.writer = migration.client;
     worker.work.writes = true;
+
     worker.with_data(engine, locked, Caller::server(migration.db), |data| {
         let before = data.begin();
         let mut words: Vec<&[u8]> = vec![b"DEL"];
@@ -279,6 +292,7 @@ fn delete(
         data.finish(before, &words);
     });
     commit(engine, worker, locked, migration.db);
+
     if engine.cluster.is_on() {
         // Readers waiting for these locks must pass the gate again, so that they get ASK.
         engine.shards.raise_version();

@@ -23,8 +23,10 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             "ERR FAILOVER is not possible in a transaction with commands on keys",
         ));
     }
+
     drop(cx.held.take());
     admit::step_aside(cx);
+
     if let [_, word] = args
         && is(word, "abort")
     {
@@ -35,6 +37,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         cx.reply().ok();
         return Ok(());
     }
+
     let request = parse(cx, args)?;
     let role = engine.failover.change_role();
     if engine.failover.is_on() {
@@ -51,6 +54,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             "ERR FAILOVER with force option requires both a timeout and target HOST and IP.",
         ));
     }
+
     if let Some(target) = &request.target {
         let all = engine.replicas.all();
         let is_it = |port: u16, ip: &str| port == target.port && ip == target.host;
@@ -64,6 +68,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             return Err(ReplyError::fixed("ERR FAILOVER target replica is not online."));
         }
     }
+
     engine.host.log("FAILOVER requested");
     trace::emit(|| Trace::FailoverRequested);
     if !failover::begin(engine, &role, request) {

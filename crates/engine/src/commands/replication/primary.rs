@@ -101,6 +101,7 @@ fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
     if !cx.worker.runtime.settings.restart_protection {
         return Ok(());
     }
+
     let engine = cx.engine;
     let now_ms = cx.worker.now.steady_ms;
     let says = &mut cx.session.replica_says;
@@ -112,6 +113,7 @@ fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
         }
         return Ok(());
     };
+
     // No cluster elects a successor for a primary without slots.
     let keeps_data = says.keeps_data && (!engine.cluster.is_on() || engine.cluster.owns_slots());
     says.relation = Some(restart::judge(engine, lineage, keeps_data, now_ms));
@@ -172,13 +174,16 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
     if cx.engine.primary_link.divergence().is_some() {
         return Err(ReplyError::fixed("NOMASTERLINK Can't SYNC while I lack a write of my master"));
     }
+
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
     // A download of the snapshot, as by `ochre-cli --rdb`, makes no replica.
     if !cx.session.replica_says.rdb_only {
         cx.engine.past.note_full_sync(cx.worker.now.steady_ms);
     }
+
     let epoch = cx.engine.history.epoch();
     become_replica(cx, None, announces, epoch)?;
+
     let says = &cx.session.replica_says;
     let mut wants = says.wants;
     if wants.reader == ReplicaVersion::Unknown && says.psync2 && !says.has_rdb_channel {
@@ -191,6 +196,7 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
         takes_stream: says.eof,
         wants,
     };
+
     cx.engine
         .host
         .send_snapshot(cx.engine, request)
@@ -210,6 +216,7 @@ fn become_replica(
         cx.engine.log.unpin(id);
         return Err(ReplyError::fixed("ERR Can't SYNC while in another mode"));
     }
+
     let info = &cx.session.info;
     let says = &cx.session.replica_says;
     let ip = info.addr.rsplit_once(':').map_or("", |(ip, _)| ip).to_owned();
@@ -231,6 +238,7 @@ fn become_replica(
         obeys_failover: says.wants.reader.reads_valkey(),
         group_link: group::link_of(cx),
     });
+
     let rdb_only = says.rdb_only;
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
     info.set_flag(FLAG_REPLICA, true);
@@ -248,6 +256,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     if args.len().is_multiple_of(2) {
         return Err(SYNTAX);
     }
+
     if let [_, word, request] = args
         && (is(word, "vote") || is(word, "heartbeat"))
     {
@@ -258,6 +267,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     {
         return group::answer_about_move(cx, question);
     }
+
     let mut is_silent = false;
     let mut acknowledged = None;
     let mut synced = None;
@@ -266,6 +276,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         let value = pair[1];
         let number = parse_i64(value).and_then(|n| u64::try_from(n).ok());
         let says = &mut cx.session.replica_says;
+
         if is(word, "listening-port") {
             let port = number.and_then(|n| u16::try_from(n).ok());
             says.port = port.ok_or(NOT_INTEGER)?;
@@ -340,6 +351,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             return Err(ReplyError::new(format!("ERR Unrecognized REPLCONF option: {word}")));
         }
     }
+
     if is_silent {
         acknowledge(cx, acknowledged, synced);
     } else {
@@ -423,11 +435,13 @@ fn wait_for(
     if ms < 0 {
         return Err(TIMEOUT_NEGATIVE);
     }
+
     let now_ms = cx.worker.now.steady_ms;
     let deadline = match ms {
         0 => None,
         ms => Some(now_ms.checked_add(ms).ok_or(TIMEOUT_RANGE)?),
     };
+
     let engine = cx.engine;
     let wait =
         AckWait { offset: cx.session.written_to, local, replicas: Required::Confirmed(replicas) };
@@ -436,6 +450,7 @@ fn wait_for(
         wait.write(engine, &mut cx.reply());
         return Ok(());
     }
+
     blocking::await_acks(cx, row, wait, deadline, None);
     Ok(())
 }

@@ -42,9 +42,11 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         (true, true) => None,
         _ => Some(primary(cx, args)?),
     };
+
     let engine = cx.engine;
     admit::step_aside(cx);
     let _role = engine.failover.change_role();
+
     let current = engine.primary_link.primary();
     if target.is_some() && target == current {
         cx.reply().status("OK Already connected to specified master");
@@ -57,6 +59,7 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     if engine.loading.is_on() {
         return Err(loading_error(cx.runtime().settings.compat));
     }
+
     show_primary(engine, target.as_ref());
     match target {
         Some(target) => {
@@ -70,6 +73,7 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         }
         None => {}
     }
+
     cx.worker.take_role(engine);
     engine.send_to_all(|| Message::Wake);
     cx.reply().ok();
@@ -105,6 +109,7 @@ pub(super) fn role(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result 
             LinkState::Connected => engine.log.end() as i64,
             _ => -1,
         };
+
         let mut reply = cx.reply();
         reply.array(5);
         reply.bulk("slave");
@@ -114,8 +119,10 @@ pub(super) fn role(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result 
         reply.integer(offset);
         return Ok(());
     }
+
     let online = |replica: &Arc<Replica>| replica.online.load(Ordering::Relaxed);
     let replicas: Vec<_> = engine.replicas.all().into_iter().filter(online).collect();
+
     let mut reply = cx.reply();
     reply.array(3);
     reply.bulk("master");

@@ -28,6 +28,7 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if cx.session.held.is_full(cx.out.pending()) {
         return Err(Stop::Pause);
     }
+
     if !row.is_plain {
         if !any_command(cx, row, args, |row, _| uses_data(row)) {
             return other_command(cx, row);
@@ -37,6 +38,7 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
             "ERR With min-sync-replicas, a transaction cannot both change the role and use data",
         )?;
     }
+
     if cx.worker.follows {
         return Ok(());
     }

@@ -96,10 +96,12 @@ pub(crate) fn with<R, E: From<ReplyError>>(
         Some(local) => local,
         None => Box::new(Local::new(cx)?),
     };
+
     local.vm.begin_command();
     local.set_limits(cx);
     let _budget = Narrowed::to(local.limits.memory);
     let result = with(&mut local, cx);
+
     if local.vm.is_exhausted() {
         cx.engine
             .host
@@ -107,6 +109,7 @@ pub(crate) fn with<R, E: From<ReplyError>>(
         cx.engine.scripts.note_memory(cx.worker.index, 0);
         return result;
     }
+
     local.size.set(local.vm.used_memory());
     cx.engine.scripts.note_memory(cx.worker.index, local.size.bytes());
     LOCAL.with(|place| *place.borrow_mut() = Some(local));
@@ -229,6 +232,7 @@ impl Local {
             let libraries = self.engine.scripts.libraries();
             (libraries.epoch, libraries.iter().cloned().collect())
         };
+
         let old = std::mem::take(&mut self.functions);
         self.library_epoch = Some(epoch);
         let mut changed = Vec::new();
@@ -244,6 +248,7 @@ impl Local {
             }
         }
         drop(old);
+
         for library in changed {
             // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
             let _unlimited = Budget::unlimited();
@@ -261,6 +266,7 @@ impl Local {
                     continue;
                 }
             };
+
             for function in registered {
                 let facts = library.functions.iter().find(|facts| facts.name == function.name);
                 if let Some(facts) = facts {

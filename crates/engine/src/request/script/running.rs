@@ -205,6 +205,7 @@ pub(crate) fn run(
     } else {
         Scope::Exclusive
     };
+
     let in_transaction = cx.held.is_some();
     let locked = match cx.held.take() {
         Some(locked) => locked,
@@ -218,6 +219,7 @@ pub(crate) fn run(
     } else {
         cx.worker.parallel_scripts += 1;
     }
+
     if !in_transaction {
         token::allow_restart();
     }
@@ -228,6 +230,7 @@ pub(crate) fn run(
     let db = cx.session.db;
     let protocol = cx.session.protocol;
     state.swap(cx);
+
     // `cx` holds the spare state now, and the client's own output.
     let reply_max = run::reply_max(&state.worker, &state.session);
     let mut reply = output_limit::reply(cx.out, protocol, reply_max);
@@ -243,6 +246,7 @@ pub(crate) fn run(
         call.args,
         &mut reply,
     );
+
     // The interpreter returns the state, whatever the script did.
     let Some(mut state) = state else { return Ok(()) };
     state.session.protocol = protocol;
@@ -251,6 +255,7 @@ pub(crate) fn run(
     }
     state.swap(cx);
     let mut locked = std::mem::replace(&mut state.locked, engine.shards.lock_none());
+
     // In Redis 7.0, a script that has read anything has read all its declared keys.
     if state.read && cx.runtime().settings.compat == Compat::Redis70 {
         for key in &keys {
@@ -258,12 +263,14 @@ pub(crate) fn run(
         }
         tracking::remember(engine, cx.session, &mut locked, &keys);
     }
+
     if cx.worker.is_abandoned {
         // The half-done changes cannot be undone, so no later command may see them.
         engine.shards.close();
         cx.worker.work.discard();
         cx.session.close_after_reply = true;
     }
+
     if let Some(detached) = state.detached.take() {
         detach::end(engine, cx.worker, &mut locked, detached);
     }
@@ -271,12 +278,14 @@ pub(crate) fn run(
         watch.end();
     }
     local.spare = state.is_small().then_some(state);
+
     if in_transaction {
         cx.held = Some(locked);
     } else {
         commit(engine, cx.worker, &mut locked, db);
         drop(locked);
     }
+
     if token::must_restart() && !cx.worker.is_abandoned {
         return Err(admit::restart(cx, start, scope));
     }
@@ -378,15 +387,18 @@ impl Running {
         if keys.iter().any(|key| self.may_be_elsewhere(*key)) {
             return Err(cluster::route::NOT_LOCAL);
         }
+
         // A tracked read leaves the names of its keys in the tracking table.
         let is_tracked =
             self.session.tracking.is_some() && row.spec.flags.contains(Flags::READONLY);
         if is_tracked || row.spec.flags.contains(Flags::DENYOOM) {
             token::check()?;
         }
+
         let is_watched = request::watch::may_take_long(row) && !self.worker.must_obey();
         let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
         let Self { engine, worker, session, locked, .. } = self;
+
         // The script has turned replication off, so this command's effects are dropped. The
         // effects of a read are expirations, which the replicas still need.
         let is_dropped = !self.logged && !row.spec.flags.contains(Flags::READONLY);
@@ -397,6 +409,7 @@ impl Running {
         if let Some(kept) = kept {
             worker.work.effects = kept;
         }
+
         self.read |= is_tracked;
         // The script must not go on as if a command that the shutdown has stopped had failed by itself.
         worker.is_abandoned |= result.is_err() && engine.is_stopping();
@@ -414,6 +427,7 @@ impl Running {
         if row.spec.flags.contains(Flags::PUBSUB) && !token::has_room(0) {
             return Err(ReplyError::fixed("ERR not enough memory for the messages of the script"));
         }
+
         self.session.protocol = protocol;
         let held = Some(std::mem::replace(&mut self.locked, self.engine.shards.lock_none()));
         let now = self.worker.now;
@@ -423,6 +437,7 @@ impl Running {
                 self.worker.now = self.engine.host.now();
             }
         }
+
         let mut cx = Context {
             engine: self.engine,
             worker: &mut self.worker,
@@ -434,6 +449,7 @@ impl Running {
         if let Some(locked) = cx.held.take() {
             self.locked = locked;
         }
+
         self.worker.now = now;
         result
     }

@@ -155,6 +155,7 @@ impl Scanner<'_> {
     fn file(&mut self, index: usize, name: &str, path: &Path) -> Result<(), Fault> {
         let mut file = File::open(path)?;
         let bytes = file.metadata()?.bytes;
+
         let mut at = 0;
         if begins_with_snapshot(&mut file)? {
             let ahead = self.snapshot(&mut file, bytes)?;
@@ -162,9 +163,11 @@ impl Scanner<'_> {
         } else if let Some(head) = Head::read(&mut file)? {
             self.scan.base_written_s = Some(head.written_s);
         }
+
         let verdict = verify(&mut file, at..bytes)?;
         file.seek(SeekFrom::Start(at))?;
         self.db = 0;
+
         let place = |offset| RecoveryPoint { file: index, name: name.to_owned(), offset };
         let wanted = match self.until {
             Some(Until::Offset { file, offset }) if file == name && *offset < bytes => {
@@ -175,10 +178,12 @@ impl Scanner<'_> {
             }
             _ => None,
         };
+
         self.commands(Walk::new(file, Vec::new(), at).stop_at(verdict.good), &place, wanted)?;
         if wanted == Some(verdict.good) {
             self.stop_at(place(verdict.good));
         }
+
         // Damage after a time or an offset does no harm. But `before:` wants the last matching
         // command, and the damaged part may hold a later one.
         let is_found = self.scan.place.is_some() && !matches!(self.until, Some(Until::Before(_)));
@@ -226,6 +231,7 @@ impl Scanner<'_> {
             if walk.multi().is_none() {
                 self.commands_to_good = self.scan.commands;
             }
+
             let step = walk.step(1)?;
             if let Some(offset) = wanted
                 && self.scan.place.is_none()
@@ -233,6 +239,7 @@ impl Scanner<'_> {
             {
                 self.stop_at(place(good));
             }
+
             match step {
                 Step::Commands => {
                     self.scan.commands += 1;
@@ -271,6 +278,7 @@ impl Scanner<'_> {
         {
             self.stop_at(place.clone());
         }
+
         let bytes = walk.end() - walk.offset();
         let name = args.next().unwrap_or_default().to_ascii_lowercase();
         match &name[..] {

@@ -75,6 +75,7 @@ pub(crate) fn translate(
     };
     let source = BufReader::new(File::open(snapshot.path())?);
     let mut reader = RdbReader::new(source, options).map_err(io::Error::other)?;
+
     let head = Head { written_s: now.unix_ms / 1000, predecessor: engine.saves.predecessor() };
     let mut target = Target {
         file: Temporary::create(path)?,
@@ -83,6 +84,7 @@ pub(crate) fn translate(
         failure: None,
     };
     target.write_part();
+
     loop {
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));
@@ -107,11 +109,13 @@ pub(crate) fn translate(
             return Err(error);
         }
     }
+
     // Indexes belong to database 0.
     if !definitions.is_empty() {
         target.push(&["SELECT", "0"]);
         target.part.extend_from_slice(definitions);
     }
+
     target.write_part();
     if let Some(error) = target.failure {
         return Err(error);

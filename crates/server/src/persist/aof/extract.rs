@@ -100,16 +100,19 @@ fn read_file(
 ) -> Result<u64, ExtractError> {
     let failed = |error| ExtractError::Read { path: path.to_owned(), error };
     let mut file = File::open(path).map_err(failed)?;
+
     // The server may write faster than this reads, so the reading ends at the present size.
     let bytes = file.metadata().map_err(failed)?.bytes;
     let verdict = verify(&mut file, 0..bytes).map_err(failed)?;
     if let Tail::Damaged(why) = verdict.tail {
         return Err(ExtractError::Damaged { path: path.to_owned(), why });
     }
+
     file.rewind().map_err(failed)?;
     let stop = stop.min(verdict.good);
     let mut walk = Walk::new(file, Vec::new(), 0).stop_at(stop);
     let mut db = 0;
+
     loop {
         match walk.step(1).map_err(failed)? {
             Step::Commands => match Vec::from_iter(walk.args())[..] {
@@ -208,9 +211,11 @@ impl Later {
                 Verb::FlushAll => flushed.extend((0..engine.runtime().0.databases).map(Origin)),
             };
         }
+
         let Some(row) = engine.registry.resolve(args) else { return };
         let named = row.spec.databases.positions(args);
         let named = Vec::from_iter(named.filter_map(|at| parse_i64(args[at])?.try_into().ok()));
+
         // SWAPDB, MOVE and COPY.
         let origins = match (row.spec.databases, &named[..]) {
             (Databases::Arguments, &[first, second]) => {
@@ -220,6 +225,7 @@ impl Later {
             (Databases::AlsoOption(_), &[.., other]) => vec![self.origin(other)],
             _ => vec![origin],
         };
+
         each_key(&row.spec, args, |key, flags| {
             if !flags.intersects(KeyFlags::RO | KeyFlags::NOT_KEY) {
                 self.written.extend(origins.iter().map(|origin| ((*origin, args[key].into()), at)));
@@ -289,6 +295,7 @@ impl Extractor<'_> {
             if file < span.start.file || file > span.end.file {
                 continue;
             }
+
             let path = self.folder.join(&entry.name);
             let stop = if file == span.end.file { span.end.offset } else { u64::MAX };
             // Each file is read from its start, because an earlier SELECT names the database.
@@ -301,6 +308,7 @@ impl Extractor<'_> {
                 let mark = self.marks.get(next).is_some_and(|it| it.contains(&at)).then_some(next);
                 visit(Logged { at, mark, db, args })
             })?;
+
             if file == span.end.file && end != stop {
                 return Err(ExtractError::RecordMissing { path });
             }
@@ -351,6 +359,7 @@ impl Extractor<'_> {
         let mut print = |origin, data: &Db, entry: &Entry<'_>| {
             out.write_all(&self.line(origin, data, entry, record.end))
         };
+
         for (origin, name) in victims.named.iter().filter(|it| !victims.flushed.contains(&it.0)) {
             let key = Key::new(name);
             shards.visit(shards.of(key.hash), |shard| {
@@ -358,6 +367,7 @@ impl Extractor<'_> {
                 data.find(key).map_or(Ok(()), |slot| print(*origin, data, &data.entry(slot)))
             })?;
         }
+
         // One database after another, because each change costs the reader a round trip.
         for &origin in &victims.flushed {
             for id in shards.ids() {
@@ -369,6 +379,7 @@ impl Extractor<'_> {
                 })?;
             }
         }
+
         if victims.flushed.iter().any(|origin| db(*origin) == 0) {
             for (name, saved) in self.engine.services.all().iter().filter_map(|it| it.save()) {
                 let mut line = Vec::new();

@@ -139,12 +139,14 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
                 None => return self.run_here(at),
             }
         }
+
         if self.in_flight_bytes + self.lanes[at].batch.len() > IN_FLIGHT_BYTES {
             self.drain()?;
         }
         if self.lanes[at].in_flight >= DEPTH {
             self.take_back(at)?;
         }
+
         let next = self.spare.pop().unwrap_or_default();
         let lane = &mut self.lanes[at];
         let batch = std::mem::replace(&mut lane.batch, next);
@@ -153,6 +155,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         if !matches!(sent, Some(Ok(()))) {
             return Err(ReplayError::LaneEnded);
         }
+
         lane.in_flight += 1;
         debug_assert!(lane.in_flight <= DEPTH);
         self.in_flight_bytes += bytes;

@@ -57,6 +57,7 @@ pub(crate) fn read_all(
     let began = now();
     let sizes = sizes(folder, manifest)?;
     let mut verdicts = Vec::new();
+
     for (at, entry) in manifest.files().enumerate() {
         let source = Source {
             path: folder.join(&entry.name),
@@ -70,6 +71,7 @@ pub(crate) fn read_all(
         if source.is_rewritten && source.stop.is_none() {
             manifest.check_base(source.bytes).map_err(AofError::ShortBase)?;
         }
+
         let file_began = now();
         let verdict = read(engine, &source, settings, file_began).map_err(|error| {
             AofError::File { path: source.path.clone(), error: Box::new(error) }
@@ -81,10 +83,12 @@ pub(crate) fn read_all(
             entry.name,
             seconds_since(file_began, now())
         ));
+
         if source.stop.is_some() {
             break;
         }
     }
+
     let seconds = seconds_since(began, now());
     log::notice(&format!("DB loaded from append only file: {seconds} seconds"));
     Ok(verdicts)
@@ -123,6 +127,7 @@ fn read(
     } else if let Some(head) = Head::read(&mut file)? {
         succeed(engine, head.predecessor);
     }
+
     let mut reader = UntilShutdown { engine, file: &mut file };
     let mut verdict = verify(&mut reader, at..source.bytes)?;
     let is_unsealed = verdict.sealed < verdict.good && !matches!(verdict.tail, Tail::Damaged(_));
@@ -134,12 +139,14 @@ fn read(
         // An emptied base would pass for an AOF without commands.
         return Err(FileError::NoSnapshot);
     }
+
     // A recovery that stops before the damage does not need the rest of the file.
     let stop = source.stop.filter(|stop| *stop <= verdict.good);
     if stop.is_none() {
         check_tail(source, &verdict, settings)?;
     }
     warn_of_unchecked(source, &verdict);
+
     file.seek(SeekFrom::Start(at))?;
     let commands = Commands {
         read: file,
@@ -151,6 +158,7 @@ fn read(
     if let End::Cut(offset) = replay(engine, commands, workers(engine))? {
         return Err(FileError::Changed { offset });
     }
+
     // The file is changed only after all its commands have been accepted.
     if stop.is_none() && verdict.tail == Tail::Torn {
         cut_tail(source, verdict.good, settings)?;

@@ -169,6 +169,7 @@ impl State {
                  Exiting..."
             ));
         }
+
         match failure {
             Failure::Loss(error) => {
                 self.lose(engine, &why);
@@ -262,11 +263,13 @@ impl Aof {
         if !self.is_on() {
             return Ok(());
         }
+
         let settings = &engine.runtime().0.settings;
         let mut state = self.state();
         // The earlier writes are synced even if the disk has no room for this one.
         let written = state.write(engine, settings);
         let written = written.map_err(|failure| state.fail(engine, settings, failure));
+
         if let Some(writer) = &state.writer
             && writer.synced.offset < writer.written.offset
         {
@@ -282,12 +285,14 @@ impl Aof {
             }
             writer.confirm(reached);
         }
+
         if let Some(writer) = &mut state.writer {
             writer.prepare_sync_note();
             if let Err(failure) = writer.flush(engine) {
                 state.fail(engine, settings, failure);
             }
         }
+
         state.check_not_lost()?;
         drop(state);
         replication::serve_waiting(engine);

@@ -205,6 +205,7 @@ pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String,
         error,
     })?;
     let scan = candidates::scan(&settings.append_folder, &manifest, until)?;
+
     let mut text = String::new();
     if let Some(written_s) = scan.base_written_s {
         text.push_str(&format!("base written at {} ({written_s})\n", date(written_s)));
@@ -218,6 +219,7 @@ pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String,
         scan.commands,
         scan.candidates.len()
     ));
+
     if let Some(until) = until {
         let place = until.choose(&scan)?;
         text.push_str(&format!(

@@ -130,6 +130,7 @@ fn route_all<R: Read>(
                 None => continue,
             }
         }
+
         let args = walk.args();
         let open = walk.multi().is_some();
         if args.len() <= FEW {
@@ -142,6 +143,7 @@ fn route_all<R: Read>(
         } else {
             router.accept(walk.bytes(), walk.offset(), &args.collect::<Vec<_>>(), open)?;
         }
+
         count += 1;
         if pace.waits() {
             router.settle()?;
@@ -241,6 +243,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
                 self.transaction = Some(transaction);
                 return Ok(());
             }
+
             return match self.target(args) {
                 Target::Lane(lane) => self.give(lane, bytes),
                 // A SELECT must not overtake the exclusive commands that still wait.
@@ -251,6 +254,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
                 }
             };
         };
+
         transaction.commands.add(bytes, offset);
         if open {
             let target = self.target(args);
@@ -270,6 +274,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
             self.transaction = Some(transaction);
             return Ok(());
         }
+
         if let Some(Target::Lane(lane)) = transaction.target {
             return self.give(lane, &transaction.commands.bytes);
         }

@@ -70,6 +70,7 @@ impl Aof {
     ) {
         let settings = &engine.runtime().0.settings;
         let phase = self.state().phase;
+
         // The gaps are counted before the cut. This rewrite may not close a later one.
         let gaps = engine.saves.aof_gaps.load(Ordering::Relaxed);
         let result = match (phase, after) {
@@ -81,6 +82,7 @@ impl Aof {
             engine.saves.aof_gaps.fetch_sub(gaps, Ordering::Relaxed);
         }
         replication::serve_waiting(engine);
+
         let failures = engine.saves.state().failed_rewrites;
         match &result {
             Ok(()) => {
@@ -96,6 +98,7 @@ impl Aof {
                 log::warning(&format!("Background AOF rewrite failed: {}", reason(error)));
             }
         }
+
         claim.end_rewrite(now().steady_ms / 1000, result.is_ok());
     }
 
@@ -103,6 +106,7 @@ impl Aof {
     fn compact(&self, engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
         // This keeps the sync at the cut short.
         self.sync_now(engine)?;
+
         let directory = self.state().directory.clone();
         let (next, manifest) = directory.create_increment()?;
         {
@@ -110,6 +114,7 @@ impl Aof {
             state.directory.commit(manifest)?;
             holds::follow(&state, engine);
         }
+
         let base = save::write_base(engine, settings, &temporary(settings), now, || {
             let mut state = self.state();
             check_wanted(engine)?;
@@ -120,6 +125,7 @@ impl Aof {
             state.switch_to(engine, next);
             Ok(())
         })?;
+
         let mut state = self.state();
         check_wanted(engine)?;
         let removed = state.install(base, settings)?;
@@ -138,6 +144,7 @@ impl Aof {
             next.name.clone(),
         ];
         directory.manifest = manifest;
+
         let base = save::write_base(engine, settings, &temporary(settings), now, || {
             let mut state = self.state();
             check_wanted(engine)?;
@@ -150,6 +157,7 @@ impl Aof {
             self.on.store(true, Ordering::Release);
             Ok(())
         });
+
         let mut state = self.state();
         let result = base.and_then(|base| {
             check_wanted(engine)?;
@@ -162,6 +170,7 @@ impl Aof {
         if result.is_err() {
             directory.remove_unlisted(&new_names);
         }
+
         match (&result, state.phase) {
             (Ok(()), before) => {
                 state.phase = Phase::Complete;

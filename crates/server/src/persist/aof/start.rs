@@ -71,6 +71,7 @@ impl Aof {
         if single::is_base(&directory, settings) {
             succeed(engine, Predecessor::Redis6);
         }
+
         let mut verdicts = Vec::new();
         if let Some(until) = until {
             recover(engine, &mut directory, until, now)?;
@@ -85,14 +86,17 @@ impl Aof {
             resume::after_aof(engine, &directory.path, &directory.manifest, &verdicts)
                 .map_err(cannot_open)?;
         }
+
         let opened = open(&mut directory, verdicts, settings);
         let bytes = directory.bytes().map_err(cannot_open)?;
+
         let _all = engine.shards.lock_all();
         let mut state = self.state();
         state.directory = directory;
         state.other_bytes = bytes;
         state.phase = Phase::Complete;
         history::start_log(engine);
+
         match opened {
             Ok(mut writer) => {
                 writer.begin(engine);
@@ -106,6 +110,7 @@ impl Aof {
             Err(error) if is_misconfiguration(&error) => return Err(cannot_open(error)),
             Err(error) => state.lose(engine, &reason(&error)),
         }
+
         state.base_bytes = state.size();
         self.on.store(true, Ordering::Release);
         Ok(())
@@ -121,6 +126,7 @@ impl Aof {
         let mut directory = Directory::of(settings);
         directory.manifest = read_manifest(&directory.manifest_path())?;
         let bytes = directory.bytes()?;
+
         // The log is off during the load, or the replayed commands would be appended again.
         let was_on = self.is_on();
         if was_on {
@@ -128,8 +134,10 @@ impl Aof {
             self.on.store(false, Ordering::Release);
             history::stop_log(engine);
         }
+
         let _loading = engine.loading.begin(now().steady_ms / 1000, bytes);
         let result = read_all(engine, &directory.path, &directory.manifest, settings, now, None);
+
         if was_on {
             let _all = engine.shards.lock_all();
             history::start_log(engine);
@@ -165,6 +173,7 @@ fn check_manifest(directory: &Directory) -> anyhow::Result<()> {
         if disk::metadata(&path).map_err(cannot_open)?.bytes == 0 {
             continue;
         }
+
         let is_history = manifest.history.iter().any(|entry| entry.name == name);
         let is_needed = if !name.ends_with(".incr.aof") {
             manifest.base.is_none()
@@ -178,6 +187,7 @@ fn check_manifest(directory: &Directory) -> anyhow::Result<()> {
              that file. List it with 'type b' (base) or 'type i' (incr), or move it away to ignore it.",
             directory.manifest_path().display()
         );
+
         if !is_history {
             log::warning(&format!(
                 "Not loading {}, because the manifest does not list it. An interrupted rewrite leaves \

@@ -134,12 +134,14 @@ pub(crate) fn start(
     if !instance::owns_process() {
         return Err(StartError::Embedded);
     }
+
     let job = deletion.job.clone().unwrap_or_default();
     check_memory(deletion.memory as usize, job.is_preview)?;
     let called = |name| engine.registry.called_name(name).ok_or(StartError::Disabled(name));
     let restore = called("RESTORE")?;
     let select = called("SELECT")?;
     let server = Client::new(Stream::Unix(entrance.connect(guest)?.into()));
+
     let mut transfer = Transfer {
         engine,
         id: deletion.id,
@@ -152,6 +154,7 @@ pub(crate) fn start(
         sent: Vec::new(),
         db: b"0".into(),
     };
+
     let work = move || {
         record_writes(engine, !transfer.job.is_preview);
         // A slow script may have written before the record began. Its commit puts that into the AOF.
@@ -248,6 +251,7 @@ impl Transfer {
             }
         }
         self.flush()?;
+
         let mut complaint = String::new();
         if let Some(mut pipe) = process.0.stderr.take() {
             pipe.read_to_string(&mut complaint)?;
@@ -270,6 +274,7 @@ impl Transfer {
             [name, saved] => return self.add_definitions(name, saved),
             _ => return Err(JobError::BadOutput),
         };
+
         if payload.is_empty() {
             self.job.kept += 1;
         } else if payload.len() > self.engine.runtime().0.string_max {
@@ -283,6 +288,7 @@ impl Transfer {
             push_command(&mut self.batch, &command);
             self.sent.push(Sent::Key(name.to_vec()));
         }
+
         let counted = (self.job.restored + self.job.kept) as usize;
         let is_due = if self.job.is_preview {
             counted.is_multiple_of(BATCH_KEYS)
@@ -329,6 +335,7 @@ impl Transfer {
     fn flush(&mut self) -> Result<(), JobError> {
         self.check_room()?;
         self.server.send(&std::mem::take(&mut self.batch)).map_err(JobError::Disconnected)?;
+
         let mut failure = None;
         for command in std::mem::take(&mut self.sent) {
             let reply = loop {
@@ -337,6 +344,7 @@ impl Transfer {
                     break reply;
                 }
             };
+
             let Some(error) = reply.error() else {
                 if let Sent::Key(name) = command {
                     self.names.add(&name, "", 1);
@@ -344,6 +352,7 @@ impl Transfer {
                 }
                 continue;
             };
+
             let error = String::from_utf8_lossy(error);
             match (command, Rejection::of(&error)) {
                 (Sent::Key(_), Rejection::NewerValue) => self.job.kept += 1,
@@ -353,6 +362,7 @@ impl Transfer {
                 _ => failure = failure.or(Some(ReplyError::new(error))),
             }
         }
+
         self.publish();
         match failure {
             Some(reply) => Err(JobError::Refused(reply)),

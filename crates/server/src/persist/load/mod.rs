@@ -169,6 +169,7 @@ fn load_noting(
 ) -> Result<Counts, RdbError> {
     let file = File::open(path)?;
     let size = file.metadata()?.bytes;
+
     // A replica leaves expiry to its primary, and a node of a group to the leader.
     let keep_expired = engine.primary_link.is_on() || engine.group.is_on();
     let options = LoadOptions {
@@ -178,6 +179,7 @@ fn load_noting(
         ..LoadOptions::standalone(now, Some(size))
     };
     let (counts, _) = load_from(engine, file, &options)?;
+
     let empty = match counts.empty {
         0 => String::new(),
         count => format!(", empty keys skipped: {count}"),
@@ -219,6 +221,7 @@ pub(crate) fn load_into<R: Read>(
             reader.version()
         ));
     }
+
     let decoder = Decoder {
         engine,
         aside,
@@ -235,6 +238,7 @@ pub(crate) fn load_into<R: Read>(
         expired: AtomicU64::new(0),
         empty: AtomicU64::new(0),
     };
+
     let workers = match options.duplicates {
         // Only a single worker keeps the order of the file, in which the last value wins.
         Duplicates::Replaced => 1,
@@ -246,10 +250,12 @@ pub(crate) fn load_into<R: Read>(
         definitions = feed(engine, &mut reader, options, runtime.databases, &decoder, feeder)?;
         Ok(())
     })?;
+
     match aside {
         Some(aside) => *aside.definitions.lock() = definitions,
         None => load_definitions(engine, &definitions),
     }
+
     let counts = Counts {
         keys: decoder.keys.into_inner(),
         expired: decoder.expired.into_inner(),
@@ -277,6 +283,7 @@ where
     // The family of the format says nothing: an Ochre primary sends field TTLs in Valkey's.
     let is_old = reader.version() <= Dialect::REDIS_6.version();
     let mut predecessor = if is_old { Predecessor::Redis6 } else { Predecessor::Redis };
+
     loop {
         let at = reader.offset();
         let piece = reader.next_piece(&mut batch.bytes).map_err(|error| RdbError::Structure {
@@ -287,6 +294,7 @@ where
         })?;
         let end = reader.offset();
         engine.loading.reached(options.before + end);
+
         match piece {
             Piece::Record => {
                 batch.note(at, end);
@@ -468,10 +476,12 @@ impl Decoder<'_> {
             }
             ready.push(Ready { hash: Key::new(&loaded.key).hash, loaded: Some(loaded) });
         }
+
         let (empty, names) = records.skipped_empty();
         for name in names {
             log::notice(&format!("rdbLoadObject skipping empty key: {}", log::key(name)));
         }
+
         self.empty.fetch_add(empty, Ordering::Relaxed);
         self.expired.fetch_add(expired, Ordering::Relaxed);
         self.keys.fetch_add(ready.len() as u64, Ordering::Relaxed);
@@ -493,6 +503,7 @@ impl Decoder<'_> {
         let mut places: Vec<(ShardId, u32)> =
             places.map(|(at, ready)| (self.engine.shards.of(ready.hash), at as u32)).collect();
         places.sort_unstable();
+
         for group in places.chunks(AHEAD) {
             let runs = || group.chunk_by(|(shard, _), (next, _)| shard == next);
             // The buckets of a group are prefetched together, so that their cache misses overlap.
@@ -506,6 +517,7 @@ impl Decoder<'_> {
                 });
             }
             lines.fetch();
+
             for run in runs() {
                 self.with_shard(run[0].0, |shard| {
                     run.iter().try_for_each(|(_, at)| self.put(shard, db, &mut ready[*at as usize]))

@@ -18,6 +18,7 @@ impl Host for Box<Running> {
         if self.worker.calls.len() + self.worker.errors.len() >= COUNTS_KEPT {
             self.flush_calls();
         }
+
         let row = match self.admit(args) {
             Ok(row) => row,
             Err((row, error)) => {
@@ -27,6 +28,7 @@ impl Host for Box<Running> {
                 return;
             }
         };
+
         let mut own_name = Vec::new();
         let args = if row.is_renamed {
             own_name.extend_from_slice(args);
@@ -35,9 +37,11 @@ impl Host for Box<Running> {
         } else {
             args
         };
+
         if monitor::is_on(self.engine) && token::has_room(0) {
             monitor::feed_script(&mut self.cx(), row, args);
         }
+
         let start = self.engine.host.ticks_ns();
         self.started_ns.get_or_insert(start);
         if let Err(error) = self.run_command(row, args, protocol, out) {
@@ -57,10 +61,12 @@ impl Host for Box<Running> {
         if token::poll_preemption() {
             return Tick::Stop("ERR not enough memory");
         }
+
         let now = self.engine.host.ticks_ns();
         if now.saturating_sub(*self.started_ns.get_or_insert(now)) < SLOW_NS {
             return Tick::Continue;
         }
+
         if !self.is_long {
             self.become_long();
         }
