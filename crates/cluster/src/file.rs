@@ -377,30 +377,37 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), Fault> {
     }
 
     for part in parts {
-        let Some((name, value)) = part.split_once('=') else {
-            return Err(Fault::FieldWithoutValue { part: part.to_owned() });
-        };
-        let is_port = name.ends_with("-port");
-        if !is_port && !is_label(value) {
-            return Err(Fault::Value { part: part.to_owned() });
-        }
-
-        match name {
-            "shard-id" => node.shard = id(value)?,
-            "nodename" => value.clone_into(&mut node.nodename),
-            "client-ipv4" => value.clone_into(&mut node.client_ipv4),
-            "client-ipv6" => value.clone_into(&mut node.client_ipv6),
-            "availability-zone" => value.clone_into(&mut node.zone),
-            "tcp-port" => node.port = port(value)?,
-            "tls-port" => node.tls_port = port(value)?,
-            "client-tcp-port" => node.client_port = port(value)?,
-            "client-tls-port" => node.client_tls_port = port(value)?,
-            _ => {
-                let _ = write!(entry.unknown, ",{part}");
-            }
-        }
+        auxiliary_field(entry, part)?;
     }
 
+    Ok(())
+}
+
+/// Parses one `<name>=<value>` of an address. An unknown field is kept for the next save.
+fn auxiliary_field(entry: &mut Entry, part: &str) -> Result<(), Fault> {
+    let Some((name, value)) = part.split_once('=') else {
+        return Err(Fault::FieldWithoutValue { part: part.to_owned() });
+    };
+    let is_port = name.ends_with("-port");
+    if !is_port && !is_label(value) {
+        return Err(Fault::Value { part: part.to_owned() });
+    }
+
+    let node = &mut entry.node;
+    match name {
+        "shard-id" => node.shard = id(value)?,
+        "nodename" => value.clone_into(&mut node.nodename),
+        "client-ipv4" => value.clone_into(&mut node.client_ipv4),
+        "client-ipv6" => value.clone_into(&mut node.client_ipv6),
+        "availability-zone" => value.clone_into(&mut node.zone),
+        "tcp-port" => node.port = port(value)?,
+        "tls-port" => node.tls_port = port(value)?,
+        "client-tcp-port" => node.client_port = port(value)?,
+        "client-tls-port" => node.client_tls_port = port(value)?,
+        _ => {
+            let _ = write!(entry.unknown, ",{part}");
+        }
+    }
     Ok(())
 }
 

@@ -270,12 +270,20 @@ pub(crate) fn handle_pong(
         return;
     }
 
-    if !error.starts_with(b"BUSY") {
-        return;
+    if error.starts_with(b"BUSY") {
+        let target = link.target.clone();
+        kill_script_if_down(core, primaries, id, target);
     }
+}
 
-    // The server is busy with a script. Kill the script if the server counts as down.
-    let (name, node, text) = match link.target.clone() {
+/// Sends SCRIPT KILL to a server that is busy with a script, if it counts as down.
+fn kill_script_if_down(
+    core: &mut Core,
+    primaries: &BTreeMap<String, Primary>,
+    id: LinkId,
+    target: Target,
+) {
+    let (name, node, text) = match target {
         Target::Primary(name) => match primaries.get(&name) {
             Some(primary) => (name, &primary.node, core.describe_primary(primary)),
             None => return,

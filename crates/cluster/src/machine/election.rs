@@ -327,30 +327,7 @@ impl Machine {
             return;
         }
 
-        let is_forced = header.message_flags & message_flags::FORCE_ACK != 0;
-        let primary = self.primary_of(sender).filter(|_| self.nodes[sender].facts.is_replica);
-        let mut is_taken =
-            self.last_vote_epoch >= self.current_epoch && self.voted_for != Some(header.sender);
-        plant!(VoteTwice, is_taken = false);
-        let refusal = if header.current_epoch < self.current_epoch {
-            Some(format!("reqEpoch ({}) < curEpoch({})", header.current_epoch, self.current_epoch))
-        } else if is_taken {
-            Some(format!("already voted for epoch {}", self.current_epoch))
-        } else {
-            match primary {
-                None => Some("it is a primary, or its primary is not known".into()),
-                Some(key) if Some(header.offset) < self.yielded_offset(key) => {
-                    Some("its restarted primary has more data".into())
-                }
-                Some(key) if key == self.me && self.recovery.is_some() => None,
-                Some(key) if !is_forced && !self.nodes[key].is_failed() => {
-                    Some("its primary is up".into())
-                }
-                Some(_) => None,
-            }
-        };
-
-        if let Some(reason) = refusal {
+        if let Some(reason) = self.reason_to_deny_vote(sender, header) {
             let text = format!("Failover auth denied to {}: {reason}", self.nodes[sender].shown());
             self.log(Level::Warning, text);
             return;
@@ -385,6 +362,34 @@ impl Machine {
         });
 
         self.send_on(link, Body::AuthAck, 0);
+    }
+
+    /// Checks a candidate's epoch and its primary. The caller checks its slots.
+    fn reason_to_deny_vote(&self, sender: Key, header: &Header) -> Option<String> {
+        let is_forced = header.message_flags & message_flags::FORCE_ACK != 0;
+        let primary =
+            if self.nodes[sender].facts.is_replica { self.primary_of(sender) } else { None };
+        let mut is_taken =
+            self.last_vote_epoch >= self.current_epoch && self.voted_for != Some(header.sender);
+        plant!(VoteTwice, is_taken = false);
+
+        if header.current_epoch < self.current_epoch {
+            Some(format!("reqEpoch ({}) < curEpoch({})", header.current_epoch, self.current_epoch))
+        } else if is_taken {
+            Some(format!("already voted for epoch {}", self.current_epoch))
+        } else {
+            match primary {
+                None => Some("it is a primary, or its primary is not known".into()),
+                Some(key) if Some(header.offset) < self.yielded_offset(key) => {
+                    Some("its restarted primary has more data".into())
+                }
+                Some(key) if key == self.me && self.recovery.is_some() => None,
+                Some(key) if !is_forced && !self.nodes[key].is_failed() => {
+                    Some("its primary is up".into())
+                }
+                Some(_) => None,
+            }
+        }
     }
 
     /// Finds a requested slot whose owner has a newer claim than the candidate.

@@ -46,7 +46,7 @@ impl Machine {
             offset: if has_old_data { 0 } else { self.facts.offset },
             sender: me.id,
             slots: primary.slots.clone(),
-            primary: me.primary.filter(|_| me.is_replica),
+            primary: if me.is_replica { me.primary } else { None },
             ip: self.config.announced.ip.clone(),
             flags: node_flags,
             is_down: !self.is_ok,

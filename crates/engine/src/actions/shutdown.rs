@@ -53,6 +53,27 @@ fn has_caught_up(replica: &Replica, end: u64) -> bool {
 /// Saves as requested and stops the event loops. Returns false if the server must keep running.
 fn finish(engine: &'static Engine, order: Order) -> bool {
     let end = engine.log.end();
+    log_replica_lag(engine, end);
+
+    // The final save must not wait for a script that has nothing to lose.
+    engine.scripts.kill_harmless();
+    if !engine.host.save_before_end(engine, order.save) && !order.force {
+        engine.host.log("Error trying to save the DB, can't exit.");
+        engine.host.log("Errors trying to shut down the server. It keeps running.");
+        return false;
+    }
+
+    if order.failover && engine.cluster.owns_slots() {
+        promote_replica(engine, end);
+    }
+
+    engine.stopping.store(true, Ordering::Relaxed);
+    engine.send_to_all(|| Message::Wake);
+    true
+}
+
+/// Logs which replicas have not reached the offset `end`.
+fn log_replica_lag(engine: &Engine, end: u64) {
     let all = engine.replicas.all();
     for replica in all.iter().filter(|replica| !has_caught_up(replica, end)) {
         let acknowledged = replica.acknowledged.load(Ordering::Relaxed);
@@ -70,22 +91,6 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         let of = all.len();
         engine.host.log(&format!("{level} of {of} replicas are in sync when shutting down."));
     }
-
-    // The final save must not wait for a script that has nothing to lose.
-    engine.scripts.kill_harmless();
-    if !engine.host.save_before_end(engine, order.save) && !order.force {
-        engine.host.log("Error trying to save the DB, can't exit.");
-        engine.host.log("Errors trying to shut down the server. It keeps running.");
-        return false;
-    }
-
-    if order.failover && engine.cluster.owns_slots() {
-        promote_replica(engine, end);
-    }
-
-    engine.stopping.store(true, Ordering::Relaxed);
-    engine.send_to_all(|| Message::Wake);
-    true
 }
 
 /// Shuts down, or starts to wait for replicas. Joins a shutdown that is in progress.

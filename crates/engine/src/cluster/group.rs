@@ -155,9 +155,10 @@ impl SlotKeeper {
             group::with(engine, |it| it.committed_membership().filter(|_| it.has_lease()).cloned());
         // A failover waits for the log to stand still.
         let may_write = engine.pause(engine.host.now().steady_ms) == Pause::Off;
-        let Some(membership) = membership.filter(|_| may_write && !view.me().is_replica) else {
+        let Some(membership) = membership else { return };
+        if !may_write || view.me().is_replica {
             return;
-        };
+        }
         let own = Party { group: membership.group, term: membership.term };
 
         let added = std::mem::take(&mut *engine.group.added_slots.lock());
@@ -181,11 +182,23 @@ impl SlotKeeper {
             self.agreed = agreed;
         }
 
+        self.resolve_open_moves(engine, own, &membership.slots, &view, ask);
+    }
+
+    /// Asks the other shard for the outcome of each open move whose migration no longer runs.
+    fn resolve_open_moves(
+        &mut self,
+        engine: &Engine,
+        own: Party,
+        slots: &Slots,
+        view: &View,
+        ask: impl Fn(&NodeId, &str) -> Option<bool>,
+    ) {
         let running =
             [Side::Export, Side::Import].map(|side| engine.cluster.running(side)).concat();
         let is_over = |open: &&OpenMove| running.iter().all(|job| job.name.as_str() != open.name);
         let mut unanswered = None;
-        for open in membership.slots.moves.iter().filter(is_over) {
+        for open in slots.moves.iter().filter(is_over) {
             let question = format!("{} {}", open.partner, open.name);
             let partners = view.nodes.iter().filter(|it| it.shard.as_str() == open.shard);
             let mut answer =

@@ -66,7 +66,7 @@ pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usi
     let usage = walker.usage(engine, keys);
 
     let mut walks = engine.walks.lock();
-    let oldest = walks.first().filter(|_| walks.len() >= WALKS_MAX).map(|walk| walk.db);
+    let oldest = if walks.len() >= WALKS_MAX { walks.first().map(|walk| walk.db) } else { None };
     for walk in walks.extract_if(.., |walk| walk.db == db || Some(walk.db) == oldest) {
         walk.is_cancelled.store(true, Relaxed);
     }

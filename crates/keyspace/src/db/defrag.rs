@@ -88,8 +88,11 @@ impl Db {
                     let progress = value.defrag(within, step);
                     *value_moved |= step.counts.hits > hits;
                     progress?;
-                    step.counts.key_hits += u64::from(*value_moved);
-                    step.counts.key_misses += u64::from(!*value_moved);
+                    if *value_moved {
+                        step.counts.key_hits += 1;
+                    } else {
+                        step.counts.key_misses += 1;
+                    }
                 }
 
                 *within = Cursor::default();

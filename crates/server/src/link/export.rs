@@ -476,6 +476,11 @@ impl Export {
         }
         self.send_control("FAILOVER-GRANTED")?;
 
+        self.await_claim(patience_ms)
+    }
+
+    /// Waits until the cluster bus shows the target as the owner of all the slots.
+    fn await_claim(&mut self, patience_ms: i64) -> Result<(), ExportError> {
         // The target accepts a grant for up to two seconds, however short the time-out is.
         // A group need not outwait it, because it can ask for the outcome.
         let is_group = self.job.parties.get().is_some();

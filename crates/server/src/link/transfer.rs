@@ -81,28 +81,52 @@ pub(super) fn receive(
     log::notice(&format!("MASTER <-> REPLICA sync: receiving {size} from master to {to}"));
 
     if is_direct {
-        let mut ready = Vec::new();
-        let mut is_complete = false;
-        while !is_complete && ready.len() < header_size(&ready) {
-            is_complete = connection.read_snapshot(&mut ready)?;
-        }
+        load_diskless(connection, id, offset, total, mode, is_in_group)
+    } else {
+        load_from_disk(connection, id, offset, total)
+    }
+}
 
-        let origin = Origin::read(&ready[..]);
-        let from = Payload::Link { ready, at: 0, is_complete };
-        let position = origin.position_at(id, offset);
-        if mode == DisklessLoad::Swap && (is_in_group || !is_empty(engine)) {
-            swap(connection, from, total, position)?;
-        } else {
-            replace(connection, from, total, position)?;
-        }
-        adopt_open_slots(engine, origin);
-
-        let settings = &engine.runtime().0.settings;
-        let is_saved = !settings.save_points.is_empty() && !settings.append_only;
-        engine.saves.change(|state| state.scheduled |= is_saved);
-        return Ok(());
+/// Loads the RDB straight from the socket.
+fn load_diskless(
+    connection: &mut PrimaryConnection<'_>,
+    id: String,
+    offset: u64,
+    total: Option<u64>,
+    mode: DisklessLoad,
+    is_in_group: bool,
+) -> Result<(), LinkError> {
+    let engine = connection.context.engine;
+    let mut ready = Vec::new();
+    let mut is_complete = false;
+    while !is_complete && ready.len() < header_size(&ready) {
+        is_complete = connection.read_snapshot(&mut ready)?;
     }
 
+    let origin = Origin::read(&ready[..]);
+    let from = Payload::Link { ready, at: 0, is_complete };
+    let position = origin.position_at(id, offset);
+    if mode == DisklessLoad::Swap && (is_in_group || !is_empty(engine)) {
+        swap(connection, from, total, position)?;
+    } else {
+        replace(connection, from, total, position)?;
+    }
+    adopt_open_slots(engine, origin);
+
+    let settings = &engine.runtime().0.settings;
+    let is_saved = !settings.save_points.is_empty() && !settings.append_only;
+    engine.saves.change(|state| state.scheduled |= is_saved);
+    Ok(())
+}
+
+/// Writes the RDB to a file, and then loads that file.
+fn load_from_disk(
+    connection: &mut PrimaryConnection<'_>,
+    id: String,
+    offset: u64,
+    total: Option<u64>,
+) -> Result<(), LinkError> {
+    let engine = connection.context.engine;
     let mut received = Received::create(&engine.runtime().0.settings.dir, total)?;
     to_file(connection, &mut received)?;
     let received = received.finish()?;

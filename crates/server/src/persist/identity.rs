@@ -140,7 +140,10 @@ impl IdentityFile {
         let _writing = self.writing.lock();
         let state = *self.state.lock();
         let identity = group::with(engine, |machine| machine.identity());
-        let Some(mut identity) = identity.filter(|_| state.is_wanted) else { return Ok(()) };
+        let Some(mut identity) = identity else { return Ok(()) };
+        if !state.is_wanted {
+            return Ok(());
+        }
 
         identity.current_term = identity.current_term.max(term);
         if let Some(old) = state.written.filter(|old| old.id == identity.id) {

@@ -60,7 +60,7 @@ struct Form {
 impl Form {
     /// Chooses a snapshot's format: see [`Dialect::choose`]. `save-format` applies to files only.
     fn of(settings: &Settings, predecessor: Predecessor, reader: Reader, content: Content) -> Self {
-        let asked = settings.save_format.filter(|_| !matches!(reader, Reader::Replica(_)));
+        let asked = if matches!(reader, Reader::Replica(_)) { None } else { settings.save_format };
         let readers = Readers::new(settings.save_format, settings.compat, predecessor);
         let dialect = match reader {
             Reader::File | Reader::AofBase => Dialect::choose(readers, content),

@@ -273,16 +273,7 @@ impl Cut {
             let form = Form::of(settings, predecessor, reader, content);
             let records = Arc::new(Records::new(form, clock, with_access));
 
-            if engine.loading.is_incomplete() {
-                log::warning("No snapshot is taken before the full synchronization is complete");
-                engine.saves.cancel();
-                records.give_up();
-            }
-            if engine.shards.is_closed() {
-                log::warning("No snapshot is taken, because a script was ended half done");
-                engine.saves.cancel();
-                records.give_up();
-            }
+            cancel_if_inconsistent(engine, &records);
 
             at_cut();
             // After a restart, a replica that lacks a write must synchronize in full.
@@ -451,6 +442,20 @@ impl Cut {
             Some(why) => Err(io::Error::other(why)),
             None => Ok(()),
         }
+    }
+}
+
+/// Cancels a snapshot whose data set is half loaded or half changed.
+fn cancel_if_inconsistent(engine: &Engine, records: &Records) {
+    if engine.loading.is_incomplete() {
+        log::warning("No snapshot is taken before the full synchronization is complete");
+        engine.saves.cancel();
+        records.give_up();
+    }
+    if engine.shards.is_closed() {
+        log::warning("No snapshot is taken, because a script was ended half done");
+        engine.saves.cancel();
+        records.give_up();
     }
 }
 

@@ -42,7 +42,9 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
     thread::spawn("signals", move || {
         let mut interrupts = 0;
         signals.for_each(|signal| {
-            interrupts += u32::from(signal == SIGINT);
+            if signal == SIGINT {
+                interrupts += 1;
+            }
             let ends = || {
                 engine.stopping.load(Ordering::Relaxed)
                     || engine.shutdown.has_begun()

@@ -233,9 +233,22 @@ impl Listening {
         // Roll back: close the new sockets and reopen the closed ones.
         kept.truncate(kept_before);
         kept.append(&mut leaving);
-        for endpoint in in_the_way {
+        self.reopen(&state, in_the_way, settings, &mut kept);
+        state.open = kept;
+        Err(CannotListen)
+    }
+
+    /// Listens again on the endpoints that a failed change has closed, and adds them to `kept`.
+    fn reopen(
+        &self,
+        state: &State,
+        closed: Vec<Endpoint>,
+        settings: &Settings,
+        kept: &mut Vec<Open>,
+    ) {
+        for endpoint in closed {
             let busy: Vec<usize> = kept.iter().map(|open| open.token).collect();
-            match self.open(&state, endpoint, settings.tcp_backlog, &busy) {
+            match self.open(state, endpoint, settings.tcp_backlog, &busy) {
                 Ok(open) => kept.push(open),
                 Err(error) => crate::process::log::warning(&format!(
                     "Failed to restore a previous listening socket: {}. Check bind and port.",
@@ -243,8 +256,6 @@ impl Listening {
                 )),
             }
         }
-        state.open = kept;
-        Err(CannotListen)
     }
 
     /// Listens on the unix socket of the settings, if there is one.

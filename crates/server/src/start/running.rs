@@ -131,6 +131,13 @@ pub(crate) fn assemble(
     let engine: &'static Engine = Box::leak(Box::new(engine));
     host.attach(engine);
 
+    choose_key_hashing(engine, settings)?;
+
+    Ok(Parts { engine, shared, host, polls, seed })
+}
+
+/// Chooses whether keys are hashed by their cluster slot.
+fn choose_key_hashing(engine: &Engine, settings: &Settings) -> anyhow::Result<()> {
     let slots = settings.cluster.enabled.then(|| engine.shards.count());
     anyhow::ensure!(
         slots.is_none() || instance::owns_process(),
@@ -142,8 +149,7 @@ pub(crate) fn assemble(
         is_chosen || slots.is_none(),
         "Another server in this process already uses a different key hashing mode."
     );
-
-    Ok(Parts { engine, shared, host, polls, seed })
+    Ok(())
 }
 
 fn random_bytes<const N: usize>() -> anyhow::Result<[u8; N]> {
@@ -373,18 +379,27 @@ impl Running {
         }
 
         if loaded.is_ok() {
-            link::start(engine, shared.link_services())?;
-            if let Some((driver, data)) = node {
-                drop_foreign_keys(engine);
-                driver.start(Box::new(data))?;
-            }
-            self.backups = Some(Backups::start(engine, &shared.clock)?);
-            for kind in shared.listening.kinds() {
-                trace::emit(|| Trace::Ready);
-                log::notice(&format!("Ready to accept connections {kind}"));
-            }
-            self.manager.ready();
+            self.start_serving(node)?;
         }
+        Ok(())
+    }
+
+    /// Starts the threads that need the loaded data, and announces that the server is ready.
+    fn start_serving(&mut self, node: Option<(Driver, NodeData)>) -> anyhow::Result<()> {
+        let engine = self.engine;
+        let shared = self.shared;
+        link::start(engine, shared.link_services())?;
+        if let Some((driver, data)) = node {
+            drop_foreign_keys(engine);
+            driver.start(Box::new(data))?;
+        }
+        self.backups = Some(Backups::start(engine, &shared.clock)?);
+
+        for kind in shared.listening.kinds() {
+            trace::emit(|| Trace::Ready);
+            log::notice(&format!("Ready to accept connections {kind}"));
+        }
+        self.manager.ready();
         Ok(())
     }
 
