@@ -81,6 +81,7 @@ impl Array {
         let below = self.pages.floor(index);
         let around = below.filter(|page| index <= page.last());
         let is_new = around.is_none_or(|page| page.find(index).is_none());
+
         let has_room = |page: &&Page| page.can_take(entry);
         // Pages must not overlap, so an index inside a page can go into that page only.
         let host = match around {
@@ -95,6 +96,7 @@ impl Array {
             }
             (None, None) => self.pages.insert(Page::pack(&[entry])),
         }
+
         if is_new {
             self.count += 1;
         } else {

@@ -133,6 +133,7 @@ fn brackets(rest: &mut &[u8], out: &mut String) -> Result {
         out.push('^');
         *rest = members;
     }
+
     let start = out.len();
     loop {
         *rest = match *rest {

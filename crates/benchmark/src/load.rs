@@ -86,6 +86,7 @@ pub(crate) fn run(options: &Options, nodes: &[Node], test: &Test) -> Result<Outc
             since: Instant::now(),
         });
     }
+
     let template = &Template::new(options, &test.requests);
     let mut run = |duration: Option<Duration>| {
         let started = Instant::now();
@@ -96,6 +97,7 @@ pub(crate) fn run(options: &Options, nodes: &[Node], test: &Test) -> Result<Outc
         Phase { options, test, template, counters, started, end, issued, has_failed }
             .run(&mut clients)
     };
+
     if !options.warmup.is_zero() {
         run(Some(options.warmup))?;
     }
@@ -137,9 +139,11 @@ impl Phase<'_> {
         let shows_progress = shows_progress && !self.options.is_csv && stdout().is_terminal();
         let mut shown = Instant::now();
         let mut ready = Vec::new();
+
         for client in clients.iter_mut() {
             self.issue(client, Instant::now())?;
         }
+
         while clients.iter().any(|client| client.awaited > 0)
             && !self.has_failed.load(Ordering::Relaxed)
         {
@@ -149,6 +153,7 @@ impl Phase<'_> {
                 client.send_if_due(now)?;
                 wait = wait.min(client.since.saturating_duration_since(now));
             }
+
             let streams = clients.iter().map(|client| client.connection.client.stream());
             let mut sockets =
                 Vec::from_iter(streams.map(|stream| PollFd::new(stream, PollFlags::IN)));
@@ -157,6 +162,7 @@ impl Phase<'_> {
             })?;
             ready.clear();
             ready.extend(sockets.iter().map(|socket| !socket.revents().is_empty()));
+
             // One time for all, so that handling one client does not count against the next.
             let now = Instant::now();
             for (client, _) in clients.iter_mut().zip(&ready).filter(|(_, is_ready)| **is_ready) {
@@ -164,6 +170,7 @@ impl Phase<'_> {
                     self.finish_batch(client)?;
                 }
             }
+
             if shows_progress && now - shown >= TICK {
                 let count = self.issued.load(Ordering::Relaxed);
                 let seconds = (now - self.started).as_secs_f64();
@@ -174,6 +181,7 @@ impl Phase<'_> {
                 shown = now;
             }
         }
+
         out::styled(if shows_progress { "\r\x1b[K" } else { "" });
         Ok(latencies)
     }
@@ -194,6 +202,7 @@ impl Phase<'_> {
             0 => now,
             rate => self.started + Duration::from_secs_f64(first as f64 / rate as f64),
         };
+
         let sequences = match self.end {
             Some(end) if client.since.max(now) >= end => 0,
             Some(_) => options.pipeline,
@@ -203,6 +212,7 @@ impl Phase<'_> {
                 .div_ceil(length as u64)
                 .min(options.pipeline as u64) as usize,
         };
+
         for _ in 0..sequences {
             self.template.append(
                 options,
@@ -212,6 +222,7 @@ impl Phase<'_> {
                 &mut client.request,
             );
         }
+
         client.awaited = sequences * length;
         client.send_if_due(now)
     }

@@ -45,9 +45,11 @@ fn run() -> Result<()> {
     let nodes = nodes(&options, &mut connection)?;
     let settings = [connection.setting("save")?, connection.setting("appendonly")?];
     drop(connection);
+
     if options.is_idle {
         return idle(&options, &nodes);
     }
+
     let tests = suite::chosen(&options)?;
     report::begin(&options);
     loop {
@@ -70,6 +72,7 @@ fn nodes(options: &Options, connection: &mut Connection) -> Result<Vec<Node>> {
     if !options.is_cluster {
         return Ok(vec![Node { target: options.target.clone(), slots: Vec::new() }]);
     }
+
     let mut nodes: Vec<Node> = Vec::new();
     for (slots, targets) in shards(connection, &options.target)? {
         let chosen = match options.read_from {
@@ -84,12 +87,14 @@ fn nodes(options: &Options, connection: &mut Connection) -> Result<Vec<Node>> {
             }
         }
     }
+
     ensure!(!nodes.is_empty(), "The cluster has no node for these requests");
     ensure!(
         options.clients >= nodes.len(),
         "The cluster has {} nodes: -c must be at least that",
         nodes.len()
     );
+
     if !options.is_csv {
         say!("Cluster has {} nodes:\n", nodes.len());
         for (index, node) in nodes.iter().enumerate() {

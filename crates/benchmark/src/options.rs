@@ -63,6 +63,7 @@ impl Options {
             precision: 3,
             ..Options::default()
         };
+
         let mut requests = None;
         let mut appends_input = false;
         while let Some(option) = args.next_option().filter(|option| option != "--") {
@@ -83,6 +84,7 @@ impl Options {
                 _ => options.take_option(&option, &mut args)?,
             }
         }
+
         ensure!(
             requests.is_none() || options.duration.is_none(),
             "Options -n and --duration are mutually exclusive."
@@ -91,6 +93,7 @@ impl Options {
             options.read_from == ReadFrom::Primaries || options.is_cluster,
             "Option --rfr needs --cluster."
         );
+
         options.requests = requests.unwrap_or(100_000);
         options.command = args.words.into();
         if appends_input {

@@ -37,6 +37,7 @@ pub(crate) fn print(
         at(0.99),
         ms(latencies.max()),
     ];
+
     if options.is_csv {
         return say!(
             "\"{}\",\"{rate:.2}\",{}",
@@ -46,6 +47,7 @@ pub(crate) fn print(
     } else if options.is_quiet {
         return say!("{title}: {rate:.2} requests per second, p50={:.3} msec", at(0.5));
     }
+
     say!(
         "====== {title} ======\n  {} requests completed in {:.2} seconds",
         latencies.len(),
@@ -65,6 +67,7 @@ pub(crate) fn print(
         0 => say!("  multi-thread: no"),
         threads => say!("  multi-thread: yes\n  threads: {threads}"),
     }
+
     print_distributions(latencies);
     say!(
         "\nSummary:\n  throughput summary: {rate:.2} requests per second\n  latency summary (msec):"

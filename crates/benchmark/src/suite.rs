@@ -53,6 +53,7 @@ pub(crate) fn chosen(options: &Options) -> Result<Vec<Test>> {
     if !options.command.is_empty() {
         return Ok(vec![custom(&options.command, &data)?]);
     }
+
     let wanted = options.tests.as_deref().map(|names| Vec::from_iter(names.split(',')));
     let selects = |names: &str, name: &str| names.split(' ').any(|known| known == name);
     for name in wanted.iter().flatten() {
@@ -61,6 +62,7 @@ pub(crate) fn chosen(options: &Options) -> Result<Vec<Test>> {
             "Unknown test '{name}': --help lists the tests"
         );
     }
+
     let is_wanted = |names: &str| {
         wanted.as_ref().is_none_or(|wanted| wanted.iter().any(|name| selects(names, name)))
     };

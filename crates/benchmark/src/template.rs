@@ -87,12 +87,14 @@ impl Template {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
         let bytes = &mut out[start..];
+
         for (index, offsets) in &self.numbers {
             let mut number = if options.is_sequential {
                 counters[*index].fetch_add(1, Ordering::Relaxed) % options.keyspace
             } else {
                 rng.below(options.keyspace)
             };
+
             let mut digits = [b'0'; 12];
             for digit in digits.iter_mut().rev() {
                 *digit = b'0' + (number % 10) as u8;
@@ -102,6 +104,7 @@ impl Template {
                 bytes[*at..*at + 12].copy_from_slice(&digits);
             }
         }
+
         if !slots.is_empty() {
             // Without -r, each node has one key, as a single server has.
             let slot = slots

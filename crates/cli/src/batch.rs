@@ -161,6 +161,7 @@ impl<'a> Batch<'a> {
             say!("Invalid argument(s)");
             return Ok(true);
         };
+
         let (count, command) = match repeats(&words) {
             Ok(repeated) => repeated,
             Err(why) => {
@@ -168,6 +169,7 @@ impl<'a> Batch<'a> {
                 return Ok(true);
             }
         };
+
         match command {
             [] => {}
             _ if begins(command, "quit") || begins(command, "exit") => return Ok(false),
@@ -214,6 +216,7 @@ impl<'a> Batch<'a> {
             if left > 0 {
                 left -= 1;
             }
+
             let reply = self.session.run(command, &mut self.printer)?;
             self.has_failed = reply.as_ref().is_some_and(|reply| reply.error().is_some());
             match &reply {
@@ -224,6 +227,7 @@ impl<'a> Batch<'a> {
                 Some(reply) => out::write(&options.style.reply(command, reply)),
                 None => {}
             }
+
             while self.session.is_monitoring {
                 self.session.listen(FOR_EVER, &mut self.printer)?;
             }

@@ -149,6 +149,7 @@ pub(crate) fn sequence<'a>(arguments: &'a [Argument], words: &[Word]) -> Progres
         else {
             return progress;
         };
+
         // A required argument ends the options before it.
         if index == required {
             left.drain(..=index);
@@ -157,6 +158,7 @@ pub(crate) fn sequence<'a>(arguments: &'a [Argument], words: &[Word]) -> Progres
         }
         progress = Progress { used: progress.used + step.used, ..step };
     }
+
     progress.rest.extend(left.iter().map(|argument| argument.syntax()));
     if !progress.is_open {
         progress.next.extend(beginnings(left.iter().copied()));

@@ -156,6 +156,7 @@ impl Options {
         options.cluster.threshold = 2.0;
         options.cluster.timeout_ms = 60_000;
         options.cluster.pipeline = 100;
+
         let mut asks_password = false;
         let mut warns = true;
         while let Some(option) = args.next_option() {
@@ -177,8 +178,10 @@ impl Options {
                 _ => options.take_option(&option, &mut args)?,
             }
         }
+
         options.command.extend(args.words);
         options.check()?;
+
         if options.target.password.is_some() && warns {
             warn!(
                 "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe."
@@ -189,6 +192,7 @@ impl Options {
         } else if options.target.password.is_none() {
             options.target.password = variable("AUTH").map(std::ffi::OsString::into_encoded_bytes);
         }
+
         let recovers = matches!(options.mode, Mode::Recover(_));
         ensure!(recovers || !options.is_dry_run, "--dry-run works only with --recover.");
         Ok(options)
@@ -273,6 +277,7 @@ impl Options {
         if option.ends_with("-samples") {
             self.samples = Some(args.parsed()?);
         }
+
         Ok(match option {
             "--scan" => Mode::Scan,
             "--bigkeys" => Mode::BigKeys,
@@ -360,6 +365,7 @@ impl Options {
             "--cluster-key-by-key" => cluster.atomic = Some(false),
             _ => return Err(args.unrecognized()),
         }
+
         // The words of a cluster command may stand between its options.
         while let Some(word) =
             args.words.pop_front_if(|word| self.mode == Mode::Cluster && !word.starts_with(b"-"))

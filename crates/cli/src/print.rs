@@ -144,6 +144,7 @@ impl Style {
             Value::Boolean(value) => (Color::Cyan, &format!("({value})"), b""),
             Value::Null | Value::NullBulk | Value::NullArray => (Color::DarkGray, "(nil)", b""),
         };
+
         if self.has_colors {
             out.extend(
                 color.paint(harmless(&[head.as_bytes(), body].concat())).to_string().bytes(),
@@ -320,6 +321,7 @@ fn indented(json: &str, indent: &str) -> Option<String> {
     if !matches!(characters.peek(), Some('{' | '[')) {
         return None;
     }
+
     let line = |depth: usize| format!("\n{indent}{}", "  ".repeat(depth.min(40)));
     while let Some(character) = characters.next() {
         match character {
@@ -346,6 +348,7 @@ fn indented(json: &str, indent: &str) -> Option<String> {
             _ => laid_out.push(character),
         }
     }
+
     (depth == 0 && !in_string).then_some(laid_out)
 }
 

@@ -164,6 +164,7 @@ impl Session {
             connection.ask_line("ASKING")?;
         }
         connection.send(command)?;
+
         let started = Instant::now();
         let mut ticked = Instant::now();
         loop {
@@ -182,6 +183,7 @@ impl Session {
                     Arrival::Other => {}
                 },
             }
+
             if ticked.elapsed() >= TICK {
                 observer.waiting(self, started.elapsed())?;
                 ticked = Instant::now();
@@ -235,6 +237,7 @@ impl Session {
         let items =
             value.items().filter(|items| may_be_message && items.len() >= 3).unwrap_or_default();
         let name = items.first().map(string).unwrap_or_default();
+
         if let Some((kind, subscribes)) = subscription_kind(&name) {
             let channel = items[1].bytes().unwrap_or_default();
             let names = &mut self.subscriptions[kind];
@@ -246,6 +249,7 @@ impl Session {
             observer.message(value);
             return Arrival::Confirmation;
         }
+
         let is_monitored =
             self.is_monitoring && matches!(value, Value::Status(line) if line.contains(&b'['));
         if is_monitored || ["message", "pmessage", "smessage"].contains(&&*name) {
@@ -274,6 +278,7 @@ impl Session {
             }
             return;
         }
+
         match (&*name, command.get(1..).unwrap_or_default(), &mut self.transaction) {
             _ if reply.error().is_some() => {}
             (_, _, Some(queued)) if *reply == Value::Status("QUEUED".into()) => {

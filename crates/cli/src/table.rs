@@ -78,6 +78,7 @@ impl Table {
     pub fn parse(lines: &str) -> Table {
         let mut table = Table::default();
         let mut command = None;
+
         for line in lines.lines() {
             let depth = line.len() - line.trim_start_matches('\t').len();
             let mut fields = line[depth..].split('\t').map(str::to_owned);
@@ -113,6 +114,7 @@ impl Table {
                 }
             }
         }
+
         table
     }
 

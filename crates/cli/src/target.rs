@@ -183,12 +183,14 @@ impl Target {
             }
             _ => bail!("Invalid URI scheme"),
         }
+
         let (login, place) = rest.rsplit_once('@').map_or((None, rest), |(a, b)| (Some(a), b));
         if let Some(login) = login {
             let (user, password) = login.split_once(':').unwrap_or(("", login));
             self.user = Some(percent_decode(user)?).filter(|user| !user.is_empty());
             self.password = Some(percent_decode(password)?);
         }
+
         let (address, db) = place.split_once('/').unwrap_or((place, ""));
         // A colon inside brackets belongs to an IPv6 address.
         let (host, port) = match address.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
@@ -245,11 +247,13 @@ impl Target {
             warn!("{line}");
             Ok(())
         };
+
         match (&self.user, &self.password) {
             (Some(user), Some(password)) => setup("AUTH", &[b"AUTH", user, password])?,
             (None, Some(password)) => setup("AUTH", &[b"AUTH", password])?,
             (_, None) => {}
         }
+
         if self.db != 0 {
             setup(&format!("SELECT {}", self.db), &[b"SELECT", self.db.to_string().as_bytes()])?;
         }
@@ -292,10 +296,12 @@ impl Target {
                 break;
             }
         }
+
         let tcp = result?;
         tcp.set_nodelay(true)?;
         let mut stream = Stream::new(tcp.into(), connector)?;
         stream.socket().set_keepalive(KEEPALIVE)?;
+
         if stream.is_tls() {
             let limit = self.timeout.unwrap_or(HANDSHAKE_MAX);
             let started = std::time::Instant::now();

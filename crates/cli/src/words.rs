@@ -28,6 +28,7 @@ pub(crate) fn spans(line: &[u8]) -> Vec<Span> {
     let mut at = 0;
     while let Some(blanks) = line[at..].iter().position(|byte| !byte.is_ascii_whitespace()) {
         at += blanks;
+
         let start = at;
         let mut quote = None;
         let mut closings = Vec::new();
@@ -46,6 +47,7 @@ pub(crate) fn spans(line: &[u8]) -> Vec<Span> {
                 _ => {}
             }
         }
+
         spans.push(Span { range: start..at, closings, is_open: quote.is_some() });
     }
     spans

@@ -118,6 +118,7 @@ impl<'a> ScanOptions<'a> {
     pub(crate) fn parse(args: &'a [&'a [u8]], hash: bool) -> Result<Self> {
         const NOVALUES: ReplyError =
             ReplyError::fixed("ERR NOVALUES option can only be used in HSCAN");
+
         let mut options = Cursor::new(args, 3);
         let mut parsed = Self { pattern: None, count: 10, names_only: false };
         while options.left() > 0 {

@@ -147,6 +147,7 @@ pub fn rebuild(
     let absolute = b"ABSTTL".to_vec();
     let mut commands =
         vec![vec![b"RESTORE".into(), name.into(), until, payload, replace, absolute]];
+
     match value {
         ValueRef::Hash(hash) if value.has_field_expiry() => {
             let mut by_time = BTreeMap::<u64, Vec<Vec<u8>>>::new();
@@ -264,10 +265,12 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     if (given.unwritten && is_written(ctx)?) || (is_there && !given.replace) {
         return Err(BUSY_KEY);
     }
+
     let ttl = int(ctx.args[2])?;
     if ttl < 0 {
         return Err(BAD_TTL);
     }
+
     let server = ctx.data.env.server;
     let restore = if server.skips_checksums() {
         ochre_rdb::dump::restore_unchecked
@@ -286,6 +289,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         BAD_VALUE
     })?;
     token::check()?;
+
     let expiry = match (ttl, given.absolute) {
         (0, _) => None,
         (at, true) => Some(at),
@@ -300,11 +304,13 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.ok();
         return Ok(());
     }
+
     // A relative TTL would restart at replay, and UNWRITTEN is valid only in a recovery.
     let is_replayable = (ttl == 0 || given.absolute) && !given.unwritten;
     if ctx.data.env.log.is_on() && !(is_replayable && is_portable(payload, &value, ctx.data.env)) {
         log(ctx, &value, expiry, given);
     }
+
     let mut text = Vec::new();
     ctx.data.put(key, None, new_value(value, &mut text), expiry);
     if let Some(access) = given.access(&ctx.data.env.clock)
@@ -313,11 +319,13 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.db_mut(key).set_access(entry_ref, access);
     }
     ctx.data.changed(key, Class::Generic, "restore");
+
     if given.unwritten
         && let Some(written) = &ctx.data.locked.shard(key.hash).written
     {
         written.forget(ctx.data.db, key.name);
     }
+
     ctx.reply.ok();
     Ok(())
 }

@@ -122,6 +122,7 @@ impl Conditions {
                 return Err(ReplyError::new(format!("ERR Unsupported option {word}")));
             }
         }
+
         if given.nx && (given.xx || given.gt || given.lt) {
             return Err(ReplyError::fixed(
                 "ERR NX and XX, GT or LT options at the same time are not compatible",
@@ -151,6 +152,7 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         .checked_mul(unit)
         .and_then(|ms| ms.checked_add(base))
         .ok_or_else(|| outcome::bad_expiry(ctx.name()))?;
+
     let key = ctx.key(1);
     let Some(entry_ref) = ctx.data.find(key) else {
         ctx.reply.integer(0);
@@ -160,6 +162,7 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     if at <= ctx.expiry_now() {
         ctx.data.delete(key);
         note_past(&mut ctx.data, key);
@@ -171,6 +174,7 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         let at = format_i64(at, &mut room);
         ctx.data.effect([b"PEXPIREAT", key.name, at].into_iter());
     }
+
     ctx.reply.integer(1);
     Ok(())
 }

@@ -241,11 +241,13 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
             return Err(outcome::SYNTAX);
         }
     }
+
     let source = ctx.key(1);
     let target = ctx.key(2);
     if db == ctx.db() && source.name == target.name {
         return Err(SAME_PLACE);
     }
+
     if ctx.data.look(source).is_none() {
         ctx.reply.integer(0);
         return Ok(());
@@ -255,6 +257,7 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     let copied = copy_to(ctx, source, db, target)?;
     ctx.reply.integer(i64::from(copied));
     Ok(())

@@ -159,6 +159,7 @@ fn add_to(
             raised
         });
     }
+
     let mut bytes = bytes.to_vec();
     let raised = add_all(&mut bytes, elements, data.env.limits.hll_sparse_max_bytes)?;
     if raised > 0 {
@@ -189,6 +190,7 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(all.estimate() as i64);
         return Ok(());
     }
+
     let key = ctx.key(1);
     let mut room = [0; I64_TEXT_MAX];
     let Some(text) = ctx.data.text(key)? else {
@@ -196,10 +198,12 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
     let (bytes, _) = checked(text, &mut room)?;
+
     if let Some(count) = sketch::cached(bytes) {
         ctx.reply.integer(count as i64);
         return Ok(());
     }
+
     let count = sketch::count(bytes).map_err(corrupt)?;
     let len = bytes.len();
     let entry_ref = ctx.data.find(key);
@@ -256,9 +260,11 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.status(if on { "enabled" } else { "disabled" });
         return Ok(());
     }
+
     let key = ctx.key(2);
     let entry_ref = ctx.data.find(key).ok_or(NO_KEY)?;
     let bytes = copy(&ctx.data, key, entry_ref)?;
+
     if is(word, "getreg") {
         to_dense(ctx, key, entry_ref, &bytes)?;
         let mut all = Registers::default();

@@ -165,6 +165,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             return Err(SYNTAX);
         }
     }
+
     let db = ctx.db();
     let shown = Visibility::new(ctx);
     let is_wanted = |key: &Listed<'_>| {
@@ -172,6 +173,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             && wanted.is_none_or(|kind| is(kind, key.kind().name()))
             && shown.is_here(key.name)
     };
+
     let mut names: Vec<Vec<u8>> = Vec::new();
     if let Some(slot) = pattern.and_then(slot_of_pattern)
         && let Some(stretch) = stretch(slot)
@@ -185,6 +187,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
         });
         return answer_scan(ctx, next.unwrap_or(0).into(), &names);
     }
+
     let mut expired: Vec<Vec<u8>> = Vec::new();
     let shards = ctx.data.env.shards.count() as u64;
     let mut shard = cursor % SHARD_SPAN;
@@ -193,6 +196,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     let mut steps = 0;
     let count = count as u64;
     let is_enough = |seen: u64, steps: u64| seen >= count || steps >= count.saturating_mul(10);
+
     while shard < shards && !is_enough(seen, steps) {
         token::spend(10)?;
         (inner, steps) = ctx.data.with_shard(shard as ShardId, |shard| {
@@ -211,6 +215,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             });
             (next, steps + 1)
         });
+
         // Defer deletions until the scan leaves the shard; a shrinking table would return keys
         // twice.
         if (inner == 0 || is_enough(seen, steps)) && !expired.is_empty() {
@@ -222,6 +227,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             shard += 1;
         }
     }
+
     let next = if shard >= shards { 0 } else { inner / CURSOR_STEP * SHARD_SPAN + shard };
     answer_scan(ctx, next, &names)
 }
@@ -260,6 +266,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let sizes: Vec<usize> =
         ctx.data.env.shards.ids().map(|id| ctx.data.with_shard(id, len)).collect();
     let total: usize = sizes.iter().sum();
+
     let mut last_expired = None;
     for _ in 0..RANDOM_TRIES {
         // A shard is chosen in proportion to its number of keys.
@@ -272,6 +279,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
             shown.is_here(entry.key).then(|| (entry.key.to_vec(), entry.is_live(shown.now)))
         });
         ctx.data.work.rng = rng;
+
         match sample {
             Some((name, true)) => {
                 ctx.reply.bulk(&name);
@@ -284,6 +292,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
             None => {}
         }
     }
+
     let found = ctx.data.env.shards.ids().find_map(|id| {
         ctx.data.with_shard(id, |shard| {
             let mut keys = shard.view(db).keys();
@@ -291,6 +300,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
             Some(key.name.to_vec())
         })
     });
+
     let fallback = if ctx.data.env.keeps_expired { last_expired } else { None };
     match found.or(fallback) {
         Some(name) => ctx.reply.bulk(&name),
@@ -336,6 +346,7 @@ fn flushall(ctx: &mut Ctx<'_>) -> Result {
 fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
     let now = ctx.now().unix_ms;
     let db = ctx.db();
+
     let mut removed = 0;
     let mut tables = Vec::new();
     let mut awaited = Vec::new();
@@ -356,20 +367,24 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
             tables.push(table);
         }
     }
+
     if reach == Flush::All || db == 0 {
         for service in ctx.data.env.server.services() {
             service.clear();
         }
     }
+
     ctx.data.work.ready.append(&mut awaited);
     ctx.data.work.pushes().flushed = true;
     ctx.data.work.deleted.add_flush(db, reach, removed);
+
     // A synchronous flush frees each table here, by dropping it.
     for table in tables {
         if lazy {
             ctx.data.env.bin.free_db(table);
         }
     }
+
     // Logged even when there was nothing to remove, as Redis and Valkey do.
     ctx.data.work.counts.dirty += removed.max(1);
     ctx.reply.ok();
@@ -382,6 +397,7 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
     };
     let a = number(ctx.args[1], "ERR invalid first DB index")?;
     let b = number(ctx.args[2], "ERR invalid second DB index")?;
+
     let index = |n: i64| {
         if (0..i64::from(ctx.data.env.databases)).contains(&n) {
             Ok(n as DbIndex)
@@ -393,6 +409,7 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
     };
     let a = index(a)?;
     let b = index(b)?;
+
     if a != b {
         let mut ready = Vec::new();
         let now = ctx.now().unix_ms;
@@ -404,6 +421,7 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
             // A key that disappears also unblocks consumer group readers.
             ready.extend(awaited.map(|key| (key.db, key.name.to_vec())));
         }
+
         if a == 0 || b == 0 {
             for service in ctx.data.env.server.services() {
                 service.rebuild();
@@ -412,6 +430,7 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.work.ready.append(&mut ready);
         ctx.data.work.counts.dirty += 1;
     }
+
     ctx.reply.ok();
     Ok(())
 }

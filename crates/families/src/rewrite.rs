@@ -70,6 +70,7 @@ pub fn commands(
             emit(&[word("RESTORE"), key.into(), word(0), ochre_rdb::dump(value, dialect)]);
         }
     }
+
     if let ValueRef::Stream(stream) = value
         && let Some(seen) = stream.idempotence()
     {
@@ -77,6 +78,7 @@ pub fn commands(
             emit(command);
         }
     }
+
     if let Some(at) = expiry {
         emit(&[word("PEXPIREAT"), key.into(), word(at)]);
     }
@@ -114,6 +116,7 @@ fn stream(key: &[u8], stream: &Stream, emit: Emit<'_>) {
         emit(&[word("XGROUP"), word("CREATE"), key.into(), word("g"), word(0), word("MKSTREAM")]);
         emit(&[word("XGROUP"), word("DESTROY"), key.into(), word("g")]);
     }
+
     let counters = [
         word("ENTRIESADDED"),
         word(stream.entries_added),
@@ -121,6 +124,7 @@ fn stream(key: &[u8], stream: &Stream, emit: Emit<'_>) {
         id_text(stream.max_deleted_id),
     ];
     emit(&[&[word("XSETID"), key.into(), id_text(stream.last_id)], &counters[..]].concat());
+
     for (name, group) in stream.groups() {
         let read = word(group.entries_read.unwrap_or(-1));
         emit(&[
@@ -132,6 +136,7 @@ fn stream(key: &[u8], stream: &Stream, emit: Emit<'_>) {
             word("ENTRIESREAD"),
             read,
         ]);
+
         for (_, consumer) in group.consumers() {
             emit(&[
                 word("XGROUP"),

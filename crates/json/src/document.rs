@@ -114,6 +114,7 @@ fn rewrite(bytes: &mut Vec<u8>, mut edits: Vec<Edit<'_>>) {
     if inner < edits.len() {
         update_headers(bytes, 0, &edits[inner..]);
     }
+
     edits.sort_by_key(Edit::order);
     let growth: isize = edits.iter().map(Edit::growth).sum();
     let len = bytes.len().saturating_add_signed(growth);
@@ -121,6 +122,7 @@ fn rewrite(bytes: &mut Vec<u8>, mut edits: Vec<Edit<'_>>) {
         // An eighth of room makes a run of appends cost O(1) each.
         bytes.reserve_exact(len - bytes.len() + len / 8);
     }
+
     if growth == 0 && edits.iter().all(|edit| edit.growth() == 0) {
         for edit in &edits {
             bytes[edit.range.clone()].copy_from_slice(&edit.bytes);
@@ -136,6 +138,7 @@ fn rewrite(bytes: &mut Vec<u8>, mut edits: Vec<Edit<'_>>) {
         }
         bytes.extend_from_slice(&old[done..]);
     }
+
     if bytes.capacity() / 2 > len {
         bytes.shrink_to_fit();
     }

@@ -17,6 +17,7 @@ pub(crate) fn merge(target: Node<'_>, patch: Node<'_>, edits: &mut Edits<'_>) ->
         put_without_nulls(&mut new, patch);
         return edits.replace(target, new);
     }
+
     let mut added = Vec::new();
     let mut count = 0;
     for change in patch.children() {
@@ -32,6 +33,7 @@ pub(crate) fn merge(target: Node<'_>, patch: Node<'_>, edits: &mut Edits<'_>) ->
             }
         }
     }
+
     if count > 0 {
         edits.splice(target.at(), target.end()..target.end(), added, count)?;
     }

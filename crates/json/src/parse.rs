@@ -123,12 +123,14 @@ fn without_duplicates(object: Node<'_>) -> Option<Vec<u8>> {
             return None;
         }
     }
+
     let members = object.sorted_members();
     let groups = members.chunk_by(|a, b| a.name() == b.name());
     let mut kept = Vec::from_iter(groups.map(|same| (same[0].at(), same[same.len() - 1])));
     if kept.len() == members.len() {
         return None;
     }
+
     kept.sort_by_key(|(first, _)| *first);
     let mut out = Vec::new();
     node::open(&mut out, node::OBJECT);

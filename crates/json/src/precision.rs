@@ -53,9 +53,11 @@ impl Precision {
                 return Ok(());
             }
         };
+
         let is_rounded = tag == node::ARRAY
             && value.children().all(|child| matches!(child.kind(), Kind::Number(_)))
             && value.children().any(|child| matches!(child.kind(), Kind::Number(Number::Float(_))));
+
         let at = node::open(out, tag);
         for child in value.children() {
             if tag == node::OBJECT {

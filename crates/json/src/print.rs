@@ -83,6 +83,7 @@ impl<'a> Printer<'a> {
     ) {
         self.out.push(open);
         self.level += 1;
+
         let mut is_empty = true;
         for item in items {
             if !token::goes_on(1) {
@@ -95,6 +96,7 @@ impl<'a> Printer<'a> {
             self.line();
             print(self, item);
         }
+
         self.level -= 1;
         if !is_empty {
             self.line();

@@ -87,12 +87,14 @@ impl Once {
         let name = format!("{}:{id}", self.name.replace('\\', "\\\\").replace(':', "\\:"));
         let kit = &self.kit;
         let key = self.kit.names().key("once", &name);
+
         let read = redis::cmd("GET").arg(&key).take();
         let record: Vec<u8> =
             parse(kit.shared.urgent.command(&key, read, kit.retry_policy(TIMEOUT_FACTOR)).await?)?;
         if let Some(result) = result_of(&record) {
             return result.map(Ok);
         }
+
         let guard = kit.lock(format!("ochre:attempt:{name}")).acquire().await?;
         // Dropping the attempt removes its record, until the work begins.
         let mut attempt = Attempt { once: self, key, id: request_id(), is_harmless: true };
@@ -100,11 +102,13 @@ impl Once {
         let call = call.arg(millis(self.keep)).arg(self.repeats_interrupted);
         let (record, _) = kit.shared.urgent.run(&call, kit.retry_policy(TIMEOUT_FACTOR)).await?;
         attempt.is_harmless = false;
+
         let record: Vec<u8> = parse(record)?;
         if record.strip_prefix(b"?") != Some(attempt.id.as_bytes()) {
             let interrupted = || Err(Error::Interrupted { key: attempt.key.clone() });
             return result_of(&record).unwrap_or_else(interrupted).map(Ok);
         }
+
         // The work goes on if the lock is lost: the record keeps other attempts out.
         let result = work().await;
         let json = result.as_ref().map_or(Ok(Vec::new()), serde_json::to_vec);
@@ -118,6 +122,7 @@ impl Once {
                 tracing::error!(%error, name, "failed to encode a result; the attempt counts as interrupted");
             }
         }
+
         drop(guard);
         Ok(result)
     }

@@ -139,6 +139,7 @@ impl Hub {
                 changes.push((name.clone(), is_wanted));
             }
         }
+
         let change = async |(name, is_wanted): (String, bool)| {
             let verb = match (is_wanted, topology.is_cluster()) {
                 (true, false) => "SUBSCRIBE",
@@ -151,6 +152,7 @@ impl Hub {
             if let Err(error) = &reply {
                 tracing::debug!(%error, "{verb} failed; waiters poll meanwhile");
             }
+
             // A subscription ends with its connection, so only a silent server may still have it.
             let may_be_subscribed = reply.as_ref().is_err_and(crate::Error::is_outcome_unknown);
             let mut channels = self.lock();
@@ -168,6 +170,7 @@ impl Hub {
             }
             reply.is_ok()
         };
+
         !join_all(changes.into_iter().map(change)).await.contains(&false)
     }
 

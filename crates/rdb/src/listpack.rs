@@ -185,6 +185,7 @@ fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
         Some((Entry::Str(rest.get(header..end)?), end))
     };
     let second = || rest.get(1).map(|&byte| usize::from(byte));
+
     match first {
         0x00..=0x7F => Some((Entry::Int(i64::from(first)), 1)),
         0x80..=0xBF => text(1, usize::from(first & 0x3F)),

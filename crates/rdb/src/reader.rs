@@ -365,6 +365,7 @@ impl<R: Read> RdbReader<R> {
         if self.over {
             return Ok(Some(Item::End));
         }
+
         loop {
             self.stage = Stage::Type;
             let input = &mut self.input;
@@ -397,6 +398,7 @@ impl<R: Read> RdbReader<R> {
         self.stage = Stage::Key;
         self.kind = Some(kind);
         let key = self.input.string()?;
+
         self.stage = Stage::Value;
         let known = self.family.check_kind(self.version, kind);
         let limits = &self.options.limits;
@@ -431,10 +433,12 @@ impl<R: Read> RdbReader<R> {
         if self.over {
             return Ok(Piece::Item(Item::End));
         }
+
         let start = records.len();
         self.input.keep(std::mem::take(records));
         let walked = self.walk_record();
         *records = self.input.kept();
+
         if walked.is_err() && self.stage == Stage::Value {
             self.failed_key = key_of(&records[start..]).ok();
         }
@@ -445,6 +449,7 @@ impl<R: Read> RdbReader<R> {
             let key = self.failed_key.take().unwrap_or_default();
             return Ok(Piece::Foreign(Foreign { key, module_type: name.clone() }));
         }
+
         match walked? {
             Walked::Record => Ok(Piece::Record),
             Walked::Aux(name) => {

@@ -107,11 +107,13 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
         input.skip_string()?;
         input.skip_string()
     })?;
+
     // The length and the last id; then the first id, the greatest deleted one and the entries ever added.
     let numbers = if kind == kind::STREAM_1 { 3 } else { 8 };
     for _ in 0..numbers {
         input.len()?;
     }
+
     each(input, 4, |input| {
         input.skip_string()?;
         for _ in 0..if kind == kind::STREAM_1 { 2 } else { 3 } {
@@ -131,6 +133,7 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
         }
         Ok(())
     })?;
+
     if kind >= kind::STREAM_4 {
         // The state has at most a few thousand IDs for each producer.
         crate::idempotence::read_of_redis(input)?;

@@ -81,6 +81,7 @@ pub(crate) fn push_natives<H: Host>(
             run(stack, shared, args).map_err(|fault| reworded(fault, shared.compat))
         });
     };
+
     add("call", call);
     add("pcall", pcall);
     add("log", log);
@@ -97,6 +98,7 @@ pub(crate) fn push_natives<H: Host>(
         stack.push_number(shared.host.as_ref().map_or(0.0, Host::cpu_seconds));
         Ok(())
     });
+
     stack.add_function("where", position);
     stack.add_function("lift_memory_limit", |stack, _| {
         stack.heap().limit.set(usize::MAX);
@@ -106,8 +108,10 @@ pub(crate) fn push_natives<H: Host>(
     stack.add_function("compile", compile);
     stack.add_function("collectgarbage", collect_garbage);
     stack.add_function("check_function", check_function);
+
     push_constants(stack, of);
     stack.set_field(c"constants");
+
     crate::lib_bit::push_library(stack);
     stack.set_field(c"bit");
     crate::lib_cjson::push_library(stack);
@@ -334,6 +338,7 @@ fn random<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>
             return Err("wrong number of arguments".into());
         }
     };
+
     stack.push_number(value);
     Ok(())
 }

@@ -102,6 +102,7 @@ impl Reader<'_> {
         if depth > DEPTH_MAX {
             return Err("reply nested too deep".into());
         }
+
         let (&kind, line) = self.line()?.split_first().unwrap_or((&b'_', &[]));
         let number = parse_i64(line).unwrap_or(0);
         let count = usize::try_from(number).unwrap_or(0);

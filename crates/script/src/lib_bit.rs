@@ -33,6 +33,7 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
     {
         stack.add_function(name, move |stack, args| answer(stack, run(operand(args, 1, name)?)));
     }
+
     for (name, run) in [
         ("band", (|a, b| a & b) as fn(u32, u32) -> u32),
         ("bor", |a, b| a | b),
@@ -46,6 +47,7 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
             answer(stack, result)
         });
     }
+
     for (name, run) in [
         ("lshift", (|x, n| x << n) as fn(u32, u32) -> u32),
         ("rshift", |x, n| x >> n),
@@ -57,6 +59,7 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
             answer(stack, run(operand(args, 1, name)?, operand(args, 2, name)? & 31))
         });
     }
+
     stack.add_function("tohex", tohex);
 }
 

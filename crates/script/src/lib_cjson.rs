@@ -76,12 +76,14 @@ pub(crate) fn push_library(stack: &mut Stack<'_>) {
         push_library(stack);
         Ok(())
     });
+
     let mut add = |name: &str, run: fn(&mut Stack<'_>, &Shared, Args<'_>) -> Native<()>| {
         let shared = Rc::clone(&shared);
         stack.add_function(name, move |stack, args| run(stack, &shared, args));
     };
     add("encode", encode);
     add("decode", decode::decode);
+
     add("encode_sparse_array", |stack, shared, args| {
         let name = "encode_sparse_array";
         at_most(args, 3, name)?;
@@ -264,6 +266,7 @@ impl Encoder<'_> {
         {
             return Ok(Some(stack.len_of(table)));
         }
+
         let mut max = 0f64;
         let mut items = 0f64;
         let mut has_other_keys = false;
@@ -278,6 +281,7 @@ impl Encoder<'_> {
         if has_other_keys || items == 0.0 || max > f64::from(i32::MAX) {
             return Ok(None);
         }
+
         let settings = self.settings;
         if settings.sparse_ratio > 0
             && max > items * f64::from(settings.sparse_ratio)
@@ -320,6 +324,7 @@ impl Encoder<'_> {
                 self.out.push(b',');
             }
             first = false;
+
             match key {
                 Value::String(text) => self.string(text),
                 Value::Number(n) => {
@@ -332,6 +337,7 @@ impl Encoder<'_> {
                     return Err(cannot(type_name(Some(other)), reason));
                 }
             }
+
             self.out.push(b':');
             self.value(stack, value, depth)
         })?;

@@ -156,6 +156,7 @@ fn pack_table(
         highest = highest.max(index);
         Ok(())
     })?;
+
     if array && highest == count {
         match count {
             0..=15 => out.push(0x90 | count as u8),
@@ -170,6 +171,7 @@ fn pack_table(
         }
         return Ok(());
     }
+
     match count {
         0..=15 => out.push(0x80 | count as u8),
         16..=0xFFFF => header16(0xDE, count, out),
@@ -204,12 +206,14 @@ fn unpack(stack: &mut Stack<'_>, args: Args<'_>, function: &str, mode: Mode) -> 
             format!("Start offset {offset} greater than input length {}.", text.len()).into()
         );
     }
+
     let mut reader = Reader { text: &text, at: offset as usize, work: Work::default() };
     let mut count = 0;
     while reader.at < text.len() && count < limit {
         reader.value(stack, 0)?;
         count += 1;
     }
+
     if let Mode::Some { .. } = mode {
         let next = if reader.at == text.len() { -1.0 } else { reader.at as f64 };
         stack.push_number(next);
@@ -249,6 +253,7 @@ impl<'a> Reader<'a> {
             return Err("Bad data format in input.".into());
         }
         self.work.step(stack)?;
+
         let kind = self.take(1)?[0];
         let value = match kind {
             0x00..=0x7F => Value::Number(f64::from(kind)),

@@ -152,6 +152,7 @@ fn pack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     let mut format = Format::new(&text);
     let mut out: Vec<u8> = Vec::with_capacity(64);
     let mut arg = 2;
+
     while let Some(item) = format.next(out.len(), "pack")? {
         crate::lua::reserve(item.padding)?;
         out.resize(out.len() + item.padding, 0);
@@ -189,6 +190,7 @@ fn pack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
         }
         arg += 1;
     }
+
     stack.push_string(out);
     Ok(())
 }
@@ -228,6 +230,7 @@ fn unpack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     if start == 0 {
         return Err(bad_argument(3, "unpack", "offset must be 1 or greater"));
     }
+
     let mut at = start.wrapping_sub(1) as usize;
     let mut format = Format::new(&text);
     let mut has_results = false;
@@ -235,11 +238,13 @@ fn unpack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
     if at > data.len() && !format.text.is_empty() {
         return Err(short());
     }
+
     while let Some(item) = format.next(at, "unpack")? {
         at = at.checked_add(item.padding).ok_or_else(short)?;
         let end = at.checked_add(item.size).filter(|end| *end <= data.len()).ok_or_else(short)?;
         let bytes = &data[at..end];
         at = end;
+
         match item.option {
             b'x' => continue,
             b'c' => {
@@ -276,6 +281,7 @@ fn unpack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
         }
         has_results = true;
     }
+
     stack.push_number(at.wrapping_add(1) as i64 as f64);
     Ok(())
 }

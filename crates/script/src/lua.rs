@@ -182,6 +182,7 @@ pub(crate) fn format_g(value: f64, precision: usize) -> String {
     if value.is_infinite() {
         return if value < 0.0 { "-inf" } else { "inf" }.to_owned();
     }
+
     // Integers of fewer digits than the precision have neither exponent nor fraction.
     if value.fract() == 0.0 && value.abs() < 10f64.powi(precision.min(15) as i32) {
         return if value == 0.0 && value.is_sign_negative() {
@@ -190,6 +191,7 @@ pub(crate) fn format_g(value: f64, precision: usize) -> String {
             (value as i64).to_string()
         };
     }
+
     let scientific = format!("{value:.*e}", precision - 1);
     // Rust's scientific notation always has an `e`.
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
@@ -199,6 +201,7 @@ pub(crate) fn format_g(value: f64, precision: usize) -> String {
         let sign = if exponent < 0 { '-' } else { '+' };
         return format!("{mantissa}e{sign}{:02}", exponent.abs());
     }
+
     let decimals = (precision as i32 - 1 - exponent).max(0) as usize;
     trim_zeros(&format!("{value:.decimals$}")).to_owned()
 }

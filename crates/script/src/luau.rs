@@ -255,6 +255,7 @@ unsafe extern "C" fn allocate(
         return ptr::null_mut();
     }
     let Ok(layout) = Layout::from_size_align(size, ALIGN) else { return ptr::null_mut() };
+
     // Luau asks before each growth, so the pool need not keep room for the next one.
     let largest_growth = memory::largest_growth();
     // SAFETY: a block was allocated with the old layout. No allocation has the size 0.
@@ -271,6 +272,7 @@ unsafe extern "C" fn allocate(
         }
     };
     memory::set_largest_growth(largest_growth);
+
     if size == 0 || !new.is_null() {
         heap.used.set(used);
     }

@@ -178,6 +178,7 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
         let unconditional = Arc::new(Proof(Ok(Vec::new())));
         let callbacks = facts.registered.iter().filter_map(|(_, it)| private(facts, *it));
         let mut proofs = BTreeMap::from_iter(callbacks.map(|it| (it, Arc::clone(&unconditional))));
+
         for command in &facts.commands {
             match proofs.get_mut(&command.function) {
                 Some(proof) => {
@@ -187,6 +188,7 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
                 None => drop(self.judge(command, None)?),
             }
         }
+
         let mut by_name = BTreeMap::new();
         for (name, callback) in &facts.registered {
             let proof = private(facts, *callback).map_or(&unconditional, |it| &proofs[&it]);
@@ -222,12 +224,14 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
                 .last()
                 .is_some_and(|it| it.may_expand() && !is_key(it)),
         };
+
         let name = command.arguments.first().map(|name| self.facts.resolved(*name));
         if let Some(Value::Element(list, Some(index @ 1..))) = name
             && is_parameter(list, 1)
         {
             return Ok(Some(Condition { line, name_at: index - 1, shape }));
         }
+
         let spec = spec_of(command, self.lookup).ok_or(Doubt { line, reason: UNKNOWN_NAME })?;
         shape.check(spec).map_err(|reason| Doubt { line, reason })?;
         Ok(None)

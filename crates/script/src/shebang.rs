@@ -99,10 +99,12 @@ pub fn library(text: &[u8]) -> Result<(String, &[u8]), String> {
         return Err("ERR Missing library metadata".into());
     }
     let (line, body) = split(text).ok_or("ERR Invalid library metadata")?;
+
     // A space after `#!` makes the engine name empty.
     let mut words = words(line);
     let engine = words.next().unwrap_or_default();
     let engine = engine.strip_prefix(b"#!").unwrap_or_default();
+
     let mut name = None;
     for word in words {
         let Some(value) = word.strip_prefix(b"name=") else {
@@ -115,6 +117,7 @@ pub fn library(text: &[u8]) -> Result<(String, &[u8]), String> {
             return Err("ERR Invalid metadata value, name argument was given multiple times".into());
         }
     }
+
     if !engine.eq_ignore_ascii_case(b"lua") && name.is_none() {
         return Err(format!("ERR Engine '{}' not found", lossy(engine)));
     }

@@ -200,6 +200,7 @@ impl Prelude {
             Value::Table(given) => given,
             error => return Err(error.as_string().unwrap_or_default().to_vec()),
         };
+
         let mut keep = |name| {
             let value = stack.field(given, name);
             stack.keep(lua, value)
@@ -212,6 +213,7 @@ impl Prelude {
             load_own: keep(c"load_own"),
             loading: keep(c"loading"),
         };
+
         // These are not marked as lasting: Luau would bind KEYS and ARGV when it loads a script.
         stack.push_kept(&made.eval_globals);
         stack.set_frozen(true);
@@ -286,9 +288,11 @@ impl<H: Host> Vm<H> {
             ended: None,
             exhausted: "",
         }));
+
         let watched = Rc::clone(&shared);
         let lua = Interpreter::new(move |stack| watched.try_borrow_mut().ok()?.watch(stack));
         let lua = lua.ok_or(NO_MEMORY)?;
+
         let prelude = lua.protect(|stack| {
             stop_collector_in_simulation(stack);
             crate::adapters::install(stack);
@@ -297,6 +301,7 @@ impl<H: Host> Vm<H> {
             Prelude::new(&lua, stack, natives)
         });
         let prelude = prelude.flatten().map_err(|text| lossy(&text))?;
+
         Ok(Self {
             lua,
             shared,
@@ -472,6 +477,7 @@ impl<H: Host> Vm<H> {
         let instructions = (self.limits.instructions > 0).then_some(self.limits.instructions);
         let over = "ERR Script used more than script-instruction-limit instructions";
         self.begin(Some(host), instructions, over);
+
         let start = reply.len();
         let result = self.protect(|stack| {
             let has_succeeded = self.enter(stack, function, entry, keys, args);
@@ -484,6 +490,7 @@ impl<H: Host> Vm<H> {
                 Ok(self.failure(stack, value, name))
             }
         });
+
         let (host, ended) = self.end();
         let done = match (ended, result) {
             (Some(Interruption { text, source, line }), _) => Done::Failed {
@@ -496,6 +503,7 @@ impl<H: Host> Vm<H> {
                 Done::Failed { text, counted: false }
             }
         };
+
         if done != Done::Replied {
             reply.truncate(start);
         }
@@ -515,11 +523,13 @@ impl<H: Host> Vm<H> {
         stack.push_kept(&self.prelude.handler);
         let handler = Some(stack.pin());
         stack.push_kept(code);
+
         if entry == Entry::Function {
             push_list(stack, keys);
             push_list(stack, args);
             return stack.call(2, handler);
         }
+
         // If this runs out of memory, the next script freezes the globals again.
         stack.push_kept(&self.prelude.eval_globals);
         stack.set_frozen(false);
@@ -529,6 +539,7 @@ impl<H: Host> Vm<H> {
         stack.set_field(c"ARGV");
         stack.set_frozen(true);
         stack.pop();
+
         stack.call(0, handler)
     }
 

@@ -93,6 +93,7 @@ pub(crate) fn analyse(
             return Ok(None);
         }
     }
+
     let special = |selector: &Option<Selector>| source.raw(selector.as_ref()?).first().copied();
     let language = source.language(schema);
     let mut analysis = Analysis {
@@ -101,6 +102,7 @@ pub(crate) fn analyse(
         payload: special(&schema.payload_field).and_then(|raw| raw.text()).map(Box::from),
         ..Analysis::default()
     };
+
     let words = Vocabulary { schema, synonyms, language: language.unwrap_or(schema.language) };
     for (at, field) in schema.fields.iter().enumerate() {
         let value = analysis.field(field, source.raw(&field.selector), &words);
@@ -139,16 +141,19 @@ impl Analysis {
         }
         values.retain(|raw| !is_null(raw));
         let Some(first) = values.first() else { return Ok(FieldValue::Missing) };
+
         // A path may name one large value many times.
         if !token::has_room(values.iter().map(|raw| raw.bytes().len()).sum()) {
             return Err(format!("Field `{}` exceeds command-memory-limit", shown(&field.name)));
         }
+
         let wrong_type = || format!("Invalid JSON type for field `{}`", shown(&field.name));
         let texts = || values.iter().map(|raw| raw.text().ok_or_else(wrong_type));
         let sortable = first.text().filter(|_| field.has(Flag::Sortable));
         let sortable = sortable
             .map(|it| if field.has(Flag::Unf) { it.into() } else { text::lower(it).into() });
         let is_indexed = !field.has(Flag::NoIndex);
+
         Ok(match field.kind {
             Kind::Text { .. } | Kind::Tag { .. } if !is_indexed => {
                 FieldValue::Text(sortable, Vec::new())
@@ -209,17 +214,20 @@ impl Analysis {
         if text.is_empty() && field.has(Flag::IndexEmpty) {
             self.add(Vec::new(), self.position, weight, bit);
         }
+
         words.language.split(text, |range, is_part| {
             let word = words.language.term(&text[range]);
             if word.is_empty() || words.schema.stop_words.contains(&word) {
                 return;
             }
+
             let position = self.position.saturating_add(1);
             // The parts of a Chinese word share the position of that word.
             if !is_part {
                 self.position = position;
                 self.len = self.len.saturating_add(weight);
             }
+
             let is_stemmed = !field.has(Flag::NoStem) && word.len() >= text::STEMMED_MIN;
             if is_stemmed
                 && let Some(stem) = words.language.stem(&word)
@@ -237,6 +245,7 @@ impl Analysis {
             {
                 self.add(sound, position, weight, bit);
             }
+
             self.add(word, position, weight, bit);
         });
     }

@@ -117,6 +117,7 @@ impl Catalog {
                 let end = schema.options_end;
                 words.splice(end..end, [&b"TEMPORARY"[..], b"-1"]);
             }
+
             // The receiver has the keys already, and must index them.
             let skip = words.iter().position(|word| is(word, "skipinitialscan"));
             if schema.skips_scan
@@ -124,18 +125,21 @@ impl Catalog {
             {
                 words.remove(at);
             }
+
             let mut command: &[&[u8]] = &[b"FT._CREATEIFNX", name];
             let alter: &[&[u8]] = &[b"FT._ALTERIFNX", name, b"SCHEMA", b"ADD"];
             for part in words.split(|word| *word == NEXT_FIELD) {
                 each(&[command, part].concat());
                 command = alter;
             }
+
             for (term, groups) in index.synonyms().iter() {
                 for group in groups {
                     each(&[b"FT.SYNUPDATE", name, group, b"SKIPINITIALSCAN", term]);
                 }
             }
         }
+
         for (alias, name) in &self.aliases {
             each(&[b"FT._ALIASADDIFNX", alias, name]);
         }

@@ -228,6 +228,7 @@ impl Contents {
         for column in &mut self.columns {
             column.swap_remove(id, last);
         }
+
         let moved_expiry = self.expiry(last);
         self.set_expiry(last, None);
         self.docs.swap_remove(id as usize - 1);
@@ -235,9 +236,12 @@ impl Contents {
         self.key_bytes -= key_bytes(key);
         fit(&mut self.docs);
         fit(&mut self.details);
+
         if id == last {
             return;
         }
+
+        // The last document takes the freed id, so that the ids stay dense.
         self.set_expiry(id, moved_expiry);
         let moved = &self.details[id as usize - 1];
         self.ids.insert(Arc::clone(&moved.key), id);

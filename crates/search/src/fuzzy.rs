@@ -105,6 +105,7 @@ impl Distance {
         let may_seek = !self.word.contains(&char::REPLACEMENT_CHARACTER);
         let mut items = from(&[]);
         let mut next = items.next().filter(|_| self.word.len() <= WORD_MAX);
+
         std::iter::from_fn(move || {
             loop {
                 let (text, item) = next.take().filter(|_| token::goes_on(10 + self.word.len()))?;
@@ -113,6 +114,7 @@ impl Distance {
                 if let Some(distance) = measure(&edits) {
                     return Some((item, distance));
                 }
+
                 let is_valid = |(at, dead): &(usize, char)| {
                     text.get(..at + dead.len_utf8()).is_some_and(|it| str::from_utf8(it).is_ok())
                 };
@@ -123,6 +125,7 @@ impl Distance {
                     next = None;
                     return None;
                 };
+
                 let is_passed =
                     |next: &Option<(&[u8], T)>| next.as_ref().is_some_and(|it| *it.0 < *least);
                 for _ in 0..STEPS_BEFORE_SEEK {

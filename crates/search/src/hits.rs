@@ -66,10 +66,12 @@ impl Request {
         if let Some(profile) = &mut profile {
             profile.settled_ns = server.ticks_ns();
         }
+
         let clock = || server.ticks_ns();
         let timer = Timer { clock: &clock, measures: profile.is_some() };
         let schema = &self.definition.schema;
         let index = IndexView { schema, contents: &contents, now: data.env.expiry_now, as_of };
+
         let mut hits = Vec::new();
         let mut collect = |result: run::Matched<'_>| {
             hits.push(result.hit());
@@ -79,6 +81,7 @@ impl Request {
             Some(sink) => sink as Sink<'_>,
             None => &mut collect,
         };
+
         let found =
             run::run(index, &self.query, &self.wanted, self.timeout_ms, &timer, profile, sink);
         Found { hits, ..found }
@@ -147,6 +150,7 @@ impl Request {
         let analysis = self.definition.analyse(&hit.key, source).ok()??;
         let mut contents = Contents::new(schema);
         contents.put(Arc::clone(&hit.key), Version::default(), analysis);
+
         let wanted = Wanted {
             scorer: None,
             explains: false,
@@ -159,6 +163,7 @@ impl Request {
         };
         let index = IndexView { schema, contents: &contents, now: 0, as_of: hit.as_of };
         let no_timer = Timer { clock: &|| 0, measures: false };
+
         let mut matches = false;
         run::run(index, &self.query, &wanted, 0, &no_timer, None, &mut |result| {
             matches = true;

@@ -347,6 +347,7 @@ impl Index {
             }
         }
         self.count_unlinked(contents.unlinked(), false);
+
         for (name, Change { version, field_expiry, outcome }, _freeing) in self.queue.take_ready() {
             contents.expiring.set(&name, field_expiry);
             match outcome {
@@ -364,6 +365,7 @@ impl Index {
             }
             self.count_unlinked(contents.unlinked(), version.write != 0);
         }
+
         self.gauges.documents.store(contents.len(), SeqCst);
         self.gauges.bytes.store(contents.bytes(), SeqCst);
     }

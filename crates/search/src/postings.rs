@@ -182,10 +182,12 @@ impl Block {
             before = found;
             found.advance();
         }
+
         let old = (found.id == id).then(|| Bytes::from_slice(found.payload));
         if old.as_deref() == payload {
             return old;
         }
+
         // The patch replaces the old posting, and the first number of the posting after it.
         let mut patch = Bytes::new();
         let mut previous = before.id;
@@ -195,12 +197,14 @@ impl Block {
             patch.extend_from_slice(payload);
             previous = id;
         }
+
         let Entry { id: base, mut rest, .. } = if old.is_some() { found } else { before };
         let is_last = rest.is_empty();
         if !is_last {
             let next = base + take(&mut rest) as DocId;
             put(&mut patch, (next - previous).into());
         }
+
         let len = self.bytes.len();
         let replaced = len - before.rest.len()..len - rest.len();
         if is_last {
@@ -265,10 +269,12 @@ impl Postings {
         } else {
             self.blocks.partition_point(|block| block.last < id)
         };
+
         let block = &mut self.blocks[at];
         totals.count_block(block, -1);
         let old = block.set(id, new);
         totals.count_block(block, 1);
+
         if let Some(old) = &old {
             totals.count_posting(old, -1);
             self.count -= 1;
@@ -277,6 +283,7 @@ impl Postings {
             totals.count_posting(new, 1);
             self.count += 1;
         }
+
         if !is_appended {
             self.balance(at, totals);
         }
@@ -294,6 +301,7 @@ impl Postings {
         } else {
             return;
         };
+
         let mut new = Vec::<Block>::new();
         for old in self.blocks.drain(at..at + count) {
             totals.count_block(&old, -1);
@@ -308,6 +316,7 @@ impl Postings {
                 new[last].set(entry.id, Some(entry.payload));
             }
         }
+
         for block in &new {
             totals.count_block(block, 1);
         }

@@ -127,6 +127,7 @@ impl Search {
             self.settle_writes(data, index);
             names.extend(index.read().keys().cloned());
         }
+
         self.change(|catalog| catalog.indexes.remove(&index.name));
         for key in names.iter().map(|name| Key::new(name)) {
             if let Some(bytes) = data.delete_measured(key) {
@@ -135,6 +136,7 @@ impl Search {
                 data.effect([data.env.log.deletion(), key.name].into_iter());
             }
         }
+
         // Without the last word, a replica deletes the documents of a temporary index by itself.
         let words = [b"FT._DROPINDEXIFX", &index.name[..], b"_FORCEKEEPDOCS"];
         let len = if index.schema().idle_max_ms.is_some() { 3 } else { 2 };
@@ -216,6 +218,7 @@ impl Search {
                 index.scan.pass_over(id);
             }
         }
+
         for (place, name) in std::iter::from_fn(|| index.queue.next_waiting()).take(STEP_KEYS) {
             let key = Key::new(&name);
             let copied = shards.visit_soon(shards.of(key.hash), |it| index.copy(it, place, key));
@@ -224,6 +227,7 @@ impl Search {
                 has_worked = true;
             }
         }
+
         // Queries wait for a scan, but not for links.
         let is_urgent = index.gauges.unlinked_writes.load(SeqCst) > UNLINKED_MAX / 2;
         if !has_worked || is_urgent || !index.is_scanning() {
@@ -362,6 +366,7 @@ impl Service for Search {
         let catalog = self.catalog();
         let dropped = self.dropped.lock().pop();
         self.update_routes(shards);
+
         // The indexes take turns.
         let indexes = catalog.indexes.values().enumerate();
         let first = self.next_index.load(SeqCst);
@@ -373,10 +378,12 @@ impl Service for Search {
             }
             has_worked
         });
+
         self.note_end_of_scans();
         if let Some((at, _)) = worked {
             self.next_index.store(at + 1, SeqCst);
         }
+
         if worked.is_some() || dropped.is_some() {
             Work::Done
         } else if self.is_on() {

@@ -84,6 +84,7 @@ impl Source {
         if !entry.is_live(now) {
             return None;
         }
+
         let stored = db.stored(&entry);
         let expiry = entry.expiry;
         if wanted.is_json {
@@ -94,6 +95,7 @@ impl Source {
                 has_field_ttls: false,
             });
         }
+
         let view = stored.hash()?;
         let now = fields_now as u64;
         let copy = |entry: ochre_types::packed::Entry<'_>| Box::from(entry.text(&mut [0; 20]));
@@ -102,12 +104,14 @@ impl Source {
             None => view.iter(now).map(|it| (copy(it.name), copy(it.value))).collect(),
             Some(names) => names.iter().filter_map(named).collect(),
         };
+
         let field_expiry = match view.earliest_expiry() {
             // That field has expired and is not in the copy, so the next one counts.
             Some(at) if at < now => view.iter(now).filter_map(|field| field.expire_at_ms).min(),
             earliest => earliest,
         };
         let field_expiry = field_expiry.map(|at| at as Millis);
+
         (view.live_len(now) > 0).then_some(Self {
             content: Content::Hash(fields),
             expiry,

@@ -149,6 +149,7 @@ impl Accumulator {
         if !self.aggregator.takes(value) {
             return;
         }
+
         match self.aggregator {
             Count | CountAll => {}
             CountNan => self.sum += f64::from(value.is_nan()),
@@ -267,6 +268,7 @@ impl Accumulator {
         let time = |time: Time| Integer(time as u64);
         let flag = |flag: bool| Integer(flag.into());
         let (start, end) = bucket.map_or((0, 0), |it| (it.first, it.end()));
+
         let parts: &[Part<'_>] = match self.aggregator {
             Count | CountAll => &[Double(self.count as f64)],
             Sum | CountNan => &[Double(self.sum)],

@@ -50,9 +50,11 @@ pub(crate) fn save(samples: &[Sample], put: &mut dyn FnMut(Part<'_>)) {
         write_time(&mut bits, &mut state, sample.time);
         write_value(&mut bits, &mut state, sample.value.to_bits());
     }
+
     // RedisTimeSeries appends to a loaded chunk, and its own have at least 48 bytes.
     bits.words.resize(6.max(bits.words.len() + 1), 0);
     let data: Vec<u8> = bits.words.iter().flat_map(|word| word.to_le_bytes()).collect();
+
     let header = [
         data.len() as u64,
         samples.len() as u64,

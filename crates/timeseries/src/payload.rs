@@ -85,21 +85,25 @@ fn save_header(series: &Series, count: usize, put: Put<'_>) {
         Encoding::Compressed => COMPRESSED,
         Encoding::Uncompressed => UNCOMPRESSED,
     }));
+
     put(Integer(last.time as u64));
     put(Double(last.value));
     put(Integer(count as u64));
     put(Integer(settings.policy.map_or(0, |policy| policy as u64)));
+
     put(Integer(series.links.source().is_some().into()));
     if let Some(source) = series.links.source() {
         put(Part::String((**source).into()));
     }
     put(Integer(settings.ignore.time as u64));
     put(Double(settings.ignore.value));
+
     put(Integer(series.labels.iter().count() as u64));
     for (name, value) in series.labels.iter() {
         put(Part::String(name.into()));
         put(Part::String(value.into()));
     }
+
     put(Integer(series.links.rules().len() as u64));
     for rule in series.links.rules() {
         put(Part::String((*rule.destination).into()));
@@ -130,15 +134,18 @@ pub(crate) fn load(next: NextPart<'_>) -> Result<Series, Corrupt> {
         0 => Encoding::Compressed,
         _ => Encoding::Uncompressed,
     };
+
     let _last_time = next()?.integer()?;
     let _last_value = next()?.double()?;
     let _count = next()?.integer()?;
+
     let policy = match next()?.integer()? {
         0 => None,
         number => Some(Policy::ALL.into_iter().find(|it| *it as u64 == number).ok_or(Corrupt)?),
     };
     let source = if next()?.integer()? == 0 { None } else { Some(next()?.string()?.into()) };
     let ignore = Ignore { time: time(next()?.integer()?)?, value: next()?.double()? };
+
     let mut words = Vec::new();
     for _ in 0..next()?.integer()? {
         words.extend([next()?.string()?, next()?.string()?]);
@@ -147,9 +154,11 @@ pub(crate) fn load(next: NextPart<'_>) -> Result<Series, Corrupt> {
     for _ in 0..next()?.integer()? {
         rules.push(load_rule(next)?);
     }
+
     let settings = Settings { retention, chunk_bytes, policy, ignore };
     let mut series = Series::new(&name, settings, encoding, Labels::new(&words).ok_or(Corrupt)?);
     series.links = Links::new(&name, source, rules);
+
     for _ in 0..next()?.integer()? {
         let append = |sample| append(&mut series, sample);
         match encoding {

@@ -125,6 +125,7 @@ impl Query {
         let is_newest = |it: &Sample| input.samples.last().is_none_or(|last| last.time < it.time);
         let latest = input.latest.filter(is_newest);
         let runs = input.samples.runs(from, to).chain([Run::Plain(latest.as_slice())]);
+
         let is_filtered = self.times.is_some() || self.values.is_some();
         for run in self.order.of(runs) {
             if let Some(block) = run.summary() {
@@ -133,6 +134,7 @@ impl Query {
                     continue;
                 }
             }
+
             let samples = run.samples();
             token::spend(samples.len())?;
             for sample in self.order.of(within(&samples, from, to).iter()) {
@@ -292,6 +294,7 @@ impl Buckets<'_> {
             Order::Forward => time.max(early),
             Order::Reverse => time.min(late),
         });
+
         while self.aggregation.reports_empty
             && self.results.len() < self.query.count
             && let Some(time) = start.filter(|it| gap.contains(it))
@@ -300,6 +303,7 @@ impl Buckets<'_> {
             if Some(bucket) == stop {
                 break;
             }
+
             token::check()?;
             token::reserve(size_of_val(self.results.as_slice()))?;
             let value = match self.aggregation.aggregator {

@@ -140,10 +140,12 @@ impl Rule {
         if first.first > open.first {
             return changes;
         }
+
         if first != open {
             changes.push(self.rewrite(source, first));
             changes.push(Change::Remove(first.end(), last.first - 1));
         }
+
         if last.first >= open.first {
             self.reopen(source);
             // If the open bucket has lost all its samples, an earlier one takes its place.

@@ -276,17 +276,20 @@ impl Arena {
         if size > LARGE_MIN {
             return self.alloc_large(memory::class(size));
         }
+
         let class = class_of(size);
         let page = match self.partial.get(class) {
             Some(&page) if page != NO_PAGE => page,
             _ if self.is_too_small_for(class) => return self.alloc_large(class_size(class)),
             _ => self.add_page(class),
         };
+
         let bytes = class_size(class);
         self.live += bytes;
         if self.is_shared {
             memory::add(bytes);
         }
+
         let start = page_start(page);
         let granules = (bytes / GRANULE) as u32;
         let meta = &mut self.pages[page];
@@ -302,6 +305,7 @@ impl Arena {
             meta.free_head = next_free(&self.chunks, granule);
             granule
         };
+
         if meta.free_head == NO_BLOCK && usize::from(meta.bump) == page_bytes(page) / bytes {
             self.unlink(page, class);
         }
@@ -315,12 +319,14 @@ impl Arena {
             self.free_large(r.0 - LARGE_TAG);
             return;
         }
+
         let class = class_of(size);
         let bytes = class_size(class);
         self.live -= bytes;
         if self.is_shared {
             memory::sub(bytes);
         }
+
         let (page, within) = page_of(r.0);
         let index = within / (bytes / GRANULE) as u32;
         let at = (r.0 & (CHUNK_GRANULES - 1)) as usize * GRANULE;
@@ -332,6 +338,7 @@ impl Arena {
             meta.free_head == NO_BLOCK && usize::from(meta.bump) == page_bytes(page) / bytes;
         meta.free_head = index as u16;
         meta.live -= 1;
+
         if meta.live == 0 {
             // A full page is not in its class's list.
             if !was_full {

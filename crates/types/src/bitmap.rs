@@ -97,6 +97,7 @@ fn add_lines<Line: Copy>(
     let mut fours = zero;
     let mut eights = zero;
     let mut sixteens = zero;
+
     for round in rounds {
         let (lines, _) = round.as_chunks::<LINE>();
         let mut four = [zero; 4];
@@ -107,6 +108,7 @@ fn add_lines<Line: Copy>(
             ones = sum;
             (twos, four[i]) = add(twos, low, high);
         }
+
         let (sum, low) = add(fours, four[0], four[1]);
         let (sum, high) = add(sum, four[2], four[3]);
         fours = sum;
@@ -114,6 +116,7 @@ fn add_lines<Line: Copy>(
         eights = sum;
         sixteens = tally(sixteens, sixteen);
     }
+
     let count = |line| sum(tally(zero, line));
     let carried = 16 * sum(sixteens) + 8 * count(eights) + 4 * count(fours) + 2 * count(twos);
     carried + count(ones) + count_words(rest)
@@ -231,6 +234,7 @@ fn block<'a>(
     let first = if late { parts.next().unwrap_or_default() } else { x };
     out.extend_from_slice(first);
     out.resize(end, 0);
+
     let block = &mut out[start..];
     for y in parts {
         match operation {
@@ -240,6 +244,7 @@ fn block<'a>(
             _ => fold(block, y, |a, b| a | b),
         }
     }
+
     match operation {
         Operation::Not => block.iter_mut().for_each(|byte| *byte = !*byte),
         Operation::Diff1 => fold(block, x, |a, b| a & !b),

@@ -146,6 +146,7 @@ impl Hash {
         if name.len().max(value.len()) > limits.hash_max_listpack_value {
             *named = Named::Large;
         }
+
         match packed::find_or_count(buf, name, stride) {
             Ok(at) => {
                 let value_at = packed::next(buf, at);
@@ -170,6 +171,7 @@ impl Hash {
                 }
             }
         }
+
         self.convert_to_table();
         self.write(limits, name, value, now_ms, expiry)
     }

@@ -282,6 +282,7 @@ impl List {
     pub fn remove(&mut self, limit: PageLimit, end: End, text: &[u8], most: usize) -> usize {
         let wanted = Entry::of(text);
         let most = if most == 0 { usize::MAX } else { most };
+
         let mut removed = 0;
         let mut first = usize::MAX;
         let mut last = 0;
@@ -289,6 +290,7 @@ impl List {
             if removed == most {
                 break;
             }
+
             let i = match end {
                 End::Front => step,
                 End::Back => self.pages.len() - 1 - step,
@@ -298,6 +300,7 @@ impl List {
             if found == 0 {
                 continue;
             }
+
             let taken = found.min(most - removed);
             // A page is edited from its front, so a removal from the back skips its first matches.
             let spared = if end == End::Front { 0 } else { found - taken };
@@ -306,6 +309,7 @@ impl List {
             first = first.min(i);
             last = last.max(i);
         }
+
         if removed > 0 {
             self.len -= removed;
             self.compact(first.saturating_sub(1), last + 2, limit);
@@ -420,6 +424,7 @@ impl List {
             self.pages.edit(page).insert(offset, element, limit);
             return;
         }
+
         self.quick = true;
         let mut after = page;
         if self.pages.get(page).is_some_and(|page| index == page.count()) {
@@ -429,6 +434,7 @@ impl List {
             after = page + 1;
             self.pages.insert(after, tail);
         }
+
         // The element now belongs between the pages `after - 1` and `after`.
         if after > 0 && fits(self, after - 1) {
             self.pages.edit(after - 1).push(End::Back, element, limit);

@@ -98,6 +98,7 @@ impl Stream {
         if id <= self.last_id {
             return false;
         }
+
         let has_pushed = self.blocks.edit_last(|last| {
             if !last.has_room(limit, pairs) {
                 last.close();
@@ -109,6 +110,7 @@ impl Stream {
             last.push(id, pairs);
             true
         });
+
         if has_pushed != Some(true) {
             let mut block = Block::new(id, pairs);
             block.push(id, pairs);
@@ -117,6 +119,7 @@ impl Stream {
             }
             self.blocks.add(block);
         }
+
         self.len += 1;
         debug_assert!(self.blocks.len() as u64 <= self.len, "a block has no live entry");
         // XSETID and the file formats take no larger count.

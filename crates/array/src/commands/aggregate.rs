@@ -57,9 +57,11 @@ fn operation<'a>(ctx: &Ctx<'a>) -> Result<Operation<'a>> {
 fn arop(ctx: &mut Ctx<'_>) -> Result {
     let span = Span::parse(ctx.arg(2), ctx.arg(3))?;
     let operation = operation(ctx)?;
+
     let empty = Array::default();
     let array = ctx.data.module(ctx.key(1))?.unwrap_or(&empty);
     let elements = span.entries(array).map(|(_, element)| element);
+
     let reply = &mut ctx.reply;
     match operation {
         Operation::Sum => match sum(elements.filter_map(number)) {

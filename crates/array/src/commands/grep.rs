@@ -85,6 +85,7 @@ impl<'a> Search<'a> {
             limit: usize::MAX,
             with_values: false,
         };
+
         let mut given = Vec::new();
         while let Some(word) = args.take_next() {
             match &word.to_ascii_lowercase()[..] {
@@ -106,6 +107,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
+
         // NOCASE may come last, so the predicates are compiled only now.
         for (kind, operand) in given {
             search.predicates.push(Predicate::new(kind, operand, search.case)?);

@@ -173,6 +173,7 @@ fn arinfo(ctx: &mut Ctx<'_>) -> Result {
         [word] if is(word, "full") => true,
         _ => return Err(SYNTAX),
     };
+
     let array = ctx.data.module::<Array>(ctx.key(1))?.ok_or(NO_SUCH_KEY)?;
     let pages = array.pages();
     let fields = [
@@ -184,6 +185,7 @@ fn arinfo(ctx: &mut Ctx<'_>) -> Result {
         ("super-dir-entries", pages.group_count() as u64),
         ("slice-size", COUNT_MAX as u64),
     ];
+
     ctx.reply.map(fields.len() + if is_full { PAGE_FIELDS } else { 0 });
     for (name, value) in fields {
         ctx.reply.bulk(name);

@@ -80,12 +80,14 @@ pub(super) fn check(
             show(cluster, node, "");
         }
     }
+
     let mut problems = Problems { disagrees: !cluster.agrees(), ..Problems::default() };
     log(if problems.disagrees {
         "[ERR] Nodes don't agree about configuration!"
     } else {
         "[OK] All nodes agree about slots configuration."
     });
+
     log(">>> Check for open slots...");
     for node in &cluster.nodes {
         for (state, slots) in
@@ -106,6 +108,7 @@ pub(super) fn check(
             list(problems.open.iter().copied())
         ));
     }
+
     log(">>> Check slots coverage...");
     problems.uncovered = (0..SLOTS as u16)
         .filter(|slot| !cluster.nodes.iter().any(|node| node.own.slots.contains(slot)))
@@ -115,6 +118,7 @@ pub(super) fn check(
     } else {
         "[ERR] Not all 16384 slots are covered by nodes.\n"
     });
+
     if options.cluster.searches_multiple_owners {
         problems.scattered = search_owners(cluster)?;
     }

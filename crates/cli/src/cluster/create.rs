@@ -17,6 +17,7 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
         node.require_empty()?;
         cluster.nodes.push(node);
     }
+
     let count = addresses.len();
     let replicas = options.cluster.replicas;
     let primaries = count / replicas.saturating_add(1);
@@ -31,8 +32,10 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
             replicas.saturating_add(1).saturating_mul(3)
         )));
     }
+
     assign(&mut cluster, primaries);
     confirm(options, "Can I set the above configuration?")?;
+
     // The plan is copied, because waiting for agreement reloads each node's entry.
     let wanted = Vec::from_iter(cluster.nodes.iter().map(|node| node.own.clone()));
     for (node, own) in cluster.nodes.iter_mut().zip(&wanted) {
@@ -42,11 +45,13 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
         }
     }
     log(">>> Nodes configuration updated");
+
     log(">>> Assign a different config epoch to each node");
     for (epoch, node) in (1..).zip(&mut cluster.nodes) {
         // A node that was reset keeps its epoch, and refuses this. The nodes then settle it themselves.
         node.connection.call(&["CLUSTER", "SET-CONFIG-EPOCH", &format!("{epoch}")])?;
     }
+
     log(">>> Sending CLUSTER MEET messages to join the cluster");
     let (first, others) = cluster.nodes.split_at_mut(1);
     for node in others.iter_mut() {
@@ -55,11 +60,13 @@ pub(super) fn run(options: &Options, addresses: &[&str]) -> Result<()> {
     say!("Waiting for the cluster to join\n");
     // A node can replicate only a primary that it knows.
     cluster.await_agreement()?;
+
     for (node, own) in cluster.nodes.iter_mut().zip(&wanted) {
         if let Some(id) = &own.primary {
             node.ask_cluster(&format!("REPLICATE {id}"))?;
         }
     }
+
     cluster.refresh()?;
     check::require(options, &mut cluster, true, "")
 }
@@ -74,11 +81,13 @@ fn assign(cluster: &mut Cluster, count: usize) {
         say!("Master[{number}] -> Slots {} - {}", slots.start(), slots.end());
         cluster.nodes[index].own.slots = slots.collect();
     }
+
     let nodes = &mut cluster.nodes;
     for &(replica, primary) in &replicas {
         say!("Adding replica {} to {}", nodes[replica], nodes[primary]);
         nodes[replica].own.primary = Some(nodes[primary].own.id.clone());
     }
+
     if replicas
         .iter()
         .any(|(replica, primary)| nodes[*replica].target.host == nodes[*primary].target.host)
@@ -88,6 +97,7 @@ fn assign(cluster: &mut Cluster, count: usize) {
     if count < 3 {
         log("[WARNING] With fewer than 3 primaries, no replica can take over by itself");
     }
+
     for node in nodes {
         match &node.own.primary {
             Some(primary) => say!("S: {} {node}\n   replicates {primary}", node.own.id),

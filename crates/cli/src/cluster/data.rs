@@ -50,6 +50,7 @@ pub(super) fn set_timeout(mut cluster: Cluster, milliseconds: &str) -> Result<()
         milliseconds.parse().is_ok_and(|ms: u32| ms >= 100),
         "Setting a node timeout of less than 100 milliseconds is a bad idea."
     );
+
     log(">>> Reconfiguring node timeout in every cluster node...");
     let mut failures = 0;
     for node in &mut cluster.nodes {
@@ -68,6 +69,7 @@ pub(super) fn set_timeout(mut cluster: Cluster, milliseconds: &str) -> Result<()
             }
         }
     }
+
     log(&format!(
         ">>> New node timeout set. {} OK, {failures} ERR.",
         cluster.nodes.len() - failures
@@ -86,20 +88,24 @@ pub(super) fn import(options: &Options, mut cluster: Cluster) -> Result<()> {
     )?;
     source.user = given.from_user.clone();
     source.password = given.from_password.clone();
+
     log(&format!(">>> Importing data from {} to cluster {}", source.address(), cluster.nodes[0]));
     check::require(options, &mut cluster, true, "")?;
     let mut connection = source.connect()?;
     if is_cluster(&mut connection)? {
         return Err(fail("[ERR] The source node should not be a cluster node."));
     }
+
     let mut databases = connection.databases()?;
     let total = databases.remove(&0).unwrap_or(0);
     log(&format!("*** Importing {total} keys from DB 0"));
+
     let bar = out::progress(total, "keys");
     let mut cursor = None;
     while cursor != Some(0) {
         let (next, keys) = connection.scan(cursor.unwrap_or(0), None, 1000)?;
         bar.inc(keys.len() as u64);
+
         // A node takes each key by itself, so the keys of one MIGRATE may have different slots.
         let mut by_node: BTreeMap<usize, Vec<Word>> = BTreeMap::new();
         for key in keys {
@@ -107,6 +113,7 @@ pub(super) fn import(options: &Options, mut cluster: Cluster) -> Result<()> {
                 cluster.nodes.iter().position(|node| node.own.slots.contains(&slot_of(&key)));
             by_node.entry(owner.unwrap_or(0)).or_default().push(key);
         }
+
         for (index, keys) in by_node {
             migrate(options, &mut connection, &cluster.nodes[index].target, 0, &keys, given.copy)?;
             if options.is_verbose {
@@ -118,6 +125,7 @@ pub(super) fn import(options: &Options, mut cluster: Cluster) -> Result<()> {
         cursor = Some(next);
     }
     drop(bar);
+
     for (db, keys) in &databases {
         log(&format!("[WARNING] The {keys} keys of DB {db} were not imported."));
     }
@@ -132,6 +140,7 @@ pub(super) fn backup(options: &Options, mut cluster: Cluster, directory: &Path) 
         directory.display()
     );
     let is_sound = check::require(options, &mut cluster, true, "").is_ok();
+
     let mut described = Vec::new();
     for node in &cluster.nodes {
         let own = &node.own;
@@ -146,6 +155,7 @@ pub(super) fn backup(options: &Options, mut cluster: Cluster, directory: &Path) 
             );
             download(target, &directory.join(name), false)?;
         }
+
         let string = |text: &str| quote(text.as_bytes(), false);
         let slots = Vec::from_iter(
             ranges(own.slots.iter().copied())
@@ -167,10 +177,12 @@ pub(super) fn backup(options: &Options, mut cluster: Cluster, directory: &Path) 
             fields.map(|(name, value)| format!("    \"{name}\": {value}")).join(",\n")
         ));
     }
+
     let path = directory.join("nodes.json");
     log(&format!("Saving cluster configuration to: {}", path.display()));
     std::fs::write(&path, format!("[\n{}\n]", described.join(",\n")))
         .with_context(|| format!("Cannot write {}", path.display()))?;
+
     if !is_sound {
         return Err(fail(
             "*** The cluster has the problems above, so the backup may be incomplete.",

@@ -75,6 +75,7 @@ fn cover(options: &Options, cluster: &mut Cluster, slots: &BTreeSet<u16>) -> Res
         options,
         "Give each to the node that has its keys, or else to the node with the fewest slots?",
     )?;
+
     let slots = Vec::from_iter(slots.iter().copied());
     let counts = key_counts(cluster, &slots)?;
     let mut taken = vec![Vec::new(); cluster.nodes.len()];
@@ -90,6 +91,7 @@ fn cover(options: &Options, cluster: &mut Cluster, slots: &BTreeSet<u16>) -> Res
             scattered.push((*slot, *owner));
         }
     }
+
     for (index, slots) in taken.iter().enumerate().filter(|(_, slots)| !slots.is_empty()) {
         log(&format!(
             ">>> Covering slots {} with {}",
@@ -98,6 +100,7 @@ fn cover(options: &Options, cluster: &mut Cluster, slots: &BTreeSet<u16>) -> Res
         ));
         claim(cluster, index, slots)?;
     }
+
     for (slot, owner) in scattered {
         gather(options, cluster, slot, owner)?;
     }
@@ -114,17 +117,20 @@ fn close(options: &Options, cluster: &mut Cluster, slot: u16) -> Result<()> {
         .iter()
         .max_by_key(|(_, keys)| keys[0])
         .context("The slot has lost its owner: run fix again")?;
+
     let own = &cluster.nodes[owner].own;
     let nodes = &cluster.nodes;
     let is_partner = |index: &usize| {
         own.migrating.get(&slot) == Some(&nodes[*index].own.id)
             && nodes[*index].own.importing.get(&slot) == Some(&own.id)
     };
+
     if owners.len() > 1 {
         // The claim with the highest epoch wins.
         cluster.nodes[owner].ask_cluster("BUMPEPOCH")?;
         return gather(options, cluster, slot, owner);
     }
+
     let Some(target) = cluster.primaries().into_iter().find(is_partner) else {
         return gather(options, cluster, slot, owner);
     };

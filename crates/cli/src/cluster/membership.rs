@@ -13,6 +13,7 @@ use crate::{Reported, say, warn};
 pub(super) fn add(options: &Options, target: &Target, mut cluster: Cluster) -> Result<()> {
     log(&format!(">>> Adding node {} to cluster {}", target.address(), cluster.nodes[0]));
     check::require(options, &mut cluster, true, "")?;
+
     let primary = match &options.cluster.primary_id {
         Some(id) => Some(cluster.primary(id)?),
         None if options.cluster.as_replica => {
@@ -28,17 +29,20 @@ pub(super) fn add(options: &Options, target: &Target, mut cluster: Cluster) -> R
         }
         None => None,
     };
+
     let mut node = Node::open(target)?;
     node.require_empty()?;
     // A replica gets the functions from its primary.
     if primary.is_none() {
         copy_functions(&mut cluster.nodes[0], &mut node)?;
     }
+
     log(&format!(">>> Send CLUSTER MEET to node {node} to make it join the cluster."));
     node.meet(&cluster.nodes[0])?;
     cluster.nodes.push(node);
     say!("Waiting for the cluster to join\n");
     cluster.await_agreement()?;
+
     if let Some(primary) = primary {
         log(&format!(">>> Configure node as replica of {}.", cluster.nodes[primary]));
         let order = format!("REPLICATE {}", cluster.nodes[primary].own.id);
@@ -46,6 +50,7 @@ pub(super) fn add(options: &Options, target: &Target, mut cluster: Cluster) -> R
             added.ask_cluster(&order)?;
         }
     }
+
     log("[OK] New node added correctly.");
     Ok(())
 }
@@ -86,12 +91,14 @@ pub(super) fn remove(mut cluster: Cluster, id: &str) -> Result<()> {
     else {
         return Err(fail(&format!("[ERR] No such node ID {id}")));
     };
+
     if !entry.slots.is_empty() || !entry.importing.is_empty() {
         return Err(fail(&format!(
             "[ERR] Node {} is not empty! Reshard data away and try again.",
             entry.address
         )));
     }
+
     log(">>> Sending CLUSTER FORGET messages to the cluster...");
     for index in 0..cluster.nodes.len() {
         // A replica cannot forget its primary.
@@ -107,6 +114,7 @@ pub(super) fn remove(mut cluster: Cluster, id: &str) -> Result<()> {
             cluster.nodes[index].own.primary = Some(primary);
         }
     }
+
     for other in &mut cluster.nodes {
         match other.ask_cluster(&format!("FORGET {id}")) {
             // Newer servers pass the order on to each other.
@@ -114,6 +122,7 @@ pub(super) fn remove(mut cluster: Cluster, id: &str) -> Result<()> {
             _ => {}
         }
     }
+
     if let Some(mut node) = node {
         log(">>> Sending CLUSTER RESET SOFT to the deleted node.");
         node.ask_cluster("RESET SOFT")?;
@@ -122,6 +131,7 @@ pub(super) fn remove(mut cluster: Cluster, id: &str) -> Result<()> {
         warn!("[WARNING] The node is down, so the client is unable to send CLUSTER RESET: {why:#}");
     }
     log(&format!("[OK] Node {id} removed from the cluster."));
+
     if cluster.unreachable.is_empty() {
         return Ok(());
     }

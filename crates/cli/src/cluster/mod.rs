@@ -25,6 +25,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let words = Vec::from_iter(options.command.iter().map(|word| text(word)));
     let words = Vec::from_iter(words.iter().map(String::as_str));
     let load = |address: &str| Cluster::load(&node(options, address)?);
+
     match *words {
         ["help", ..] => {
             out::write(include_bytes!("help.txt"));

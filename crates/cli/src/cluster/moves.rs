@@ -84,6 +84,7 @@ pub(super) fn run(options: &Options, cluster: &mut Cluster, moves: &[Move]) -> R
     let total = moves.iter().map(|step| step.slots.len()).sum::<usize>();
     let mut done = 0;
     let bar = out::progress(total as u64, "slots");
+
     for Move { from, to, slots } in moves {
         let way = way(options, &mut pair(cluster, *from, *to)?)?;
         for batch in slots.chunks(if way == Way::KeyByKey { 1 } else { BATCH }) {
@@ -109,6 +110,7 @@ pub(super) fn run(options: &Options, cluster: &mut Cluster, moves: &[Move]) -> R
                     total - done
                 );
             }
+
             done += batch.len();
             bar.inc(batch.len() as u64);
             if bar.is_hidden() {
@@ -121,6 +123,7 @@ pub(super) fn run(options: &Options, cluster: &mut Cluster, moves: &[Move]) -> R
             }
         }
     }
+
     drop(bar);
     cluster.await_agreement()
 }
@@ -152,6 +155,7 @@ fn start_atomic_move<'a>(
     let ranges = ranges(slots.iter().copied());
     let list =
         Vec::from_iter(ranges.iter().map(|(first, last)| format!("{first} {last}"))).join(" ");
+
     if way == Way::MigrateSlots {
         // The reply does not name the move, so it is the one that was not listed before.
         let before = migration_names(source)?;
@@ -164,6 +168,7 @@ fn start_atomic_move<'a>(
             cancel: "CANCELSLOTMIGRATIONS".to_owned(),
         });
     }
+
     let id = string(&target.ask_cluster(&format!("MIGRATION IMPORT {list}"))?);
     Ok(AtomicMove {
         node: target,
@@ -180,6 +185,7 @@ fn move_atomically(way: Way, source: &mut Node, target: &mut Node, slots: &[u16]
         let name = field(job, "name").or_else(|| field(job, "id"));
         name.is_some_and(|name| string(name) == id)
     };
+
     loop {
         let jobs = node.ask_cluster(&status)?;
         let job = jobs.items().unwrap_or_default().iter().find(is_ours);
@@ -187,6 +193,7 @@ fn move_atomically(way: Way, source: &mut Node, target: &mut Node, slots: &[u16]
             job.with_context(|| format!("Error: {node} no longer lists the slot migration"))?;
         let [state, message, error] = ["state", "message", "last_error"]
             .map(|name| field(job, name).map(string).unwrap_or_default());
+
         match &*state {
             "success" | "completed" => return Ok(true),
             "cancelled" | "canceled" | "failed" if interrupt::is_pending() => return Ok(false),
@@ -221,9 +228,11 @@ pub(super) fn move_slot(
     target.ask_cluster(&format!("SETSLOT {slot} IMPORTING {}", source.own.id))?;
     source.ask_cluster(&format!("SETSLOT {slot} MIGRATING {}", target.own.id))?;
     move_keys(options, source, &target.target, slot)?;
+
     // The target must claim the slot before the source gives it up.
     let order = format!("SETSLOT {slot} NODE {}", target.own.id);
     target.ask_cluster(&order)?;
+
     let others = cluster.primaries().into_iter().filter(|index| ![from, to].contains(index));
     for index in std::iter::once(from).chain(others) {
         match cluster.nodes[index].ask_cluster(&order) {
@@ -277,6 +286,7 @@ pub(super) fn migrate(
         &options.cluster.timeout_ms.to_string(),
     ];
     let mut command = Vec::from(head.map(Word::from));
+
     if copies {
         command.push("COPY".into());
     }
@@ -292,11 +302,13 @@ pub(super) fn migrate(
     }
     command.push("KEYS".into());
     command.extend_from_slice(keys);
+
     // The server keeps the time limit.
     let patience = source.patience.take();
     let reply = source.call(&command);
     source.patience = patience;
     let Some(error) = reply?.error().map(text) else { return Ok(()) };
+
     let advice = if error.contains("BUSYKEY") {
         let names =
             Vec::from_iter(keys.iter().map(|key| crate::print::quote(key, false))).join(" ");

@@ -47,6 +47,7 @@ impl Entry {
         if !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return None;
         }
+
         let mut entry = Entry {
             id: (*id).to_owned(),
             address: address.into(),
@@ -56,6 +57,7 @@ impl Entry {
             epoch: epoch.parse().ok()?,
             ..Entry::default()
         };
+
         let slot =
             |number: &str| number.parse::<u16>().ok().filter(|slot| usize::from(*slot) < SLOTS);
         for word in slots.iter().map(|word| word.trim_matches(['[', ']'])) {

@@ -42,6 +42,7 @@ pub(super) fn roles(hosts: &[&str], primaries: usize) -> (Vec<usize>, Vec<(usize
     chosen.sort_by_key(|index| rank(*index));
     let rest = chosen.split_off(primaries);
     let mut pairs = Vec::from_iter(rest.into_iter().zip(chosen.iter().copied().cycle()));
+
     // Two replicas trade places while that puts fewer nodes of one shard on one host.
     let cost = |pairs: &[(usize, usize)]| -> usize {
         let shared = |&(replica, primary): &(usize, usize)| {
@@ -58,6 +59,7 @@ pub(super) fn roles(hosts: &[&str], primaries: usize) -> (Vec<usize>, Vec<(usize
         pairs[a].1 = pairs[b].1;
         pairs[b].1 = primary_of_a;
     };
+
     let mut best = cost(&pairs);
     let mut has_improved = true;
     // Each replica counts itself as a sibling, so no cost is below their number.
@@ -67,6 +69,7 @@ pub(super) fn roles(hosts: &[&str], primaries: usize) -> (Vec<usize>, Vec<(usize
             if hosts[pairs[a].0] == hosts[pairs[b].0] {
                 continue;
             }
+
             trade(&mut pairs, a, b);
             let new_cost = cost(&pairs);
             if new_cost < best {
@@ -101,16 +104,19 @@ pub(super) fn rebalance(nodes: &[(usize, &BTreeSet<u16>, f64)], threshold: f64) 
     nodes.sort_by_key(|(_, slots, _)| std::cmp::Reverse(slots.len()));
     let total = nodes.iter().map(|(_, slots, _)| slots.len()).sum();
     let due = shares(total, &Vec::from_iter(nodes.iter().map(|(.., weight)| *weight)));
+
     let is_off = |((_, slots, _), due): (&(usize, &BTreeSet<u16>, f64), &usize)| {
         slots.len().abs_diff(*due) as f64 * 100.0 > threshold * slots.len() as f64
     };
     if !nodes.iter().zip(&due).any(is_off) {
         return Vec::new();
     }
+
     let surplus = nodes.iter().zip(&due).flat_map(|((from, slots, _), due)| {
         slots.iter().take(slots.len().saturating_sub(*due)).map(|slot| (*from, *slot))
     });
     let mut surplus = VecDeque::from_iter(surplus);
+
     let mut moves = Vec::<Move>::new();
     for ((to, slots, _), due) in nodes.iter().zip(due.iter()) {
         for (from, slot) in surplus.drain(..due.saturating_sub(slots.len()).min(surplus.len())) {

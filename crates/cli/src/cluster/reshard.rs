@@ -11,6 +11,7 @@ use crate::{out, say};
 
 pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
     check::require(options, &mut cluster, true, "resharding")?;
+
     let given = &options.cluster;
     let count = match given.slots {
         Some(count) => count,
@@ -19,11 +20,13 @@ pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
         }
     };
     ensure!((1..=SLOTS).contains(&count), "The number of slots must be from 1 to 16384");
+
     let to_id = match &given.to {
         Some(id) => id.clone(),
         None => out::ask("What is the receiving node ID? ")?,
     };
     let to = cluster.primary(&to_id)?;
+
     let ids = match &given.from {
         Some(ids) => ids.clone(),
         None => ask_sources()?,
@@ -39,11 +42,13 @@ pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
         !sources.contains(&to),
         "*** It is not possible to use the target node as source node."
     );
+
     let plan = plan::reshard(
         &Vec::from_iter(sources.iter().map(|index| (*index, &cluster.nodes[*index].own.slots))),
         to,
         count,
     );
+
     say!(
         "\nReady to move {} slots.\n  Source nodes:",
         plan.iter().map(|step| step.slots.len()).sum::<usize>()
@@ -55,12 +60,14 @@ pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
     check::show(&cluster, &cluster.nodes[to], "    ");
     say!("  Resharding plan:");
     moves::show(options, &mut cluster, &plan)?;
+
     if !given.yes && !given.simulate {
         ensure!(
             out::ask("Do you want to proceed with the proposed reshard plan (yes/no)? ")? == "yes",
             "Nothing was moved."
         );
     }
+
     carry_out(options, &mut cluster, &plan)
 }
 
@@ -89,6 +96,7 @@ pub(super) fn rebalance(options: &Options, mut cluster: Cluster) -> Result<()> {
             .with_context(|| format!("Invalid weight '{word}': use ID=NUMBER"))?;
         weights[cluster.primary(id)?] = weight;
     }
+
     check::require(options, &mut cluster, false, "rebalancing")?;
     let nodes = cluster
         .primaries()
@@ -101,6 +109,7 @@ pub(super) fn rebalance(options: &Options, mut cluster: Cluster) -> Result<()> {
     if total == 0.0 {
         bail!("All weights are 0, so the slots have nowhere to go");
     }
+
     let plan = plan::rebalance(&nodes, given.threshold);
     if plan.is_empty() {
         log(&format!(
@@ -109,12 +118,14 @@ pub(super) fn rebalance(options: &Options, mut cluster: Cluster) -> Result<()> {
         ));
         return Ok(());
     }
+
     log(&format!(">>> Rebalancing across {} nodes. Total weight = {total:.2}", nodes.len()));
     moves::show(options, &mut cluster, &plan)?;
     // The peers do not ask, so scripts must not be asked.
     if crate::shell::is_possible() && !given.simulate {
         confirm(options, "Move these slots?")?;
     }
+
     carry_out(options, &mut cluster, &plan)
 }
 

@@ -81,11 +81,13 @@ impl Side {
         if self.is_empty {
             return Ok(answers);
         }
+
         let mut by_shard: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (index, key) in keys.iter().enumerate() {
             let shard = self.shards.partition_point(|(slots, _)| *slots.end() < slot_of(key));
             by_shard.entry(shard).or_default().push(index);
         }
+
         for (shard, indexes) in by_shard {
             let node = self.shards.get(shard).map_or(&self.target, |(_, nodes)| &nodes[0]);
             let connection = match self.connections.remove(&node.address()) {
@@ -93,6 +95,7 @@ impl Side {
                 None => connect(node)?,
             };
             let connection = self.connections.entry(node.address()).or_insert(connection);
+
             let names = Vec::from_iter(indexes.iter().map(|index| &*keys[*index]));
             let replies =
                 ask(connection, &names).with_context(|| format!("On {}", node.address()))?;
@@ -193,6 +196,7 @@ impl Comparison<'_> {
         if self.sides[side].is_empty {
             return Ok(());
         }
+
         for node in primaries(&self.sides[side].target)? {
             let mut connection = connect(&node)?;
             let mut cursor = 0;
@@ -204,6 +208,7 @@ impl Comparison<'_> {
                 )?;
                 cursor = next;
                 self.bar.inc(keys.len() as u64);
+
                 if side == 1 {
                     let mut on_first = self.sides[0].has(&keys)?.into_iter();
                     keys.retain(|_| on_first.next() == Some(false));
@@ -215,6 +220,7 @@ impl Comparison<'_> {
                         self.suspects.insert(key);
                     }
                 }
+
                 if self.suspects.len() >= SUSPECTS_MAX {
                     self.settle()?;
                 }
@@ -232,6 +238,7 @@ impl Comparison<'_> {
         let mut open = Vec::from_iter(std::mem::take(&mut self.suspects).into_iter().map(|key| {
             Suspect { key, last: (None, None), is_still: false, is_always_apart: true }
         }));
+
         for pause_ms in PAUSES_MS {
             if open.is_empty() {
                 break;
@@ -239,6 +246,7 @@ impl Comparison<'_> {
             std::thread::sleep(Duration::from_millis(pause_ms));
             // Slots may have moved since the last look.
             self.sides.iter_mut().try_for_each(Side::locate)?;
+
             let looks = self.look(&Vec::from_iter(open.iter().map(|it| it.key.clone())))?;
             let soon_ms = self.start.elapsed().as_millis() as i64 + TOLERANCE_MS;
             for (it, look) in open.iter_mut().zip(looks) {
@@ -249,6 +257,7 @@ impl Comparison<'_> {
             self.counts.equal +=
                 open.extract_if(.., |it| is_same(&it.last.0, &it.last.1)).count() as u64;
         }
+
         for suspect in open {
             self.report(suspect);
         }
@@ -275,6 +284,7 @@ impl Comparison<'_> {
             }
             _ => (&mut self.counts.changing, "not compared: it is moving to another node".into()),
         };
+
         *count += 1;
         if *count <= LINES_MAX || self.options.is_verbose {
             self.bar.suspend(|| {
@@ -305,6 +315,7 @@ pub(super) fn run(options: &Options, other: &str) -> Result<()> {
         target.resp3 = false;
     }
     let sizes = [sizes(&targets[0])?, sizes(&targets[1])?];
+
     say!(
         "Comparing {} (the first) with {} (the second)",
         targets[0].address(),
@@ -315,6 +326,7 @@ pub(super) fn run(options: &Options, other: &str) -> Result<()> {
     if run_id(&targets[0]).is_some_and(|id| Some(id) == run_id(&targets[1])) {
         warn!("Warning: both addresses lead to the same server.");
     }
+
     let bar = out::progress(
         sizes.iter().flatten().map(|(_, keys)| *keys).fold(0, u64::saturating_add),
         "keys",
@@ -332,6 +344,7 @@ pub(super) fn run(options: &Options, other: &str) -> Result<()> {
         comparison.settle()?;
     }
     drop(bar);
+
     let Counts { equal, different, changing, opaque } = counts;
     say!(
         "{equal} keys are equal, {different} differ, {changing} keep changing, {opaque} cannot be compared."

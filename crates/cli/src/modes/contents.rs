@@ -120,6 +120,7 @@ impl Reading<'_> {
             _ => (0, reply.items().unwrap_or_default()),
         };
         self.next = (cursor != 0).then(|| cursor.to_string());
+
         let pairs = items
             .chunks_exact(2)
             .map(|pair| (pair[0].bytes(), pair[1].bytes().unwrap_or_default()));
@@ -222,6 +223,7 @@ pub(super) fn read(
     let heads =
         connection.pipeline(keys.iter().flat_map(|key| [[&b"TYPE"[..], key], [b"PTTL", key]]))?;
     let after = start.elapsed().as_millis() as i64;
+
     let mut all = Vec::new();
     for (key, head) in keys.iter().zip(heads.chunks(2)) {
         let kind = string(&head[0]);
@@ -229,6 +231,7 @@ pub(super) fn read(
         let next = (kind != "none" && !has_moved).then(|| "0".to_owned());
         all.push(Reading { key, kind, next, elements: Vec::new(), fields: Vec::new(), has_moved });
     }
+
     // Few keys at a time, so that large values do not pile up.
     for some in all.chunks_mut(100) {
         while some.iter().any(|reading| reading.next.is_some()) {
@@ -239,6 +242,7 @@ pub(super) fn read(
                 reading.has_moved |= has_moved(reply)?;
                 reading.add_page(reply);
             }
+
             open.retain(|reading| !reading.fields.is_empty());
             let times = open.iter().map(|it| {
                 it.command(&format!("HPEXPIRETIME KEY FIELDS {}", it.fields.len()), &it.fields)
@@ -248,11 +252,13 @@ pub(super) fn read(
             }
         }
     }
+
     let mut contents = Vec::new();
     for (mut reading, head) in all.into_iter().zip(heads.chunks(2)) {
         if reading.kind == "stream" {
             reading.add_groups(connection)?;
         }
+
         // A scan may return an element twice.
         reading.elements.sort_unstable();
         reading.elements.dedup();

@@ -49,6 +49,7 @@ fn field_arguments(description: &[Value]) -> Vec<String> {
     let mut words = Vec::new();
     let mut vector = Vec::new();
     let mut flags = Vec::new();
+
     while let Some(name) = rest.next() {
         match &*name {
             "identifier" | "type" | "algorithm" | "coord_system" => words.extend(rest.next()),
@@ -69,6 +70,7 @@ fn field_arguments(description: &[Value]) -> Vec<String> {
             _ => flags.push(name),
         }
     }
+
     if !vector.is_empty() {
         words.push(vector.len().to_string());
     }

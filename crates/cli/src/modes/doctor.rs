@@ -123,6 +123,7 @@ fn examine(target: &Target) -> Result<()> {
             finding.text("title")
         );
         say!("    {}", finding.text("detail"));
+
         let next = format!("    Next: ochre-cli -h {} -p {}", target.host, target.port);
         let link = finding.text("link");
         match link.split_once('?').unwrap_or((&link, "")) {
@@ -137,6 +138,7 @@ fn examine(target: &Target) -> Result<()> {
     if findings.is_empty() {
         say!("No problems found.");
     }
+
     let mut events = Record::list(connection, &["RECORDER", "EVENTS", EVENTS_ASKED])?;
     events.retain(|event| event.text("kind") != "save");
     if !events.is_empty() {
@@ -147,6 +149,7 @@ fn examine(target: &Target) -> Result<()> {
             say!("{:>13}  {}{}", ago(event.number("time")), event.text("text"), event.by());
         }
     }
+
     let needs_action = findings.iter().any(|finding| finding.text("severity") == "action");
     if needs_action { Err(Reported.into()) } else { Ok(()) }
 }

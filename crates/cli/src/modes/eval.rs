@@ -34,6 +34,7 @@ fn debug(options: &Options, mode: &str, eval: &[Word]) -> Result<bool> {
     let mut connection = options.target.connect()?;
     connection.ask(&["SCRIPT", "DEBUG", mode])?;
     let mut reply = connection.call(eval)?;
+
     // The debugger answers with lines. The script's own reply follows the last of them.
     while let Some(lines) = reply.items() {
         let lines = Vec::from_iter(lines.iter().map(string));
@@ -44,6 +45,7 @@ fn debug(options: &Options, mode: &str, eval: &[Word]) -> Result<bool> {
             reply = connection.reply()?;
             break;
         }
+
         let words = loop {
             let Ok(line) = out::ask("lua debugger> ") else { return Ok(false) };
             match line.split_once(' ').filter(|(name, _)| ["e", "eval"].contains(name)) {
@@ -55,11 +57,13 @@ fn debug(options: &Options, mode: &str, eval: &[Word]) -> Result<bool> {
                 },
             }
         };
+
         if begins(&words, "quit") || begins(&words, "restart") {
             return Ok(begins(&words, "restart"));
         }
         reply = connection.call(&words)?;
     }
+
     say!("");
     out::write(&options.style.reply(&[], &reply));
     say!(

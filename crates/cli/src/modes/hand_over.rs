@@ -24,10 +24,12 @@ pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
         say!("The server is no primary, so there is nothing to hand over.");
         return Ok(());
     }
+
     let run_id = info.get("run_id").context("The server's INFO has no run_id.")?;
     let sentinel = &mut options.target.at_address(sentinel)?.connect()?;
     let before = &await_known(sentinel, run_id)?;
     let name = text(before, "name");
+
     for attempt in 1.. {
         match sentinel.ask(&["SENTINEL", "FAILOVER", &name, "COORDINATED"]) {
             Ok(_) => break,
@@ -38,6 +40,7 @@ pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
             Err(error) => return Err(error),
         }
     }
+
     let address = |primary: &Value| format!("{}:{}", text(primary, "ip"), text(primary, "port"));
     for _ in 0..POLLS {
         let now = address(&sentinel.ask(&["SENTINEL", "MASTER", &name])?);

@@ -152,6 +152,7 @@ pub(super) fn biggest(options: &Options) -> Result<()> {
     let total = walk.total;
     let unit = |kind: &str| if by_memory { "bytes" } else { unit_of(kind) };
     let shown = |key: &[u8]| quote(key, options.style.shows_text);
+
     announce("biggest");
     walk.run(|connection, keys, _| {
         let percent = 100.0 * ratio(names.count, total);
@@ -161,6 +162,7 @@ pub(super) fn biggest(options: &Options) -> Result<()> {
         } else {
             lengths(connection, &keys)
         };
+
         for ((key, kind), size) in keys.iter().zip(sizes?) {
             names.add(key, key.len() as u64);
             // A terminal has the progress bar instead.
@@ -174,16 +176,19 @@ pub(super) fn biggest(options: &Options) -> Result<()> {
         }
         Ok(())
     })?;
+
     say!("\n-------- summary -------\n\nSampled {} keys in the keyspace!", names.count);
     say!(
         "Total key length in bytes is {} (avg len {:.2})\n",
         names.sum,
         ratio(names.sum, names.count)
     );
+
     for (kind, tally) in &types.0 {
         let Some((size, key)) = &tally.biggest else { continue };
         say!("Biggest {kind:>6} found {} has {size} {}", shown(key), unit(kind));
     }
+
     say!("");
     for (kind, Tally { count, sum, .. }) in &types.0 {
         let share = 100.0 * ratio(*count, names.count);
@@ -215,10 +220,12 @@ pub(super) fn hottest(options: &Options) -> Result<()> {
     if *FLAVOR == Flavor::Ochre && tables::needs_tracking(&mut options.target.connect()?) {
         return tables::hot_keys(options);
     }
+
     let mut walk = Walk::counted(options)?;
     let mut hot = Vec::new();
     let mut sampled = 0;
     let total = walk.total;
+
     announce("hot");
     walk.run(|connection, keys, bar| {
         let percent = 100.0 * ratio(sampled, total);
@@ -233,6 +240,7 @@ pub(super) fn hottest(options: &Options) -> Result<()> {
         }
         Ok(())
     })?;
+
     say!("\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!");
     for (counter, key) in &hot {
         say!("hot key found with counter: {counter}\tkeyname: {key}");

@@ -27,12 +27,14 @@ pub(super) fn run(options: &Options) -> Result<()> {
     say!(
         "# Use --top <n> to display <n> top key sizes (default is 10).\n# Ctrl-C to stop the scan.\n"
     );
+
     let mut types = ByType::<Sizes>::new();
     let mut top = Vec::new();
     let most = options.top.unwrap_or(10);
     let mut sizes = Histogram::<u64>::new_with_bounds(1, 1 << 40, 3)?;
     let mut names: [Tally; NAME_CLASSES.len()] = Default::default();
     let shown = |key: &[u8]| quote(key, options.style.shows_text);
+
     walk.run(|connection, keys, _| {
         let keys = with_types(connection, keys)?;
         let measures = memory(connection, &keys, options.samples)?
@@ -48,6 +50,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
         }
         Ok(())
     })?;
+
     let count = sizes.len();
     let bytes = types.0.iter().map(|(_, it)| it.memory.sum).fold(0, u64::saturating_add);
     say!("{:6.2}% keys scanned", 100.0 * ratio(count, walk.total));
@@ -55,16 +58,19 @@ pub(super) fn run(options: &Options) -> Result<()> {
     for (place, (bytes, (kind, key))) in (1..).zip(&top) {
         say!("{place:3} {:>8} {kind:<10} {key}", human(*bytes));
     }
+
     say!("\n--- Top size per type ---");
     for (kind, sizes) in &types.0 {
         let Some((bytes, key)) = &sizes.memory.biggest else { continue };
         say!("{kind:<10} {} is {}", shown(key), human(*bytes));
     }
+
     say!("\n--- Top length and cardinality per type ---");
     for (kind, sizes) in &types.0 {
         let Some((length, key)) = &sizes.length.biggest else { continue };
         say!("{kind:<10} {} has {}", shown(key), length_of(kind, *length));
     }
+
     if count > 0 {
         print_distributions(&sizes, &names);
         print_types(&types, count);

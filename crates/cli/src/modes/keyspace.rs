@@ -79,6 +79,7 @@ impl<'a> Walk<'a> {
             if self.total > 0 { out::progress(self.total, "keys") } else { ProgressBar::hidden() };
         // -i counts steps, so it needs the peers' small ones to slow a scan down as much.
         let count = count.unwrap_or(if interval.is_zero() { COUNT } else { 10 });
+
         for connection in &mut self.connections {
             let mut cursor = self.options.cursor;
             for step in 1.. {
@@ -86,6 +87,7 @@ impl<'a> Walk<'a> {
                 cursor = next;
                 bar.inc(keys.len() as u64);
                 visit(connection, keys, &bar)?;
+
                 if cursor == 0 {
                     break;
                 } else if interrupt::is_pending() {

@@ -29,6 +29,7 @@ pub(super) fn summary(options: &Options) -> Result<()> {
     let has_history = options.mode == Mode::LatencyHistory;
     let period = interval(options, if has_history { 15 } else { 1 });
     let mut connection = options.target.connect()?;
+
     loop {
         let started = Instant::now();
         let mut least = u128::MAX;
@@ -41,6 +42,7 @@ pub(super) fn summary(options: &Options) -> Result<()> {
             sum += time.as_secs_f64() * 1000.0;
             let average = sum / count as f64;
             let is_over = started.elapsed() > period;
+
             let line = match format {
                 Format::Standard => format!(
                     "\x1b[0G\x1b[2Kmin: {least}, max: {most}, avg: {average:.2} ({count} samples)"
@@ -54,6 +56,7 @@ pub(super) fn summary(options: &Options) -> Result<()> {
             if format == Format::Standard || has_history || is_over {
                 out::styled(&line);
             }
+
             if is_over && has_history {
                 say!(" -- {:.2} seconds range", started.elapsed().as_secs_f64());
                 break;
@@ -81,6 +84,7 @@ pub(super) fn spectrum(options: &Options) -> Result<()> {
     let columns = Vec::<(&str, u128)>::from_iter(columns.chain([("?", u128::MAX)]));
     let palette: &[u8] = if out::has_colors() { &COLORS } else { &GREYS };
     let mut connection = options.target.connect()?;
+
     for line in 0u64.. {
         if line % 20 == 0 {
             say!("Each column counts the replies up to its time:");
@@ -91,12 +95,14 @@ pub(super) fn spectrum(options: &Options) -> Result<()> {
             let scale = palette.iter().map(|color| format!("\x1b[48;5;{color}m "));
             out::styled(&format!("From none to all: {}\x1b[0m\n", String::from_iter(scale)));
         }
+
         let started = Instant::now();
         let mut counts = vec![0usize; columns.len()];
         while started.elapsed() < interval(options, 1) {
             let time = ping(&mut connection)?.as_micros();
             counts[columns.partition_point(|(_, bound)| *bound < time)] += 1;
         }
+
         let total = counts.iter().sum::<usize>().max(1);
         let color = |count: usize| palette[(count * (palette.len() - 1)).div_ceil(total)];
         let cells = columns

@@ -28,6 +28,8 @@ pub(crate) fn install(words: &[Word]) -> Result<()> {
         _ => bail!("Usage: ochre-cli install-links --as redis|valkey [DIRECTORY]"),
     };
     let own = std::env::current_exe().context("Cannot find this program's file")?;
+
+    // All names are checked first, so that a conflict creates no link.
     let mut links = Vec::new();
     for (name, program) in PROGRAMS {
         let link = Path::new(OsStr::from_bytes(folder)).join(format!("{}-{name}", text(family)));
@@ -40,6 +42,7 @@ pub(crate) fn install(words: &[Word]) -> Result<()> {
             links.push((link, target));
         }
     }
+
     for (link, target) in links {
         std::os::unix::fs::symlink(&target, &link)
             .with_context(|| format!("Cannot create {}", link.display()))?;

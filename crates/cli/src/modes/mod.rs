@@ -76,11 +76,13 @@ fn test_hints(file: &[u8]) -> Result<()> {
     if *FLAVOR == Flavor::Valkey {
         table.fit_valkey();
     }
+
     for line in file.split(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"#")) {
         let mut words =
             spans(line).into_iter().map(|span| span.word(line, true).map(|word| text(&word)));
         let Some(typed) = words.next().flatten() else { continue };
         let Some(expected) = words.next().flatten() else { continue };
+
         let hint = hints::hint(&table, &typed);
         if hint == expected.trim_end() {
             passed += 1;
@@ -89,6 +91,7 @@ fn test_hints(file: &[u8]) -> Result<()> {
             failed += 1;
         }
     }
+
     say!(
         "{}: {passed}/{} passed",
         if failed == 0 { "SUCCESS" } else { "FAILURE" },

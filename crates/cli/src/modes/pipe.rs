@@ -62,6 +62,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     let size = rustix::fs::fstat(io::stdin()).map_or(0, |file| file.st_size.unsigned_abs());
     let bar =
         if size > 0 { out::progress(size, "bytes") } else { indicatif::ProgressBar::hidden() };
+
     let mut block = vec![0; BLOCK];
     while let count @ 1.. = io::stdin().read(&mut block).context("Error reading from stdin")? {
         counts.until_writable(&mut client).map_err(broken)?;
@@ -69,6 +70,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
         bar.inc(count as u64);
     }
     drop(bar);
+
     let mark = format!("{:020}", RandomState::new().hash_one(()));
     // The line end completes an inline command at the end of the input.
     let mut echo = b"\r\n".to_vec();
@@ -76,6 +78,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     counts.until_writable(&mut client).map_err(broken)?;
     client.send(&echo).map_err(broken)?;
     say!("All data transferred. Waiting for the last reply...");
+
     let limit = Some(options.pipe_timeout).filter(|limit| !limit.is_zero());
     loop {
         match client.reply(limit.unwrap_or(Duration::from_secs(3600))).map_err(broken)? {
@@ -92,6 +95,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
             }
         }
     }
+
     say!("errors: {}, replies: {}", counts.errors, counts.replies);
     if counts.errors == 0 { Ok(()) } else { Err(Reported.into()) }
 }

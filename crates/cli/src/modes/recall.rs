@@ -22,10 +22,12 @@ pub(super) fn run(options: &Options, key: &[u8]) -> Result<()> {
     let no_dimension = || format!("Cannot get dimension for key {}", text(key));
     let dimension = connection.call(&[b"VDIM", key])?.integer().with_context(no_dimension)?;
     let Recall { elements, count, ef } = options.recall;
+
     say!("Testing the recall of {}, with {dimension} dimensions.", text(key));
     say!(
         "Each query mixes {elements} element(s), and asks for {count} with EF {ef}. Ctrl-C ends the test."
     );
+
     interrupt::catch();
     let mut rng = Rng::new(std::process::id().into());
     let mut recalls = Vec::new();
@@ -45,6 +47,7 @@ pub(super) fn run(options: &Options, key: &[u8]) -> Result<()> {
             ));
         }
     }
+
     report(recalls);
     Ok(())
 }

@@ -44,6 +44,7 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
         Some(which) if options.follows_redirects => latest_in_cluster(options, which)?,
         _ => None,
     };
+
     each_server(options, |target| {
         let connection = &mut target.connect()?;
         let deletions = Record::list(connection, &["RECOVER", "LIST"])?;
@@ -57,6 +58,7 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
             }
             return Ok(());
         };
+
         let deletion = choose(&deletions, which);
         // An older deletion on this node was another event, and must not be undone with this one.
         if latest_s.is_some_and(|at| deletion.is_none_or(|it| it.number("time") < at - SPREAD_S)) {
@@ -65,12 +67,14 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
         }
         let deletion = deletion
             .with_context(|| format!("No deletion matches {which}. --recover alone lists them."))?;
+
         describe(deletion, &ago);
         let is_doubtful = matches!(&*deletion.text("source"), "snapshot" | "interrupted-aof");
         ensure!(
             !is_doubtful || options.accepts_inexact || options.is_dry_run,
             "Add --inexact to restore from it."
         );
+
         let job = await_job(connection, deletion.number("id"), options.is_dry_run)?;
         report(&job, options.is_dry_run)
     })
@@ -85,6 +89,7 @@ fn describe(deletion: &Record, ago: &impl Fn(i64) -> String) {
         ago(deletion.number("time")),
         deletion.by()
     );
+
     match &*deletion.text("source") {
         "aof" => say!("    The AOF has each key as it was at the deletion."),
         "interrupted-aof" => {
@@ -96,6 +101,7 @@ fn describe(deletion: &Record, ago: &impl Fn(i64) -> String) {
         ),
         _ => say!("    No files are held: the AOF was off, or the hold has ended."),
     }
+
     let job = Record(deletion.get("job").cloned().unwrap_or(Value::Null));
     if job.text("kind") == "restore" {
         let state = job.text("state");

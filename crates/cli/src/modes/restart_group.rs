@@ -36,6 +36,7 @@ impl Survivor {
         let mut connection = connection.context("Name only the nodes that still run")?;
         let info = connection.fields("INFO replication cluster")?;
         let text = |name: &str| info.get(name).cloned().unwrap_or_default();
+
         let state = text("sync_state");
         match state.as_str() {
             "" => bail!("{address} has min-sync-replicas 0."),
@@ -43,6 +44,7 @@ impl Survivor {
             "loading" | "catching-up" => bail!("{address} is loading data. Wait for that."),
             _ => ensure!(text("master_sync_in_progress") != "1", "{address} is synchronizing."),
         }
+
         let [term, offset] = ["sync_term", "sync_offset"].map(|it| text(it).parse().unwrap_or(0));
         say!("{address:<28} {state:<12} {term:>6} {offset:>14}  {}", text("sync_missing"));
         ensure!(
@@ -50,6 +52,7 @@ impl Survivor {
             "{address} has keys but no position, so they may be the newest or not. Leave it out, or \
              choose by hand: make the right node the primary, and set min-sync-replicas to 0 on all."
         );
+
         Ok(Self {
             address: address.to_owned(),
             connection,

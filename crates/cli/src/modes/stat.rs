@@ -25,6 +25,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
         vec![options.target.clone()]
     };
     let mut connections = targets.iter().map(Target::connect).collect::<Result<Vec<_>>>()?;
+
     let mut requests = None;
     for line in 0u64.. {
         let mut infos = Vec::new();
@@ -38,6 +39,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
                 },
             }
         }
+
         if line % 20 == 0 {
             say!("------- data ------ --------------------- load -------------------- - child -");
             say!("keys       mem      clients blocked requests            connections          ");
@@ -58,6 +60,7 @@ fn print_line(infos: &[Info], last_requests: &mut Option<u64>) {
     let sum = |name: &str| {
         total(&mut fields().filter(|(field, _)| *field == name).map(|(_, value)| &**value))
     };
+
     let databases = fields().filter(|(name, _)| name.starts_with("db"));
     let keys = total(
         &mut databases.filter_map(|(_, value)| value.strip_prefix("keys=")?.split(',').next()),
@@ -65,6 +68,7 @@ fn print_line(infos: &[Info], last_requests: &mut Option<u64>) {
     let requests = sum("total_commands_processed");
     let new = requests.saturating_sub(last_requests.unwrap_or(requests));
     *last_requests = Some(requests);
+
     let children = [
         ("rdb_bgsave_in_progress", "SAVE"),
         ("aof_rewrite_in_progress", "AOF"),
@@ -72,6 +76,7 @@ fn print_line(infos: &[Info], last_requests: &mut Option<u64>) {
     ];
     let children =
         Vec::from_iter(children.iter().filter(|(field, _)| sum(field) > 0).map(|(_, name)| *name));
+
     let memory = human(sum("used_memory"));
     let clients = sum("connected_clients");
     let blocked = sum("blocked_clients");
@@ -87,10 +92,12 @@ fn print_line(infos: &[Info], last_requests: &mut Option<u64>) {
 pub(super) fn lru_test(options: &Options, keys: u64) -> Result<()> {
     const BATCH: usize = 250;
     ensure!(keys > 0, "--lru-test needs at least one key");
+
     let mut connection = options.target.connect()?;
     let mut rng = Rng::new(std::process::id().into());
     let mut key =
         || format!("lru:{}", 1 + (keys as f64 * (1.0 - rng.unit_f64().powf(1.0 / 7.2))) as u64);
+
     loop {
         let started = Instant::now();
         let mut hits = 0;
@@ -106,6 +113,7 @@ pub(super) fn lru_test(options: &Options, keys: u64) -> Result<()> {
                 anyhow::bail!("Error: {}", text(error));
             }
         }
+
         let misses = gets - hits;
         let share = 100.0 * ratio(hits, gets);
         say!(

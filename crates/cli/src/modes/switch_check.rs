@@ -75,6 +75,7 @@ pub(super) fn run(options: &Options, server: &str) -> Result<()> {
             }
         }
     }
+
     let Findings { problems, notes, unchecked } = findings;
     for (title, lines) in [
         ("Would not work on Ochre", &problems),
@@ -88,6 +89,7 @@ pub(super) fn run(options: &Options, server: &str) -> Result<()> {
             }
         }
     }
+
     let is_fine = problems.is_empty() && unchecked.is_empty();
     if !unchecked.is_empty() {
         say!("\nThe check is incomplete.");
@@ -202,6 +204,7 @@ fn configuration(connection: &mut Connection, _: &Target, findings: &mut Finding
             default.eq_ignore_ascii_case(&value)
                 || size.is_some() && size == parse_memory(default.as_bytes())
         };
+
         match OCHRE.directives.get(&name) {
             Some(it) if !it.missing.is_empty() && !is(&it.default) => {
                 findings.problems.insert(format!(
@@ -213,6 +216,7 @@ fn configuration(connection: &mut Connection, _: &Target, findings: &mut Finding
             None => drop(unknown.insert(name)),
         }
     }
+
     if !unknown.is_empty() {
         let names = Vec::from_iter(unknown).join(", ");
         findings.notes.insert(format!("Ochre does not know these directives. Remove them from your file, if it has any: {names}"));
@@ -270,6 +274,7 @@ fn commands(connection: &mut Connection, _: &Target, findings: &mut Findings) ->
 fn types(connection: &mut Connection, target: &Target, findings: &mut Findings) -> Result<()> {
     let databases = connection.databases()?;
     let bar = out::progress(databases.values().copied().fold(0, u64::saturating_add), "keys");
+
     let mut foreign: BTreeMap<String, (u64, String)> = BTreeMap::new();
     for db in databases.keys() {
         connection.ask_line(&format!("SELECT {db}"))?;
@@ -287,6 +292,7 @@ fn types(connection: &mut Connection, target: &Target, findings: &mut Findings) 
             cursor = Some(next);
         }
     }
+
     for (kind, (count, example)) in foreign {
         let address = target.address();
         findings.problems.insert(format!(

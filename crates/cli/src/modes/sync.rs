@@ -73,10 +73,12 @@ fn transfer(
                 (received.len().saturating_sub(mark.len()), received.ends_with(mark))
             }
         };
+
         write(&received[..count])?;
         done += count as u64;
         let mark = if is_last && matches!(end, End::Mark(_)) { received.len() - count } else { 0 };
         connection.client.consume(count + mark);
+
         if is_last {
             return Ok(done);
         }
@@ -95,6 +97,7 @@ pub(crate) fn download(target: &Target, path: &Path, functions_only: bool) -> Re
             "Failed requesting functions only RDB from server, aborting"
         );
     }
+
     let end = begin(&mut connection)?;
     let name = path.display();
     let bar = match end {
@@ -109,6 +112,7 @@ pub(crate) fn download(target: &Target, path: &Path, functions_only: bool) -> Re
             indicatif::ProgressBar::hidden()
         }
     };
+
     let length = if path == Path::new("-") {
         transfer(&mut connection, &end, |bytes| {
             out::write(bytes);
@@ -125,6 +129,7 @@ pub(crate) fn download(target: &Target, path: &Path, functions_only: bool) -> Re
         })?
     };
     drop(bar);
+
     match end {
         End::Length(_) => warn!("Transfer finished with success."),
         End::Mark(_) => warn!("Transfer finished with success after {length} bytes"),
@@ -163,6 +168,7 @@ pub(super) fn follow(options: &Options) -> Result<()> {
     let mut connection = options.target.connect()?;
     configure(&mut connection, "capa", "eof")?;
     configure(&mut connection, "rdb-filter-only", "")?;
+
     let end = begin(&mut connection)?;
     match end {
         End::Length(length) => {
@@ -172,6 +178,7 @@ pub(super) fn follow(options: &Options) -> Result<()> {
             warn!("Full resync with master, discarding bytes of bulk transfer until EOF marker...");
         }
     }
+
     let length = transfer(&mut connection, &end, |_| Ok(()))?;
     if let End::Mark(_) = end {
         warn!(
@@ -181,6 +188,7 @@ pub(super) fn follow(options: &Options) -> Result<()> {
     } else {
         warn!("Full resync done. Logging commands from master.");
     }
+
     loop {
         say!("{}", csv(&connection.reply()?));
     }

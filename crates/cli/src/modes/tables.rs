@@ -63,6 +63,7 @@ pub(super) fn prefixes(options: &Options) -> Result<()> {
             std::thread::sleep(Duration::from_millis(100));
             usage = Record(connection.ask_line("MEMORY PREFIXES")?);
         }
+
         let groups = usage.get("prefixes").and_then(Value::items).unwrap_or_default();
         let groups = Vec::from_iter(groups.iter().filter_map(|it| it.items()?.first_chunk::<4>()));
         let total = groups.iter().fold(0u64, |sum, [.., bytes]| sum.saturating_add(amount(bytes)));
@@ -78,6 +79,7 @@ pub(super) fn prefixes(options: &Options) -> Result<()> {
         };
         let rows = groups.into_iter().take(options.top.unwrap_or(ROWS)).map(row);
         print(["memory", "share", "keys", "type", "pattern"], rows.collect());
+
         let visited = usage.number("visited");
         if usage.number("complete") == 0 {
             let keys = usage.number("keys");
@@ -109,6 +111,7 @@ pub(super) fn slow(options: &Options) -> Result<()> {
             say!("The slow log is empty.");
             return Ok(());
         }
+
         let ago = ago(connection)?;
         let row = |entry: &Record| {
             let number = |name| entry.number(name).unsigned_abs();
@@ -122,6 +125,7 @@ pub(super) fn slow(options: &Options) -> Result<()> {
                 command_of(entry),
             ]
         };
+
         let head = ["when", "took", "waited", "reply", "user", "client", "command"];
         print(head, entries.iter().map(row).collect());
         Ok(())

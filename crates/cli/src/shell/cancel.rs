@@ -61,6 +61,7 @@ impl<'a> Waiter<'a> {
             ("fcall", "FUNCTION KILL"),
             ("fcall_ro", "FUNCTION KILL"),
         ];
+
         if let Some((_, kill)) = kill.iter().find(|(name, _)| begins(self.command, name)) {
             if pager::ask_key(&format!("The script is still running. Send {kill}? [y/N] "))
                 == Some(b'y')
@@ -83,6 +84,7 @@ impl<'a> Waiter<'a> {
                 return Ok(());
             }
         }
+
         bail!(
             "Stopped waiting, and closed the connection. The server may go on with the command, and keep its keys busy."
         )

@@ -77,6 +77,7 @@ impl Shell {
             .iter()
             .map(|word| text(word).to_lowercase() + " ")
             .collect::<String>();
+
         // Keywords follow the case of what was typed so far.
         let sample = if prefix.is_empty() {
             words.last().map(|word| text(word)).unwrap_or_default()
@@ -90,10 +91,12 @@ impl Shell {
                 word.to_uppercase()
             }
         };
+
         let commands = self.table.commands.iter().filter_map(|(name, command)| {
             let word = name.strip_prefix(&parent).filter(|word| !word.contains(' '))?;
             Some((cased(word), Some(command.summary.clone())))
         });
+
         let tokens =
             next_arguments(&self.table, words).into_iter().filter(|next| !next.token.is_empty());
         let mut plain = Vec::from_iter(tokens.map(|next| cased(&next.token)));
@@ -117,6 +120,7 @@ impl Shell {
                     .flat_map(|name| [format!("+@{name}"), format!("-@{name}")]),
             );
         }
+
         plain.sort();
         plain.dedup();
         let all = commands.chain(plain.into_iter().map(|word| (word, None)));
@@ -129,6 +133,7 @@ impl Shell {
         if self.settings.skips_keys {
             return keys;
         }
+
         let mut pattern = Vec::new();
         for byte in prefix {
             if b"*?[]\\".contains(byte) {
@@ -137,6 +142,7 @@ impl Shell {
             pattern.push(*byte);
         }
         pattern.push(b'*');
+
         let mut found = Vec::new();
         // Without a server or the right to SCAN, the earlier keys are all there is.
         drop(self.side.with(&self.session, |connection| {
@@ -150,6 +156,7 @@ impl Shell {
             }
             Ok(())
         }));
+
         found.sort();
         found.dedup();
         keys.extend(found);

@@ -57,9 +57,11 @@ pub(super) fn text(table: &Table, topic: &[Word], has_colors: bool) -> String {
         );
         return format!("{OVERVIEW}\nGroups: {}\n", Vec::from_iter(groups).join(" "));
     }
+
     let paint = |code: u8, text: &str| {
         if has_colors { format!("\x1b[{code}m{text}\x1b[0m") } else { text.into() }
     };
+
     let mut help = String::new();
     for (name, command) in &table.commands {
         let is_in_group =

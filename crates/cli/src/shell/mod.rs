@@ -140,13 +140,16 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         seen_keys: VecDeque::new(),
         last_time: None,
     };
+
     if let Err(error) = shell.connect() {
         warn!("{error:#}");
     }
     shell.read_preferences();
+
     let shared = Shared(Arc::new(Mutex::new(shell)));
     let mut editor = editor::new(&shared, has_colors);
     interrupt::catch();
+
     loop {
         let prompt = editor::Prompt::of(&shared.lock());
         let signal = editor.read_line(&prompt).context("Error reading from the terminal")?;
@@ -251,6 +254,7 @@ impl Shell {
         if self.session.connection.is_some() && self.server.get("address") == Some(&address) {
             return Ok(());
         }
+
         let protocol = if self.prefers_resp3 || self.session.target.resp3 { "3" } else { "2" };
         let connection = self.session.connect()?;
         connection.patience = Some(5 * SIDE_PATIENCE);
@@ -259,6 +263,7 @@ impl Shell {
         let is_admitted = hello.as_ref().is_ok_and(|hello| hello.error().is_none());
         let info = if is_admitted { connection.fields("INFO server").ok() } else { None };
         let hello = hello.inspect_err(|_| self.session.disconnect())?;
+
         self.session.target.resp3 |= matches!(hello, Value::Map(_));
         let known = ["server", "version", "id", "mode", "role"];
         self.server = known
@@ -266,6 +271,7 @@ impl Shell {
             .filter_map(|name| Some(((*name).to_owned(), string(field(&hello, name)?))))
             .collect();
         self.server.insert("address".into(), address);
+
         if self.server.get("server").is_some_and(|server| server == "valkey") {
             self.table.fit_valkey();
         }
@@ -317,12 +323,14 @@ impl Shell {
             .find(|span| &line.as_bytes()[span.range.clone()] == b"|");
         let (line, pipe) = bar
             .map_or((line, None), |bar| (&line[..bar.range.start], Some(&line[bar.range.end..])));
+
         let words = split(line.as_bytes())
             .context("Invalid argument(s): a closing quote must end its word")?;
         let (count, command) = repeats(&words).map_err(anyhow::Error::msg)?;
         if let Some(program) = pipe {
             require_program(program)?;
         }
+
         match command {
             [] => {}
             _ if begins(command, "quit") || begins(command, "exit") => return Ok(false),
@@ -391,6 +399,7 @@ impl Shell {
         let Some(&name) = DANGEROUS.iter().find(|name| begins(command, name)) else {
             return Ok(true);
         };
+
         let db = self.session.target.db;
         let is_everywhere = name == "flushall" || name == "shutdown";
         let count = self.side.with(&self.session, |connection| match connection.databases() {
@@ -402,11 +411,13 @@ impl Shell {
             // A restricted user may lack INFO.
             Err(_) => Ok(connection.ask_line("DBSIZE")?.integer().unwrap_or(0).unsigned_abs()),
         });
+
         let keys = match count {
             Ok(0..=MANY_KEYS) => return Ok(true),
             Ok(count) => indicatif::HumanCount(count).to_string(),
             Err(_) => "an unknown number of".into(),
         };
+
         let address = self.session.target.address();
         let answer = pager::ask_key(&format!(
             "{} concerns {keys} keys on {address}. Go on? [y/N] ",
@@ -424,6 +435,7 @@ impl Shell {
         out::styled(&self.idle_output());
         let is_lost = self.session.has_lost_transaction;
         self.connect()?;
+
         let started = Instant::now();
         let messages = Messages {
             style: &self.style,
@@ -436,22 +448,26 @@ impl Shell {
         let output = waiter.finish();
         out::styled(&self.safe(&output));
         self.last_time = Some(started.elapsed());
+
         let discarded = if queued.is_some() && !begins(command, "exec") && !is_lost {
             "\ntransaction discarded: connection lost"
         } else {
             ""
         };
         let reply = result.map_err(|error| anyhow::anyhow!("{error:#}{discarded}"))?;
+
         if self.session.is_subscribed() && reply.is_none() || self.session.is_monitoring {
             self.note("Messages appear above the prompt. Ctrl-C ends this mode.");
         }
         let Some(reply) = reply else { return Ok(()) };
+
         if begins(command, "auth") || begins(command, "hello") {
             // Without a login, the server has refused HELLO.
             self.prefers_resp3 &= !begins(command, "hello");
             self.server.remove("address");
         }
         self.remember(command);
+
         match (pipe, queued, reply.items()) {
             (Some(program), ..) => {
                 return feed(program, &Style::new(Format::Raw).reply(command, &reply));
@@ -463,6 +479,7 @@ impl Shell {
             }
             _ => self.show(&self.style.reply(command, &reply)),
         }
+
         if let Some(error) = reply.error()
             && let Some(line) = advice::advise(self, command, &text(error))
         {
@@ -496,6 +513,7 @@ impl Shell {
             (self.session.is_subscribed(), "subscriptions ended"),
             (self.session.is_monitoring, "MONITOR ended"),
         ];
+
         let mut messages = Messages {
             style: &self.style,
             shows_pushes: self.settings.shows_pushes,
@@ -517,6 +535,7 @@ impl Shell {
                 }
             }
         }
+
         let output = messages.text;
         self.safe(&output)
     }

@@ -52,6 +52,7 @@ pub(super) fn show(text: &str, is_whole: bool) {
     let mut rest = text;
     let mut lines = text.lines().count();
     let mut wanted = if is_whole { usize::MAX } else { rows - 2 };
+
     while !rest.is_empty() && !interrupt::is_pending() {
         // Small steps let Ctrl-C end a flood.
         let step = wanted.min(100);
@@ -61,6 +62,7 @@ pub(super) fn show(text: &str, is_whole: bool) {
         out::styled(shown);
         wanted -= step;
         lines -= shown.matches('\n').count();
+
         if wanted == 0 && !rest.is_empty() {
             out::styled(if shown.ends_with('\n') { "" } else { "\n" });
             wanted = match ask_key(&format!(
@@ -74,6 +76,7 @@ pub(super) fn show(text: &str, is_whole: bool) {
             };
         }
     }
+
     // The output may have stopped inside a colour.
     if !rest.is_empty() {
         out::styled("\x1b[0m");

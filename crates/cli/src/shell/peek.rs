@@ -23,10 +23,12 @@ pub(super) fn peek(connection: &mut Connection, key: &[u8], style: &Style) -> Re
             line.split(' ').map(|word| if word == "KEY" { key } else { word.as_bytes() }),
         )
     };
+
     let kind = string(&connection.ask(&command("TYPE KEY"))?);
     if kind == "none" {
         return Ok("(no such key)\n".into());
     }
+
     let mut facts = vec![kind.clone()];
     let mut beginning = Vec::new();
     if let Some((_, length, first)) = READERS.iter().find(|(name, ..)| *name == kind) {
@@ -39,6 +41,7 @@ pub(super) fn peek(connection: &mut Connection, key: &[u8], style: &Style) -> Re
         }
         beginning = style.reply(&[], &reply);
     }
+
     facts.push(match connection.ask(&command("PTTL KEY"))?.integer() {
         Some(ms @ 0..) => format!("expires in {:.1} s", ms as f64 / 1000.0),
         _ => "no TTL".into(),
@@ -49,5 +52,6 @@ pub(super) fn peek(connection: &mut Connection, key: &[u8], style: &Style) -> Re
             .integer()
             .map(|bytes| format!("{bytes} bytes of memory")),
     );
+
     Ok([harmless(facts.join(", ").as_bytes()).as_bytes(), b"\n", &beginning].concat())
 }

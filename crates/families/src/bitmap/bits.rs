@@ -161,12 +161,14 @@ fn bitpos(ctx: &mut Ctx<'_>) -> Result {
         _ => return Err(BAD_BIT),
     };
     let part = Part::parse(ctx.args, 3)?;
+
     let key = ctx.key(1);
     let Some(text) = ctx.data.text(key)? else {
         // An absent key is treated as an infinite string of zeros.
         ctx.reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
+
     let mut room = [0; I64_TEXT_MAX];
     let text = text_bytes(text, &mut room);
     let found = match part.bits(text.len()) {
@@ -181,6 +183,7 @@ fn bitpos(ctx: &mut Ctx<'_>) -> Result {
             }
         }
     };
+
     ctx.reply.integer(found.map_or(-1, |at| at as i64));
     Ok(())
 }

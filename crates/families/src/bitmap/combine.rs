@@ -66,8 +66,10 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
     for source in &sources {
         ctx.data.look(*source);
     }
+
     let result = combine(&ctx.data, operation, &sources)?;
     let len = result.len();
+
     // Only Redis 8.2 and later know the other operations, so the log gets their result.
     if !matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not) {
         if len > 0 {
@@ -76,6 +78,7 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
             ctx.data.effect([b"DEL", target.name].iter());
         }
     }
+
     if len > 0 {
         let entry_ref = ctx.data.find(target);
         put_raw(&mut ctx.data, target, entry_ref, result, None);
@@ -83,6 +86,7 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");
     }
+
     ctx.reply.integer(len as i64);
     Ok(())
 }

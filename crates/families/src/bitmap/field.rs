@@ -112,6 +112,7 @@ fn parse(ctx: &Ctx<'_>) -> Result<Operations> {
         "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but \
          i64 is.",
     );
+
     let mut cursor = Cursor::new(ctx.args, 2);
     let mut operations = Operations::new();
     let mut overflow = Overflow::Wrap;
@@ -120,6 +121,7 @@ fn parse(ctx: &Ctx<'_>) -> Result<Operations> {
             overflow = parse_overflow(cursor.need()?)?;
             continue;
         }
+
         let reads = is(word, "get");
         if !reads && !is(word, "set") && !is(word, "incrby") {
             return Err(outcome::SYNTAX);
@@ -128,6 +130,7 @@ fn parse(ctx: &Ctx<'_>) -> Result<Operations> {
         if cursor.left() < operands {
             return Err(outcome::SYNTAX);
         }
+
         let field = Field::parse(cursor.need()?).ok_or(BAD_FIELD)?;
         let offset = match cursor.need()? {
             // `#n` counts in fields of this width instead of bits.
@@ -191,6 +194,7 @@ fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
         }
         None => 0,
     };
+
     ctx.reply.array(operations.len());
     let reply = &mut ctx.reply;
     let mut changes = 0;
@@ -204,6 +208,7 @@ fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
             }
         }
     })?;
+
     if changes > 0 {
         ctx.data.changed_by(changes, key, Class::String, "setbit");
     }

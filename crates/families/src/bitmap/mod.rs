@@ -73,10 +73,12 @@ pub(crate) fn lend_bytes<R>(
     if len > old_len {
         token::reserve(len - old_len)?;
     }
+
     let Some(entry_ref) = entry_ref else {
         return Ok(make(data, key, None, &[], len, change));
     };
     data.touch(key, entry_ref);
+
     let db = data.db_mut(key);
     if let Some(large) = db.blob_mut(entry_ref) {
         if large.capacity() < len {
@@ -88,11 +90,13 @@ pub(crate) fn lend_bytes<R>(
         }
         return Ok(change(large));
     }
+
     if let Some(small) = db.inline_text_mut(entry_ref)
         && small.len() >= len
     {
         return Ok(change(small));
     }
+
     let mut room = [0; I64_TEXT_MAX];
     let old = text_bytes(data.text_at(key, entry_ref)?, &mut room);
     let old: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);

@@ -84,16 +84,19 @@ fn geoadd(ctx: &mut Ctx<'_>) -> Result {
             break;
         }
     }
+
     let (triples, rest) = cursor.rest().as_chunks::<3>();
     if triples.is_empty() || !rest.is_empty() || (options.nx && options.xx) {
         return Err(outcome::SYNTAX);
     }
+
     // All positions are validated first, so an error changes nothing.
     let mut places: SmallVec<[ScoredMember<'_>; 4]> = SmallVec::new();
     for [longitude, latitude, member] in triples {
         let score = geohash::encode(position(longitude, latitude)?);
         places.push(ScoredMember { score, member });
     }
+
     let key = ctx.key(1);
     let make: Option<fn() -> Value> = (!options.xx).then_some(|| Value::Zset(Zset::new()));
     let compat = ctx.data.env.compat;
@@ -104,6 +107,7 @@ fn geoadd(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(add_all(zset, options, &places, limits))
     })?;
+
     let (added, updated) = done.map_or((0, 0), |(tally, _)| tally);
     if added + updated > 0 {
         ctx.data.changed_by((added + updated) as usize, key, Class::Zset, "zadd");

@@ -237,6 +237,7 @@ impl Query {
             Form::Search => {}
             Form::Store => query.target = Some(1),
         }
+
         while cursor.left() > 0 {
             query.option(&mut cursor, form, set)?;
         }
@@ -282,6 +283,7 @@ impl Query {
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
         let member = self.from_member;
         let place = self.from_place;
+
         if form == Form::Store && cursor.take("storedist") {
             self.stores_distance = true;
         } else if polygon && !is_next(cursor, "bypolygon") {
@@ -367,6 +369,7 @@ impl Query {
     fn check(&mut self, args: &[&[u8]], form: Form, compat: Compat) -> Result {
         let name = String::from_utf8_lossy(args[0]);
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
+
         if self.target.is_some() && (self.with_distance || self.with_hash || self.with_position) {
             let what = match form {
                 Form::Store => "GEOSEARCHSTORE",
@@ -376,6 +379,7 @@ impl Query {
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             )));
         }
+
         if self.centre.is_none() && !self.from_member && !polygon {
             return Err(ReplyError::new(format!(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}"
@@ -391,6 +395,7 @@ impl Query {
                 "ERR exactly one of {shapes} can be specified for {name}"
             )));
         }
+
         if self.any && self.count.is_none() {
             return Err(ReplyError::fixed("ERR the ANY argument requires COUNT argument"));
         }
@@ -468,6 +473,7 @@ fn matches<'a>(
     let count = query.count.unwrap_or(usize::MAX);
     let enough = if query.any { count } else { usize::MAX };
     let mut all: Vec<Match<'a>> = Vec::new();
+
     'search: for range in area.cover() {
         for entry in set.iter_span(span(set, range), Order::Ascending) {
             token::spend(steps)?;
@@ -480,6 +486,7 @@ fn matches<'a>(
             }
         }
     }
+
     if let Some(order) = query.order {
         let compare = |a: &Match<'_>, b: &Match<'_>| {
             let near = a.distance.total_cmp(&b.distance);
@@ -503,6 +510,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let source = ctx.key(form.source());
     ctx.data.look(source);
     let set = ctx.data.view(source).map(as_zset).transpose()?;
+
     let mut query = Query::parse(args, form, set, ctx.data.env.compat)?;
     let is_polygon = matches!(query.shape, Some(Shape::Polygon(_)));
     let steps = query.steps();
@@ -510,6 +518,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
         (Some(set), Some(area)) => matches(set, &area, &query, steps)?,
         _ => Vec::new(),
     };
+
     let Some(at) = query.target else {
         let reply = &mut ctx.reply;
         reply.array(found.len());
@@ -518,12 +527,14 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
         }
         return Ok(());
     };
+
     let entries = found.iter().map(|one| {
         let score =
             if query.stores_distance { one.distance / query.metres } else { one.entry.score };
         Entry { member: one.entry.member, score }
     });
     let result = Zset::from_unsorted(entries, ctx.data.env.limits);
+
     let target = target.unwrap_or_else(|| ctx.data.key(args[at]));
     let event = if form == Form::Store { "geosearchstore" } else { "georadiusstore" };
     // Redis does not know BYPOLYGON, so the log gets the result instead of the command.

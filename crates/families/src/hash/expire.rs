@@ -230,6 +230,7 @@ impl Condition {
         );
         const GT_AND_LT: ReplyError =
             ReplyError::fixed("ERR GT and LT options at the same time are not compatible");
+
         let mut parsed = Self::default();
         for word in words {
             let flag = if args::is(word, "nx") {
@@ -246,6 +247,7 @@ impl Condition {
             };
             *flag = true;
         }
+
         if parsed.nx && (parsed.xx || parsed.gt || parsed.lt) {
             return Err(NX_AND_OTHERS);
         }
@@ -402,6 +404,7 @@ fn hpersist(ctx: &mut Ctx<'_>) -> Result {
     let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
+
     let reply = &mut ctx.reply;
     let mut touched: Names<'_> = SmallVec::new();
     let edited = ctx.data.edit(key, None, |value, _, _| {
@@ -419,6 +422,7 @@ fn hpersist(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(())
     })?;
+
     if edited.is_none() {
         write_all(ctx, fields.len(), -2);
     } else if !touched.is_empty() {

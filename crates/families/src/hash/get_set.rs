@@ -234,6 +234,7 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
     let pairs = worded(ctx, Form::Set, pairs)?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
+
     let is_there = ctx.data.peek(key).map(hash_view).transpose()?.is_some();
     let refused = match options.key {
         Only::Always => false,
@@ -244,12 +245,14 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     let at = worded(ctx, Form::Set, options.time(ctx))?;
     let hash = ctx.data.peek(key).map(hash_view).transpose()?;
     if !fields_allow(hash, options.fields, pairs, now) {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     let mut expired = names(pairs);
     expired.retain(|name| {
         hash.and_then(|hash| hash.find_any(name)).is_some_and(|old| old.is_expired(now))
@@ -257,6 +260,7 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
     if !expired.is_empty() {
         note_expired(&mut ctx.data, key, Left::Changed, &expired);
     }
+
     match at {
         Some(at) if at <= ctx.expiry_now() => set_in_the_past(ctx, key, pairs)?,
         Some(at) => set_until(ctx, key, pairs, at)?,
@@ -295,6 +299,7 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         }
         Ok(())
     })?;
+
     let last = past_time_event(&mut ctx.data, pairs.len() / 2);
     let events = if last == "hdel" { &["hset", last][..] } else { &["hset", "hexpire", last] };
     let left = edited.map_or(Left::Nothing, |((), left)| left);
@@ -309,6 +314,7 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
     if left == Left::Nothing {
         ctx.data.tell(key, Class::Generic, "del");
     }
+
     if !gone.is_empty() {
         log_removal(&mut ctx.data, key, &gone);
     }
@@ -368,16 +374,19 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
         }
         Ok(())
     })?;
+
     ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
     tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     if !any_expires {
         log_values(&mut ctx.data, key, pairs);
         return Ok(());
     }
+
     if !expired.is_empty() {
         // Otherwise KEEPTTL would keep the past expiry of these fields at replay.
         ctx.data.log_expired_fields(key, &expired);
     }
+
     let mut count_room = [0; I64_TEXT_MAX];
     let count = format_i64((pairs.len() / 2) as i64, &mut count_room);
     let mut effect: Names<'_> = SmallVec::new();
@@ -391,6 +400,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
     let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
+
     let reply = &mut ctx.reply;
     let mut gone: Names<'_> = SmallVec::new();
     let mut expired: Names<'_> = SmallVec::new();
@@ -414,6 +424,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(())
     })?;
+
     let Some(((), left)) = edited else {
         write_values(&mut ctx.reply, None, fields, now);
         return Ok(());
@@ -421,6 +432,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
     if gone.is_empty() {
         return Ok(());
     }
+
     let mut left = left;
     if gone.len() > expired.len() {
         collection::changed(&mut ctx.data, key, left, gone.len(), Class::Hash, "hdel");
@@ -432,6 +444,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
     if !expired.is_empty() {
         note_expired(&mut ctx.data, key, left, &expired);
     }
+
     log_removal(&mut ctx.data, key, &gone);
     Ok(())
 }

@@ -64,6 +64,7 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let field = ctx.arg(2);
     let now = now_ms(ctx);
+
     let mut digits = [0; I64_TEXT_MAX];
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
@@ -76,10 +77,12 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
                 sum = old.checked_add(increment).ok_or(outcome::OVERFLOW)?;
             }
         }
+
         let text = format_i64(sum, &mut digits);
         hash.set_keeping_expiry(limits, field, text, now);
         Ok((sum, before))
     })?;
+
     if let Some(((sum, before), _)) = edited {
         if before == Before::Expired {
             note_expired(&mut ctx.data, key, Left::Changed, &[field]);
@@ -100,10 +103,12 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
     const INFINITE: ReplyError = ReplyError::fixed("ERR value is NaN or Infinity");
     const NOT_FLOAT: ReplyError = ReplyError::fixed("ERR hash value is not a float");
     const TOO_LARGE: ReplyError = ReplyError::fixed("ERR increment would produce NaN or Infinity");
+
     let increment = LongDouble::parse(ctx.arg(3)).ok_or(outcome::NOT_FLOAT)?;
     if increment.is_infinite() {
         return Err(INFINITE);
     }
+
     let key = ctx.key(1);
     let field = ctx.arg(2);
     let now = now_ms(ctx);
@@ -119,10 +124,12 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
                 sum = old.checked_add(increment).ok_or(TOO_LARGE)?;
             }
         }
+
         sum.append_text(&mut text);
         hash.set_keeping_expiry(limits, field, &text, now);
         Ok(before)
     })?;
+
     if let Some((before, _)) = edited {
         if before == Before::Expired {
             note_expired(&mut ctx.data, key, Left::Changed, &[field]);
@@ -137,6 +144,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
             log_values(&mut ctx.data, key, &[field, &text]);
         }
     }
+
     ctx.reply.bulk(&text);
     Ok(())
 }

@@ -95,6 +95,7 @@ fn check_options(args: &[&[u8]], form: Form) -> Result {
             &[CONDITIONS]
         }
     };
+
     let mut is_given = [false; 2];
     let mut has_fields = false;
     while let Some(word) = rest.split_off_first() {
@@ -108,6 +109,7 @@ fn check_options(args: &[&[u8]], form: Form) -> Result {
             rest = rest.get(words..).ok_or(ReplyError::fixed("ERR wrong number of arguments"))?;
             continue;
         }
+
         let has_word = |group: &Group| group.options.iter().any(|option| is(word, option));
         let Some(group) = groups.iter().position(has_word) else {
             let word = String::from_utf8_lossy(word);
@@ -117,6 +119,7 @@ fn check_options(args: &[&[u8]], form: Form) -> Result {
             return Err(ReplyError::fixed(groups[group].conflict));
         }
         is_given[group] = true;
+
         let takes_time = ["ex", "px", "exat", "pxat"].iter().any(|option| is(word, option));
         if takes_time && let Some(time) = rest.split_off_first() {
             check_time(time)?;

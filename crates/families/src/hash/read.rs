@@ -209,6 +209,7 @@ fn hgetall(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.map(0);
         return Ok(());
     };
+
     let reply = &mut ctx.reply;
     let mut count = 0;
     let mut write = |reply: &mut Reply<'_>, field: Field<'_>| {
@@ -216,6 +217,7 @@ fn hgetall(ctx: &mut Ctx<'_>) -> Result {
         write_entry(reply, field.value);
         count += 1;
     };
+
     if let Some(len) = known_len(hash) {
         reply.map(len);
         for field in hash.iter(now) {
@@ -249,6 +251,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
     {
         return Err(TOO_MANY_PAIRS);
     }
+
     let key = ctx.key(1);
     let now = now_ms(ctx);
     // Use a separate generator, because the value borrows the struct that holds the shared one.
@@ -257,6 +260,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
     let room = ctx.reply.room();
     let hash = read_hash(&mut ctx.data, key)?;
     let reply = &mut ctx.reply;
+
     let Some(sample) = sample else {
         let mut name = None;
         if let Some(hash) = hash {
@@ -268,11 +272,13 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         }
         return Ok(());
     };
+
     let Some(hash) = hash else {
         reply.empty_array();
         return Ok(());
     };
     let sample = sample.within(room)?;
+
     let mark = reply.deferred();
     let mut count = 0;
     // RESP3 nests each field with its value; RESP2 has one flat array.
@@ -288,6 +294,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
             count += usize::from(!pairs_apart);
         }
     };
+
     match sample {
         Sample::Repeating(n) => hash.sample(now, n, random, &mut emit),
         Sample::Distinct(n) => hash.sample_distinct(now, n, random, &mut emit),
@@ -305,6 +312,7 @@ fn hscan(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
     let options = ScanOptions::parse(ctx.args, true)?;
+
     let mut found: SmallVec<[Field<'_>; 32]> = SmallVec::new();
     let next = options.run(cursor, |cursor| {
         let mut visited = 0;
@@ -316,6 +324,7 @@ fn hscan(ctx: &mut Ctx<'_>) -> Result {
         });
         (next, visited)
     });
+
     let reply = &mut ctx.reply;
     reply.array(2);
     reply.bulk(next.to_string());

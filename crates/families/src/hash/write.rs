@@ -74,6 +74,7 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
     if !pairs.len().is_multiple_of(2) {
         return Err(outcome::wrong_arity(ctx.name()));
     }
+
     let key = ctx.key(1);
     let now = now_ms(ctx);
     let mut expired = Names::new();
@@ -90,6 +91,7 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
         }
         Ok(added)
     })?;
+
     if !expired.is_empty() {
         note_expired(&mut ctx.data, key, Left::Changed, &expired);
     }
@@ -103,6 +105,7 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
     let now = now_ms(ctx);
     let field = ctx.arg(2);
     let text = ctx.arg(3);
+
     let mut had_expired = false;
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
@@ -115,6 +118,7 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
         hash.set(limits, field, text, now);
         Ok(true)
     })?;
+
     let set = matches!(edited, Some((true, _)));
     if set {
         if had_expired {
@@ -127,6 +131,7 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
             log_values(&mut ctx.data, key, &[field, text]);
         }
     }
+
     ctx.reply.integer(set.into());
     Ok(())
 }
@@ -135,6 +140,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let now = now_ms(ctx);
     let fields = &ctx.args[2..];
+
     let mut deleted = Names::new();
     let mut expired = Names::new();
     let edited = ctx.data.edit(key, None, |value, _, _| {
@@ -148,6 +154,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(())
     })?;
+
     if let Some(((), left)) = edited {
         if !deleted.is_empty() {
             ctx.data.work.counts.expired_fields += expired.len() as u64;
@@ -158,6 +165,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
             note_expired(&mut ctx.data, key, left, &expired);
         }
     }
+
     ctx.reply.integer(deleted.len() as i64);
     Ok(())
 }

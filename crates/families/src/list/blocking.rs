@@ -126,6 +126,7 @@ fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
     let last = ctx.args.len() - 1;
     let deadline = args::deadline(ctx.arg(last), ctx.now().steady_ms)?;
     let keys = &ctx.args[1..last];
+
     for &key in keys {
         // `pop_one` writes the element directly, so the header comes first and is removed again if
         // the list is absent.
@@ -139,6 +140,7 @@ fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
         }
         ctx.reply.truncate(start);
     }
+
     wait(
         ctx,
         &Wait {

@@ -236,6 +236,7 @@ fn move_block(
                 block.push(entry.text(&mut [0; 20]).to_vec());
             });
         }
+
         several.arrange(&mut block);
         if same {
             for element in several.pushed(&block) {
@@ -247,6 +248,7 @@ fn move_block(
     let Some(((), left)) = edited else {
         return Ok(block);
     };
+
     if same {
         ctx.data.tell(target, Class::List, push_event(several.to));
     } else {
@@ -260,6 +262,7 @@ fn move_block(
         })?;
         ctx.data.changed(target, Class::List, push_event(several.to));
     }
+
     collection::changed(
         &mut ctx.data,
         source,
@@ -268,6 +271,7 @@ fn move_block(
         Class::List,
         pop_event(several.from),
     );
+
     if same {
         log_within(ctx, source, several, &block);
     } else {

@@ -158,11 +158,13 @@ impl Search {
         );
         const COUNT: ReplyError = ReplyError::fixed("ERR COUNT can't be negative");
         const MAXLEN: ReplyError = ReplyError::fixed("ERR MAXLEN can't be negative");
+
         let mut search = Self { rank: 1, count: None, max_len: 0 };
         let natural = |arg: &[u8], error: ReplyError| match args::int_or(arg, error.clone())? {
             n if n >= 0 => Ok(n as usize),
             _ => Err(error),
         };
+
         let mut options = Cursor::new(args, 3);
         while options.left() > 0 {
             if options.take("rank") {
@@ -192,10 +194,12 @@ fn lpos(ctx: &mut Ctx<'_>) -> Result {
         }
         return Ok(());
     };
+
     let list = list_view(stored)?;
     let element = ctx.args[2];
     let rank = search.rank;
     let max_len = search.max_len;
+
     let Some(count) = search.count else {
         let mut first = None;
         list.positions(element, rank, 1, max_len, |at| first = Some(at));
@@ -205,6 +209,7 @@ fn lpos(ctx: &mut Ctx<'_>) -> Result {
         }
         return Ok(());
     };
+
     let mark = reply.deferred();
     let mut found = 0;
     list.positions(element, rank, count, max_len, |at| {
@@ -242,6 +247,7 @@ fn linsert(ctx: &mut Ctx<'_>) -> Result {
     } else {
         return Err(outcome::SYNTAX);
     };
+
     let key = ctx.key(1);
     let pivot = ctx.arg(3);
     let element = ctx.arg(4);
@@ -250,6 +256,7 @@ fn linsert(ctx: &mut Ctx<'_>) -> Result {
         let inserted = list.insert(limits.list_page(), side, pivot, element);
         Ok(inserted.then_some(list.len()))
     })?;
+
     match edited {
         None => ctx.reply.integer(0),
         Some((None, _)) => ctx.reply.integer(-1),
@@ -292,6 +299,7 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
     let start = args::int(ctx.arg(2))?;
     let stop = args::int(ctx.arg(3))?;
     let key = ctx.key(1);
+
     let edited = ctx.data.edit(key, None, |value, limits, _| {
         let list = list_mut(value)?;
         let (start, count) = span(start, stop, list.len());
@@ -301,6 +309,7 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(removed)
     })?;
+
     match edited {
         None => {}
         // The event is sent even if nothing was trimmed. Redis counts that as a change; Valkey 9
@@ -313,6 +322,7 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
             collection::changed(&mut ctx.data, key, left, removed, Class::List, "ltrim");
         }
     }
+
     ctx.reply.ok();
     Ok(())
 }

@@ -217,6 +217,7 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
     let Some((Some(first), others)) = sets.split_first() else {
         return;
     };
+
     let mut others: SmallVec<[SetRef<'_>; 8]> = others.iter().copied().flatten().collect();
     let look_ups = first.len().saturating_mul(sets.len()) / 2;
     let removals = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
@@ -230,6 +231,7 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
         }
         return;
     }
+
     let mut rest = first.duplicate();
     for set in &others {
         for entry in members(*set) {

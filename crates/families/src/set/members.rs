@@ -131,6 +131,7 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
     let source = ctx.key(1);
     let target = ctx.key(2);
     let member = ctx.arg(3);
+
     let there = match ctx.data.peek(source) {
         None => {
             ctx.reply.integer(0);
@@ -140,12 +141,14 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
     };
     // A target of the wrong type must fail before the source changes.
     ctx.data.peek(target).map(set_view).transpose()?;
+
     if there && source.name != target.name {
         let edited =
             ctx.data.edit(source, None, |value, _, _| Ok(set_mut(value)?.remove(member)))?;
         if let Some((_, left)) = edited {
             collection::changed(&mut ctx.data, source, left, 1, Class::Set, "srem");
         }
+
         let edited = ctx.data.edit(target, Some(new_set), |value, limits, _| {
             let set = set_mut(value)?;
             prepare(set, limits, &[member]);
@@ -155,6 +158,7 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
             ctx.data.changed(target, Class::Set, "sadd");
         }
     }
+
     ctx.reply.integer(there.into());
     Ok(())
 }
@@ -223,6 +227,7 @@ fn sscan(ctx: &mut Ctx<'_>) -> Result {
     };
     let set = set_view(stored)?;
     let options = ScanOptions::parse(ctx.args, false)?;
+
     let mut found: SmallVec<[Entry<'_>; 32]> = SmallVec::new();
     let next = options.run(cursor, |cursor| {
         let mut visited = 0;
@@ -234,6 +239,7 @@ fn sscan(ctx: &mut Ctx<'_>) -> Result {
         });
         (next, visited)
     });
+
     ctx.reply.array(2);
     ctx.reply.bulk(next.to_string());
     ctx.reply.array(found.len());

@@ -142,6 +142,7 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
         3 => Some(Sample::parse(ctx.arg(2))?),
         _ => return Err(outcome::SYNTAX),
     };
+
     // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
@@ -149,6 +150,7 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
     let reply = &mut ctx.reply;
     let stored = ctx.data.stored(ctx.data.key(ctx.args[1]));
     let set = stored.map(set_view).transpose()?;
+
     let Some(sample) = sample else {
         match set.and_then(|set| set.random(random)) {
             None => reply.null(),
@@ -156,11 +158,13 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
         }
         return Ok(());
     };
+
     let Some(set) = set else {
         reply.empty_array();
         return Ok(());
     };
     let sample = sample.within(room)?;
+
     match sample {
         Sample::Repeating(n) => {
             reply.array(n);

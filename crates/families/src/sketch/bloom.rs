@@ -167,6 +167,7 @@ fn growth(options: Options) -> String {
 fn reserve(ctx: &mut Ctx<'_>) -> Result {
     let error = rate(ctx.arg(2))?;
     let capacity = capacity(ctx.arg(3))?;
+
     let mut given = None;
     let mut scales = true;
     let mut cursor = Cursor::new(ctx.args, 4);
@@ -181,17 +182,20 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     let expansion = if scales { given.unwrap_or(defaults(ctx).expansion) } else { fixed(given)? };
+
     let key = ctx.key(1);
     if is_there::<Bloom>(&mut ctx.data, key)? {
         return Err(ITEM_EXISTS);
     }
     let options = Options { error, capacity, expansion, ..defaults(ctx) };
     put(&mut ctx.data, key, make(options)?, "bf.reserve")?;
+
     let growth = growth(options);
     // The log states the expansion, because a replay may have another default.
     let mut words = ctx.args[..4].to_vec();
     words.extend(growth.split(' ').map(str::as_bytes));
     ctx.data.effect(words.iter());
+
     ctx.reply.ok();
     Ok(())
 }
@@ -226,10 +230,12 @@ fn add_to(
         }
         return Ok(added);
     }
+
     let options = options.ok_or(NOT_FOUND)?;
     let mut bloom = make(options)?;
     let added = add_all(&mut bloom, items)?;
     put(&mut ctx.data, key, bloom, "bf.add")?;
+
     let Options { capacity, error, tightening, .. } = options;
     let mut text = format!("CAPACITY {capacity} ERROR {error:e} {}", growth(options));
     if tightening != Options::default().tightening {
@@ -281,6 +287,7 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
     let mut scales = true;
     let mut creates = true;
     let mut sized = false;
+
     let mut cursor = Cursor::new(ctx.args, 2);
     loop {
         let word = cursor.take_next().ok_or_else(|| wrong_arity(ctx.name()))?;
@@ -308,6 +315,7 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
             return Err(UNKNOWN);
         }
     }
+
     let items = cursor.rest();
     if items.is_empty() {
         return Err(wrong_arity(ctx.name()));
@@ -315,10 +323,12 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
     if !creates && sized && ctx.data.env.compat == Compat::Valkey9 {
         return Err(SYNTAX);
     }
+
     options.expansion = if scales { given.unwrap_or(options.expansion) } else { 0 };
     if let Some(scale_to) = scale_to {
         check_scale(options, scale_to)?;
     }
+
     let key = ctx.key(1);
     let added = add_to(ctx, key, creates.then_some(options), items)?;
     reply_added(&mut ctx.reply, added);
@@ -400,6 +410,7 @@ fn facts(bloom: &Bloom) -> Vec<InfoField> {
         InfoField { selector: "expansion", title: "Expansion rate", value: expansion },
         InfoField { selector: "error", title: "Error rate", value: Fact::Share(bloom.error()) },
     ];
+
     if scales {
         facts.push(InfoField {
             selector: "tightening",
@@ -428,9 +439,11 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 3 {
         return Err(wrong_arity(ctx.name()));
     }
+
     let key = ctx.key(1);
     let is_valkey = ctx.data.env.compat == Compat::Valkey9;
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
+
     let mut facts = facts(bloom);
     if is_valkey {
         // Valkey lists the error rate before the expansion.
@@ -438,6 +451,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     } else {
         facts.truncate(5);
     }
+
     if let Some(word) = ctx.args.get(2) {
         let field = facts.iter().find(|field| is(word, field.selector)).ok_or(BAD_INFO)?;
         if !is_valkey && ctx.reply.is_resp3() {
@@ -449,6 +463,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         reply_fact(&mut ctx.reply, &field.value);
         return Ok(());
     }
+
     ctx.reply.map(facts.len());
     for field in &facts {
         ctx.reply.status(field.title);

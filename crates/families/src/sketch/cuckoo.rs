@@ -238,6 +238,7 @@ fn add_to(
 ) -> Result<Vec<Added>> {
     let env = ctx.data.env;
     let tables_max = if env.is_obeyed { usize::MAX } else { env.limits.modules.cuckoo_tables_max };
+
     let added = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| {
         Ok(add_all(cuckoo, items, repeat, tables_max))
     })?;
@@ -248,6 +249,7 @@ fn add_to(
         }
         return Ok(added);
     }
+
     let options = options.ok_or(NOT_FOUND)?;
     let mut cuckoo = make(options)?;
     let added = add_all(&mut cuckoo, items, repeat, tables_max);
@@ -291,12 +293,15 @@ fn insert_with(ctx: &mut Ctx<'_>, repeat: Repeat) -> Result {
             return Err(UNKNOWN);
         }
     }
+
     let items = cursor.rest();
     if items.is_empty() {
         return Err(wrong_arity(ctx.name()));
     }
+
     let key = ctx.key(1);
     let added = add_to(ctx, key, creates.then_some(options), items, repeat)?;
+
     ctx.reply.array(added.len());
     for added in added {
         match added {

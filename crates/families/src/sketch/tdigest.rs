@@ -199,6 +199,7 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
     let count = usize::try_from(count).ok().filter(|n| *n > 0).ok_or(LOW_NUMKEYS)?;
     let mut cursor = Cursor::new(ctx.args, 3);
     let names = cursor.take_slice(count).map_err(|_| wrong_arity(ctx.name()))?;
+
     let mut given = None;
     let mut replaces = false;
     while cursor.left() > 0 {
@@ -211,12 +212,14 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
             return Err(WRONG_WORD);
         }
     }
+
     let to = ctx.key(1);
     let keys: Vec<Key<'_>> = names.iter().map(|name| ctx.data.key(name)).collect();
     ctx.data.look(to);
     for key in &keys {
         ctx.data.look(*key);
     }
+
     let merged = merged(&ctx.data, to, &keys, given, replaces)?;
     put(&mut ctx.data, to, merged, "tdigest.merge")?;
     ctx.reply.ok();

@@ -131,6 +131,7 @@ impl<'a> Query<'a> {
             count: -1,
             target: None,
         };
+
         let mut cursor = Cursor::new(args, 2);
         while let Some(word) = cursor.take_next() {
             if is(word, "asc") {
@@ -154,6 +155,7 @@ impl<'a> Query<'a> {
                 return Err(outcome::SYNTAX);
             }
         }
+
         // The destination must be the key that was checked and locked. Reject a later pattern
         // "store" that the key search mistakes for the keyword.
         let keyword = (2..args.len().saturating_sub(1)).rev().find(|at| is(args[*at], "store"));
@@ -192,17 +194,22 @@ fn sort_ro(ctx: &mut Ctx<'_>) -> Result {
 fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     const BAD_WEIGHT: ReplyError =
         ReplyError::fixed("ERR One or more scores can't be converted into double");
+
     let mut query = Query::parse(ctx.args, may_store)?;
     // Newer servers refuse an empty weight and leading blanks, but an older primary has accepted them.
     let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_obeyed;
     let weight = |text: &[u8]| if is_strict { parse_f64(text) } else { order::weight(text) };
+
     let key = ctx.key(1);
     let (elements, is_set) = load(ctx, key, &mut query)?;
+
+    // A set has no defined order, but a stored result or a script must be deterministic.
     if is_set && query.keeps_order && (query.target.is_some() || !ctx.may_block) {
         query.by = None;
         query.alpha = true;
         query.keeps_order = false;
     }
+
     token::check()?;
     let range = part(elements.len(), query.offset, query.count);
     let chosen = if query.keeps_order {
@@ -235,6 +242,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
             }
         }
     };
+
     match query.target {
         Some(target) => store(ctx, &query, &elements, &chosen, target),
         // The row of SORT says that it writes, but this call does not.
@@ -249,6 +257,7 @@ fn load(ctx: &mut Ctx<'_>, key: Key<'_>, query: &mut Query<'_>) -> Result<(Eleme
     let Some(stored) = ctx.data.stored(key) else {
         return Ok((elements, false));
     };
+
     let mut room = [0; 20];
     let mut push = |entry: Entry<'_>| elements.push(entry.text(&mut room));
     if let Ok(list) = crate::list::list_view(stored) {
@@ -261,10 +270,12 @@ fn load(ctx: &mut Ctx<'_>, key: Key<'_>, query: &mut Query<'_>) -> Result<(Eleme
         }
         return Ok((elements, false));
     }
+
     if let Ok(set) = crate::set::set_view(stored) {
         set.iter().for_each(&mut push);
         return Ok((elements, true));
     }
+
     let zset = crate::geo::as_zset(stored).map_err(|_| WRONG_TYPE)?;
     let order = if backwards { Order::Descending } else { Order::Ascending };
     let part = query.take_part(zset.len());
@@ -320,6 +331,7 @@ fn store(
             list.push_back(page, &value);
         }
     }
+
     token::check()?;
     let target = Key::new(target);
     let len = list.len();
@@ -332,6 +344,7 @@ fn store(
         ctx.data.changed(target, Class::Generic, "del");
         ctx.data.effect([b"DEL", target.name].into_iter());
     }
+
     ctx.reply.integer(len as i64);
     Ok(())
 }

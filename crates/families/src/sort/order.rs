@@ -77,6 +77,8 @@ impl Elements {
             };
             by_content.then(a.cmp(b))
         };
+
+        // Only the wanted range is sorted. Selection cuts off the rest in linear time.
         let mut all: Vec<u32> = (0..self.len() as u32).collect();
         if range.end < all.len() {
             all.select_nth_unstable_by(range.end, compare);
@@ -86,6 +88,7 @@ impl Elements {
             all.select_nth_unstable_by(range.start, compare);
         }
         all.drain(..range.start.min(all.len()));
+
         all.sort_unstable_by(compare);
         all
     }

@@ -177,6 +177,7 @@ fn give_back(ctx: &mut Ctx<'_>, mode: Mode, GiveBack { ids, retries, force }: Gi
         }
         Ok(released)
     })?;
+
     if !released.is_empty() {
         // Readers blocked with CLAIM may be waiting for the released entries.
         ctx.data.changed_quietly(key, released.len() as u64 - 1);

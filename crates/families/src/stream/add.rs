@@ -60,6 +60,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     const GIVEN_ID: ReplyError = ReplyError::fixed(
         "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
     );
+
     let options = Options::parse(ctx.args, true, ctx.data.env.limits)?;
     let (new_id, at) = options.new_id.ok_or_else(|| wrong_arity("xadd"))?;
     let pairs = &ctx.args[at..];
@@ -69,6 +70,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     if new_id == NewId::Given(StreamId::MIN) {
         return Err(ReplyError::fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
+
     let key = ctx.key(1);
     let now_ms = ctx.now().unix_ms;
     match (options.message, new_id) {
@@ -82,6 +84,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
         (Some(_), _) if ctx.data.env.is_obeyed => {}
         (Some(_), _) => return Err(GIVEN_ID),
     }
+
     let absent = if options.create { Absent::Create } else { Absent::Leave };
     let automatic = message_id(pairs);
     let message = options.message.map(|m| (m.producer, m.id.unwrap_or(&automatic)));
@@ -93,6 +96,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
         {
             return Ok((Added::Known(id), stream.len()));
         }
+
         let id = add(stream, new_id, pairs, limits, now_ms)?;
         if let Some((producer, message)) = message {
             recorded = remember(stream, limits, key.name, [producer, message], id, now_ms);
@@ -100,6 +104,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
         let trimmed = options.trim.map(|trim| stream.trim(&trim));
         Ok((Added::New(id, trimmed), stream.len()))
     })?;
+
     let Some(((added, len), _)) = done else {
         ctx.reply.null();
         return Ok(());
@@ -113,11 +118,13 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
         }
         Added::New(id, trimmed) => (id, trimmed),
     };
+
     write_id(&mut ctx.reply, id);
     ctx.data.changed(key, Class::Stream, "xadd");
     if trimmed.as_ref().is_some_and(|trimmed| trimmed.count > 0) {
         ctx.data.tell(key, Class::Stream, "xtrim");
     }
+
     if ctx.data.env.log.is_on() {
         log(ctx, id, at, trimmed.map(|trimmed| (trimmed, len)));
         for effect in recorded {
@@ -176,6 +183,7 @@ fn add(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     );
     const TOO_LARGE: ReplyError = ReplyError::fixed("ERR Elements are too large to be stored");
+
     if stream.last_id == StreamId::MAX {
         return Err(EXHAUSTED);
     }
@@ -183,6 +191,7 @@ fn add(
     if bytes > ochre_types::stream::BlockLimit::BYTES_MAX {
         return Err(TOO_LARGE);
     }
+
     let last = stream.last_id;
     let id = match new_id {
         NewId::Auto => stream.next_id(now_ms.max(0) as u64).ok_or(EXHAUSTED)?,
@@ -192,6 +201,7 @@ fn add(
         NewId::Within(ms) => StreamId::new(ms, 0),
         NewId::Given(id) => id,
     };
+
     if stream.append(id, pairs, limits.stream_block()) { Ok(id) } else { Err(NOT_HIGHER) }
 }
 
@@ -238,6 +248,7 @@ fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
         n if (1..=max).contains(&n) => Ok(n as u32),
         _ => Err(error),
     };
+
     let mut duration = None;
     let mut count = None;
     let mut options = Cursor::new(ctx.args, at);
@@ -253,6 +264,7 @@ fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
     if duration.is_none() && count.is_none() {
         return Err(ReplyError::fixed("ERR At least one parameter must be specified"));
     }
+
     let key = ctx.key(1);
     let (effect, _) = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
         let seen = seen(stream, limits);
@@ -260,6 +272,7 @@ fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
         Ok(effects::limits(key.name, seen))
     })?
     .ok_or(NO_SUCH_KEY)?;
+
     ctx.data.effect(effect.iter());
     ctx.data.changed_aside(key, Class::Stream, "xcfgset");
     ctx.reply.ok();
@@ -276,6 +289,7 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
     const NO_ENTRY: ReplyError = ReplyError::fixed("ERR No such message in stream");
     const OTHER: ReplyError =
         ReplyError::fixed("ERR The pid/iid pair already maps to a different stream ID");
+
     let key = ctx.key(1);
     let producer = ctx.arg(at);
     let message = ctx.arg(at + 1);
@@ -283,6 +297,7 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
     if producer.is_empty() || message.is_empty() {
         return Err(EMPTY);
     }
+
     let now_ms = ctx.now().unix_ms;
     let is_replay = ctx.data.env.is_replay();
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
@@ -296,6 +311,7 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
             _ => Ok(remember(stream, limits, key.name, [producer, message], entry, now_ms)),
         }
     })?;
+
     let (recorded, _) = done.ok_or(NO_SUCH_KEY)?;
     if !recorded.is_empty() {
         ctx.data.changed_aside(key, Class::Stream, "xidmprecord");

@@ -122,6 +122,7 @@ impl Claimer<'_> {
             claims.dropped.push(id);
             return Outcome::Dropped;
         }
+
         let old = match old {
             Some(old) => old,
             // Treat the entry as delivered but unowned.
@@ -132,6 +133,7 @@ impl Claimer<'_> {
         if old.owner.is_some() && self.min_idle_ms > 0 && idle_ms < self.min_idle_ms {
             return Outcome::Left;
         }
+
         let more = i64::from(!self.just_id);
         let deliveries = self.retries.unwrap_or(old.deliveries.saturating_add(more));
         let delivered_ms = self.delivered_ms;
@@ -184,6 +186,7 @@ impl Options {
         const TIME: ReplyError = ReplyError::fixed("ERR Invalid TIME option argument for XCLAIM");
         const RETRY: ReplyError =
             ReplyError::fixed("ERR Invalid RETRYCOUNT option argument for XCLAIM");
+
         let mut options = Self::default();
         let mut cursor = Cursor::new(args, at);
         while let Some(word) = cursor.take_next() {
@@ -225,6 +228,7 @@ impl Options {
 
 fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     const BAD_IDLE: ReplyError = ReplyError::fixed("ERR Invalid min-idle-time argument for XCLAIM");
+
     let key = ctx.key(1);
     let name = ctx.arg(2);
     let consumer = ctx.arg(3);
@@ -232,17 +236,20 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     if peek(&mut ctx.data, key)?.is_none_or(|stream| stream.group(name).is_none()) {
         return Err(no_group(key.name, name));
     }
+
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let ids: Vec<StreamId> = ctx.args[5..].iter().map_while(|arg| id(arg, 0).ok()).collect();
     let options = Options::parse(ctx.args, 5 + ids.len(), now_ms)?;
     if ctx.args[3..5] == effects::NOBODY && ctx.data.env.is_replay() {
         return super::acknowledge::give_back_logged(ctx, ids, options.retries);
     }
+
     if !options.just_id
         && let Some(stream) = peek(&mut ctx.data, key)?
     {
         reserve_for_repeats(stream, &ids)?;
     }
+
     let mark = ctx.reply.deferred();
     let Ctx { data, reply, .. } = ctx;
     let (claims, written) = edit_group(data, key, name, |stream| {
@@ -253,9 +260,11 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
             group.last_id = options.last_id;
             claims.position = Some((group.last_id, group.entries_read));
         }
+
         let (owner, made) = Claimer::appear(stream, name, consumer, now_ms);
         claims.consumer_made = made;
         let Some(owner) = owner else { return Ok((claims, 0)) };
+
         // In a snapshot, an empty name with the time 0 marks an entry without an owner.
         let delivered_ms = options.delivery(now_ms).max(consumer.is_empty().into());
         let Options { retries, force, just_id, .. } = options;
@@ -269,6 +278,7 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
             force,
             just_id,
         };
+
         let mut written = 0;
         for &id in &ids {
             if let Outcome::Claimed = claimer.claim(stream, id, &mut claims) {
@@ -278,6 +288,7 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok((claims, written))
     })?;
+
     ctx.reply.finish_array(mark, written);
     claims.log(&mut ctx.data, key, name, consumer);
     Ok(())
@@ -287,12 +298,14 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     const BAD_IDLE: ReplyError =
         ReplyError::fixed("ERR Invalid min-idle-time argument for XAUTOCLAIM");
     const BAD_COUNT: ReplyError = ReplyError::fixed("ERR COUNT must be > 0");
+
     let key = ctx.key(1);
     let name = ctx.arg(2);
     let consumer = ctx.arg(3);
     let now_ms = ctx.now().unix_ms;
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let start = interval_start(ctx.arg(5))?;
+
     let mut count = 100;
     let mut just_id = false;
     let mut options = Cursor::new(ctx.args, 6);
@@ -309,6 +322,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
             return Err(SYNTAX);
         }
     }
+
     let Ctx { data, reply, .. } = ctx;
     // The cursor precedes the entries in the reply but is known only after them.
     let mut entries = Vec::new();
@@ -328,6 +342,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
             force: false,
             just_id,
         };
+
         let mut left = count;
         let mut looks = count.saturating_mul(LOOKS_PER_ENTRY);
         let mut at = Some(start);
@@ -341,6 +356,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
                 next = id;
                 break;
             }
+
             looks -= 1;
             match claimer.claim(stream, id, &mut claims) {
                 Outcome::Claimed => {
@@ -355,6 +371,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok((claims, next, written))
     })?;
+
     reply.array(3);
     write_id(reply, next);
     reply.array(written);
@@ -363,6 +380,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     for id in &claims.dropped {
         write_id(reply, *id);
     }
+
     claims.log(data, key, name, consumer);
     Ok(())
 }

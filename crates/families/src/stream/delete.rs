@@ -177,6 +177,7 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
     const TOO_FEW: ReplyError = ReplyError::fixed(
         "ERR The entries_added specified in XSETID is smaller than the target stream length",
     );
+
     let key = ctx.key(1);
     let last_id = id(ctx.args[2], 0)?;
     let mut added = None;
@@ -196,6 +197,7 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
             return Err(SYNTAX);
         }
     }
+
     let stream = peek(&mut ctx.data, key)?.ok_or(NO_SUCH_KEY)?;
     if last_id < stream.max_deleted_id {
         return Err(BELOW_DELETED);
@@ -206,6 +208,7 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
     if stream.len() > 0 && added.is_some_and(|added| added < stream.len()) {
         return Err(TOO_FEW);
     }
+
     edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
         stream.set_last_id(last_id);
         if let Some(added) = added {
@@ -216,6 +219,7 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
         }
         Ok(())
     })?;
+
     ctx.data.changed_aside(key, Class::Stream, "xsetid");
     super::effects::with_counters(&mut ctx.data, ctx.args, 3);
     ctx.reply.ok();

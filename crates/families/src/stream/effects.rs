@@ -54,6 +54,7 @@ pub(super) fn claims_by(
     if !data.env.log.is_on() {
         return;
     }
+
     let same =
         |a: &Claimed, b: &Claimed| (a.delivered_ms, a.deliveries) == (b.delivered_ms, b.deliveries);
     for run in claimed.chunk_by(same) {

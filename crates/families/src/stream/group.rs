@@ -147,6 +147,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     let absent = if options.create { Absent::Create } else { Absent::Leave };
     let args = ctx.args;
     let compat = ctx.data.env.compat;
+
     let is_there = ctx.data.find(key).is_some();
     let (entries_read, _) = edit(&mut ctx.data, key, absent, |stream, _, _| {
         if args.len() > 8 {
@@ -158,6 +159,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
         if stream.add_group(name, group) { Ok(entries_read) } else { Err(EXISTS) }
     })?
     .ok_or(NO_KEY)?;
+
     if is_there {
         ctx.data.changed_aside(key, Class::Stream, "xgroup-create");
     } else {

@@ -151,6 +151,7 @@ fn in_full(reply: &mut Reply<'_>, stream: &Stream, max: usize, shows_nacked: boo
         count += 1;
     }
     reply.finish_array(mark, count);
+
     reply.bulk("groups");
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
@@ -165,6 +166,7 @@ fn in_full(reply: &mut Reply<'_>, stream: &Stream, max: usize, shows_nacked: boo
             let owned: usize = group.consumers().map(|(_, it)| it.pending_count()).sum();
             number(reply, "nacked-count", (group.pending_count() - owned) as i64);
         }
+
         all_pending(reply, group, max);
         reply.bulk("consumers");
         reply.array(group.consumers().len());

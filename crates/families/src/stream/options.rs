@@ -55,6 +55,7 @@ impl<'a> Options<'a> {
             references: None,
             limit: None,
         };
+
         let mut at = 2;
         while let Some(&arg) = args.get(at) {
             let rest = &args[at + 1..];
@@ -84,6 +85,7 @@ impl<'a> Options<'a> {
                 return Err(SYNTAX);
             }
         }
+
         options.finish(adding, limits)?;
         Ok(options)
     }
@@ -137,6 +139,7 @@ impl<'a> Options<'a> {
         const EXACT: ReplyError = ReplyError::fixed(
             "ERR syntax error, LIMIT cannot be used without the special ~ option",
         );
+
         let Some(trim) = &mut self.trim else {
             if self.limit.is_some_and(|limit| limit > 0) {
                 return Err(NO_BOUND);
@@ -146,6 +149,7 @@ impl<'a> Options<'a> {
         if self.limit.is_some() && !trim.approximate {
             return Err(EXACT);
         }
+
         trim.references = self.references.unwrap_or_default();
         if trim.approximate {
             let blocks = (limits.stream_node_max_entries as u64).saturating_mul(BLOCKS_PER_TRIM);

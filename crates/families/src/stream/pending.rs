@@ -115,6 +115,7 @@ fn list(reply: &mut ochre_command::Reply<'_>, group: &Group, filter: &Filter<'_>
                 || now_ms.saturating_sub(pending.delivered_ms) >= filter.min_idle_ms
         }
     };
+
     let mark = reply.deferred();
     let mut count = 0;
     let mut write = |id: StreamId, pending: &Pending| {
@@ -125,6 +126,7 @@ fn list(reply: &mut ochre_command::Reply<'_>, group: &Group, filter: &Filter<'_>
         reply.integer(pending.deliveries);
         count += 1;
     };
+
     match filter.consumer {
         None => {
             let in_range = group.pending_in(filter.start..=filter.end);

@@ -68,6 +68,7 @@ fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
     };
     let start = interval_start(from)?;
     let end = interval_end(to)?;
+
     let mut count = None;
     let mut options = Cursor::new(ctx.args, 4);
     while options.left() > 0 {
@@ -76,6 +77,7 @@ fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
         }
         count = Some(options.need_int()?.max(0));
     }
+
     let Some(stream) = read(&mut ctx.data, key)? else {
         ctx.reply.empty_array();
         return Ok(());
@@ -84,6 +86,7 @@ fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
         ctx.reply.null_array();
         return Ok(());
     }
+
     let max = count.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
     let mark = ctx.reply.deferred();
     let mut written = 0;

@@ -107,6 +107,7 @@ impl<'a> Request<'a> {
             ReplyError::fixed("ERR min-idle-time is not an integer or out of range");
         const NEGATIVE_CLAIM: ReplyError =
             ReplyError::fixed("ERR min-idle-time must be a positive integer");
+
         let mut request = Self {
             group: None,
             keys: &[],
@@ -116,6 +117,7 @@ impl<'a> Request<'a> {
             claim_ms: None,
             noack: false,
         };
+
         let mut cursor = Cursor::new(args, 1);
         while cursor.left() > 0 {
             let more = cursor.left() - 1;
@@ -156,6 +158,7 @@ impl<'a> Request<'a> {
                 return Err(SYNTAX);
             }
         }
+
         if request.keys.is_empty() {
             return Err(SYNTAX);
         }
@@ -266,6 +269,7 @@ fn xread(ctx: &mut Ctx<'_>) -> Result {
         "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
          <consumer> option.",
     );
+
     let request = Request::parse(ctx.args, false)?;
     let mut from = Vec::with_capacity(request.keys.len());
     for (&name, &arg) in request.keys.iter().zip(request.ids) {
@@ -282,6 +286,7 @@ fn xread(ctx: &mut Ctx<'_>) -> Result {
             arg => id(arg, 0)?,
         });
     }
+
     let mut served = Served::begin(&mut ctx.reply);
     for (&name, &after) in request.keys.iter().zip(&from) {
         token::check()?;
@@ -291,6 +296,7 @@ fn xread(ctx: &mut Ctx<'_>) -> Result {
         if stream.last().is_none_or(|last| last.id < start) {
             continue;
         }
+
         served.name(&mut ctx.reply, name);
         let mark = ctx.reply.deferred();
         let mut count = 0;
@@ -300,6 +306,7 @@ fn xread(ctx: &mut Ctx<'_>) -> Result {
         }
         ctx.reply.finish_array(mark, count);
     }
+
     if served.finish(&mut ctx.reply) {
         return Ok(());
     }
@@ -385,6 +392,7 @@ fn deliver(
     let now_ms = ctx.now().unix_ms;
     let Ctx { data, reply, .. } = ctx;
     let is_redis_7_0 = data.env.compat == Compat::Redis70;
+
     let done = edit(data, key, Absent::Leave, |stream, _, _| {
         let mut delivery = Delivery::default();
         let newest = stream.last().map(|last| last.id);
@@ -397,11 +405,13 @@ fn deliver(
             // immediately.
             return Ok(delivery);
         }
+
         let (owner, made) = readers.add_consumer(consumer, now_ms);
         delivery.consumer_made = made;
         if let Some(reader) = readers.consumer_mut(owner) {
             reader.seen_ms = now_ms;
         }
+
         let mut reader = Reader { stream, group, owner, request, now_ms, reply, name, served };
         match from {
             From::After(after) => reader.history(after, &mut delivery),
@@ -409,6 +419,7 @@ fn deliver(
         }
         Ok(delivery)
     })?;
+
     if let Some((delivery, _)) = done {
         log(ctx, key, group, consumer, &delivery);
     }
@@ -491,12 +502,14 @@ impl Reader<'_, '_> {
         if due.is_empty() && !is_new {
             return;
         }
+
         self.served.name(self.reply, self.name);
         let mark = self.reply.deferred();
         for id in &due {
             self.write_due(*id);
             self.take_over(*id, delivery);
         }
+
         let mut fresh = Vec::new();
         let start = last_id.next().unwrap_or(StreamId::MAX);
         for entry in self.stream.range(start, StreamId::MAX, Order::Ascending).take(room) {
@@ -514,6 +527,7 @@ impl Reader<'_, '_> {
             last_id = entry.id;
             fresh.push(entry.id);
         }
+
         self.reply.finish_array(mark, due.len() + fresh.len());
         self.note(&fresh, last_id, entries_read, delivery);
     }
@@ -530,12 +544,14 @@ impl Reader<'_, '_> {
         if let Some(consumer) = group.consumer_mut(self.owner) {
             consumer.active_ms = self.now_ms;
         }
+
         if fresh.is_empty() {
             return;
         }
         group.last_id = last_id;
         group.entries_read = entries_read;
         delivery.position = Some((last_id, entries_read));
+
         if self.request.noack {
             return;
         }

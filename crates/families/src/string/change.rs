@@ -78,6 +78,7 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
     let offset = usize::try_from(offset).map_err(|_| BAD_OFFSET)?;
     let key = ctx.key(1);
     let part = ctx.args[3];
+
     let entry_ref = ctx.data.find(key);
     let len = match entry_ref {
         None => 0,
@@ -87,10 +88,12 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(len as i64);
         return Ok(());
     }
+
     let end = within_limit(ctx, offset, part.len())?;
     if offset > len {
         token::reserve(end - len)?;
     }
+
     match entry_ref {
         Some(entry_ref) => overwrite(ctx, key, entry_ref, offset, part)?,
         None => {
@@ -99,6 +102,7 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
             put_raw(ctx, key, None, text);
         }
     }
+
     ctx.data.changed(key, Class::String, "setrange");
     ctx.reply.integer(len.max(end) as i64);
     Ok(())
@@ -121,6 +125,7 @@ fn overwrite(
 ) -> Result {
     let end = offset + part.len();
     ctx.data.touch(key, entry_ref);
+
     let db = ctx.data.db_mut(key);
     if let Some(large) = db.blob_mut(entry_ref) {
         if large.capacity() < end {
@@ -133,10 +138,12 @@ fn overwrite(
         large[offset..end].copy_from_slice(part);
         return Ok(());
     }
+
     if let Some(small) = db.inline_text_mut(entry_ref).and_then(|text| text.get_mut(offset..end)) {
         small.copy_from_slice(part);
         return Ok(());
     }
+
     let mut room = [0; I64_TEXT_MAX];
     let old = bytes(ctx.data.text_at(key, entry_ref)?, &mut room);
     let len = old.len().max(end);

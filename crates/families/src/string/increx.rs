@@ -129,6 +129,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
     if low > high {
         return Err(CROSSED);
     }
+
     let key = ctx.key(1);
     let entry_ref = ctx.data.find(key);
     let mut room = [0; I64_TEXT_MAX];
@@ -137,16 +138,19 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
         Some(entry_ref) => parse_i64(bytes(ctx.data.text_at(key, entry_ref)?, &mut room))
             .ok_or(outcome::NOT_INTEGER)?,
     };
+
     // Add in 128 bits to avoid overflow. The clamped result fits in 64 bits again.
     let sum = i128::from(old) + i128::from(step);
     let new = sum.clamp(i128::from(low), i128::from(high)) as i64;
     let applies = i128::from(new) == sum || options.saturate;
     let (new, applied) =
         if applies { (new, new.checked_sub(old).ok_or(outcome::OVERFLOW)?) } else { (old, 0) };
+
     if applies {
         let change = Change { key, entry_ref, event: "incrby", options, expiry };
         change.store(ctx, NewValue::Int(new), format_i64(new, &mut room));
     }
+
     ctx.reply.array(2);
     ctx.reply.integer(new);
     ctx.reply.integer(applied);
@@ -166,6 +170,7 @@ fn by_float(
     {
         return Err(CROSSED);
     }
+
     let key = ctx.key(1);
     let entry_ref = ctx.data.find(key);
     let old = match entry_ref {
@@ -179,6 +184,7 @@ fn by_float(
     if step.value.is_infinite() || old.value.is_infinite() {
         return Err(NO_NUMBER);
     }
+
     let (sum, bound) = match old.value.checked_add(step.value) {
         // On `long double` overflow, the increment's sign determines which bound was crossed.
         None => (None, if step.is_negative { low } else { high }),
@@ -186,6 +192,7 @@ fn by_float(
         Some(sum) if low.is_some_and(|low| is_below(sum, low)) => (None, low),
         Some(sum) => (Some(sum), None),
     };
+
     let (new, applied) = match sum {
         Some(sum) => (text_of(sum), text_of(step.value)),
         None if options.saturate => {
@@ -198,10 +205,12 @@ fn by_float(
         }
         None => (text_of(old.value), b"0".to_vec()),
     };
+
     if sum.is_some() || options.saturate {
         let change = Change { key, entry_ref, event: "incrbyfloat", options, expiry };
         change.store(ctx, NewValue::Text(&new), &new);
     }
+
     ctx.reply.array(2);
     for text in [new, applied] {
         if ctx.reply.is_resp3() {
@@ -238,10 +247,12 @@ impl Change<'_, '_> {
             }
             return;
         }
+
         let persists = self.options.expiry == Expiry::Persist;
         let kept = if persists { None } else { had };
         ctx.data.put(key, self.entry_ref, value, given.or(kept));
         ctx.data.changed(key, Class::String, self.event);
+
         if let Some(at) = given {
             ctx.data.tell(key, Class::Generic, "expire");
             let mut room = [0; I64_TEXT_MAX];

@@ -121,12 +121,14 @@ fn msetex(ctx: &mut Ctx<'_>) -> Result {
     if !(1..=i64::from(i32::MAX)).contains(&count) {
         return Err(bad_count);
     }
+
     let end = 2 + 2 * count as usize;
     let too_few = text("ERR syntax error", "ERR wrong number of key-value pairs");
     let pairs = ctx.args.get(2..end).ok_or(too_few)?;
     let (pairs, _) = pairs.as_chunks::<2>();
     let options = Options::parse(ctx.args, end, Syntax::MsetEx)?;
     let expiry = options.expiry.resolve(ctx.now().unix_ms, ctx.name())?;
+
     let met = pairs.iter().all(|[name, _]| {
         let mut exists = || ctx.data.find(Key::new(name)).is_some();
         match options.condition {
@@ -136,6 +138,7 @@ fn msetex(ctx: &mut Ctx<'_>) -> Result {
             _ => true,
         }
     });
+
     if met {
         let keep = options.expiry == Expiry::Keep;
         for [name, value] in pairs {
@@ -145,6 +148,7 @@ fn msetex(ctx: &mut Ctx<'_>) -> Result {
             log_plain(ctx, pairs, keep);
         }
     }
+
     ctx.reply.integer(i64::from(met));
     Ok(())
 }

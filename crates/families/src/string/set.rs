@@ -157,6 +157,7 @@ pub(crate) fn store(
         }
         return;
     }
+
     let entry_ref = ctx.data.find(key);
     let kept = match entry_ref {
         Some(entry_ref) if keep => ctx.data.expiry_at(key, entry_ref),
@@ -164,6 +165,7 @@ pub(crate) fn store(
     };
     ctx.data.put(key, entry_ref, NewValue::Text(value), expiry.or(kept));
     ctx.data.changed(key, Class::String, "set");
+
     if let Some(at) = expiry {
         ctx.data.tell(key, Class::Generic, "expire");
         let mut room = [0; I64_TEXT_MAX];

@@ -137,6 +137,7 @@ fn add(ctx: &mut Ctx<'_>, options: Options, pairs: &[[&[u8]; 2]]) -> Result {
     options.check(pairs.len())?;
     let scores: SmallVec<[f64; 4]> =
         pairs.iter().map(|[score, _]| float(score)).collect::<Result<_>>()?;
+
     let key = ctx.key(1);
     let compat = ctx.data.env.compat;
     let done = edit(&mut ctx.data, key, !options.xx, |zset, limits, _| {
@@ -145,11 +146,13 @@ fn add(ctx: &mut Ctx<'_>, options: Options, pairs: &[[&[u8]; 2]]) -> Result {
         }
         add_all(zset, options, pairs, &scores, limits)
     })?;
+
     let tally = done.map_or_else(Tally::default, |(tally, _)| tally);
     if tally.added + tally.updated > 0 {
         let event = if options.incr { "zincr" } else { "zadd" };
         ctx.data.changed_by((tally.added + tally.updated) as usize, key, Class::Zset, event);
     }
+
     if !options.incr {
         let updated = if options.ch { tally.updated } else { 0 };
         ctx.reply.integer(tally.added + updated);
@@ -172,6 +175,7 @@ fn add_all(
     if zset.is_empty() && pairs.len() > 1 {
         *zset = Zset::with_hint(pairs.len(), pairs[0][1].len(), limits);
     }
+
     let mut tally = Tally::default();
     for ([_, member], &given) in pairs.iter().zip(scores) {
         let mut decided = None;
@@ -187,6 +191,7 @@ fn add_all(
         if decided.is_some_and(f64::is_nan) {
             return Err(outcome::NAN_SCORE);
         }
+
         tally.score = decided;
         match change {
             Change::Added => tally.added += 1,

@@ -246,6 +246,7 @@ impl Options {
             Syntax::Read(operation) | Syntax::Store(operation) => operation != Operation::Diff,
             Syntax::Count => false,
         };
+
         let mut cursor = Cursor::new(args, first + inputs);
         while cursor.left() > 0 {
             if weighs && cursor.left() > inputs && cursor.take("weights") {
@@ -345,6 +346,7 @@ fn sources<'d>(
             Source { members, len, weight, is_counted }
         })
         .collect();
+
     if operation != Operation::Diff {
         sources.sort_by_key(|source| source.len);
     }
@@ -449,6 +451,7 @@ fn union<'a>(
             merge_equal(&mut all, aggregate);
             distinct = all.len();
         }
+
         token::spend(source.len)?;
         token::reserve(source.len * size_of::<Entry<'_>>())?;
         all.reserve(source.len);
@@ -458,6 +461,7 @@ fn union<'a>(
                 .map(|entry| Entry { member: entry.member, score: source.weigh(entry.score) }),
         );
     }
+
     merge_equal(&mut all, aggregate);
     Ok(all)
 }
@@ -498,6 +502,7 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
     let Some((first, others)) = sources.split_first() else { return Ok(Vec::new()) };
     let mut texts = texts.iter();
     let entries = first.entries(&mut texts);
+
     // Choose the cheaper method: look up each member of the first input in all others, or walk
     // the others once and remove their members.
     let lookups = first.len.saturating_mul(others.len());
@@ -508,6 +513,7 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
         let entries = entries.take_while(|_| token::goes_on(sources.len()));
         return Ok(entries.filter(is_only_here).collect());
     }
+
     let mut kept: Vec<(Entry<'a>, bool)> = entries.map(|entry| (entry, true)).collect();
     kept.sort_unstable_by(|(a, _), (b, _)| a.member.cmp(b.member));
     for other in others {

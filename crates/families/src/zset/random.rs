@@ -49,18 +49,21 @@ fn zrandmember(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.work.rng = rng;
         return Ok(());
     }
+
     let (count, scores) = random_options(ctx.args)?;
     let room = ctx.reply.room();
     let Some(set) = read(&mut ctx.data, key)? else {
         ctx.reply.empty_array();
         return Ok(());
     };
+
     let mut wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0
         && let Sample::Repeating(n) = Sample::Repeating(wanted).within(room)?
     {
         wanted = n;
     }
+
     let reply = &mut ctx.reply;
     if count < 0 {
         begin_entries(reply, wanted, scores);
@@ -127,6 +130,7 @@ fn zscan(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
     let scan = Scan::parse(ctx.args)?;
+
     let mut items = Vec::new();
     let mut writer = Reply::new(&mut items, ctx.reply.protocol());
     let mut seen = 0usize;
@@ -148,6 +152,7 @@ fn zscan(ctx: &mut Ctx<'_>) -> Result {
             break;
         }
     }
+
     ctx.reply.array(2);
     // Cursors are below 2^63.
     ctx.reply.bulk_i64(position as i64);

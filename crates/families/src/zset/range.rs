@@ -211,6 +211,7 @@ impl<'a> Query<'a> {
         let mut order = form.order;
         let mut limit = None;
         let mut scores = Scores::Without;
+
         let mut cursor = Cursor::new(args, at + 2);
         while cursor.left() > 0 {
             if form.scores && cursor.take("withscores") {
@@ -227,10 +228,12 @@ impl<'a> Query<'a> {
                 return Err(outcome::SYNTAX);
             }
         }
+
         let by = by.unwrap_or(By::Rank);
         let order = order.unwrap_or(Order::Ascending);
         check(by, limit, scores)?;
         let limit = if by == By::Rank { None } else { limit };
+
         let (low, high) = match order {
             Order::Descending if by != By::Rank => (args[at + 1], args[at]),
             _ => (args[at], args[at + 1]),

@@ -144,6 +144,7 @@ fn index(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 6 {
         return Err(wrong_arity("json.arrindex"));
     }
+
     let key = ctx.key(1);
     let text = ctx.arg(2);
     let path = Path::parse(text)?;
@@ -152,6 +153,7 @@ fn index(ctx: &mut Ctx<'_>) -> Result {
     let start = bound(4)?;
     let stop = bound(5)?;
     let json = read(&mut ctx.data, key)?.ok_or_else(|| missing_as_given(text, ""))?;
+
     let find = |array: &Node<'_>| {
         let Kind::Array(len) = array.kind() else { return None };
         let start = from_start(start, len).min(len.saturating_sub(1));
@@ -159,6 +161,7 @@ fn index(ctx: &mut Ctx<'_>) -> Result {
         let mut range = array.children_from(start).take(end.saturating_sub(start));
         Some(range.position(|it| it.equals(wanted.root())).map_or(-1, |at| (start + at) as i64))
     };
+
     let nodes = path.select(json.root())?;
     if path.is_legacy() {
         let first = nodes.first().ok_or_else(|| missing(text, ""))?;

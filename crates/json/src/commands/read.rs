@@ -81,17 +81,20 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
     if texts.is_empty() {
         texts.push(b".");
     }
+
     let key = ctx.key(1);
     let Some(json) = read(&mut ctx.data, key)? else {
         ctx.reply.null();
         return Ok(());
     };
+
     let paths = texts.iter().map(|text| Path::parse(text)).collect::<Result<Vec<_>>>()?;
     let is_legacy = paths.iter().all(Path::is_legacy);
     let print = |printer: &mut Printer<'_>, nodes: &[Node<'_>]| match nodes.first() {
         Some(first) if is_legacy => printer.value(*first),
         _ => printer.array(nodes.iter().copied()),
     };
+
     let mut printer = Printer::new(style);
     if let [path] = &paths[..] {
         let nodes = path.select(json.root())?;
@@ -119,6 +122,7 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
             return Err(error);
         }
     }
+
     ctx.reply.bulk(printer.finish());
     Ok(())
 }
@@ -189,6 +193,7 @@ fn look(
     let text = path_text(ctx, 2);
     let path = Path::parse(text)?;
     let json = read(&mut ctx.data, key)?;
+
     match json.map(|json| path.select(json.root())).transpose()?.as_deref() {
         None if path.is_legacy() => ctx.reply.null(),
         None => return Err((failures.no_key)(text)),

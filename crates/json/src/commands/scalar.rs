@@ -59,11 +59,13 @@ fn calculate(
     let path = Path::parse(ctx.arg(2))?;
     // A bad operand is an error only if the path finds a number.
     let given = operand(ctx.data.env, ctx.arg(3));
+
     let results = change_each(ctx, &path, event, |node, edits| {
         let Kind::Number(old) = node.kind() else { return Ok(None) };
         let Kind::Number(by) = given.as_ref().map_err(Clone::clone)?.root().kind() else {
             return Err(ReplyError::fixed("bad input number"));
         };
+
         let whole =
             if let (Number::Int(a), Number::Int(b)) = (old, by) { exact(a, b) } else { None };
         let new =
@@ -71,11 +73,13 @@ fn calculate(
         if !new.to_f64().is_finite() {
             return Err(ReplyError::fixed("ERR result is not a number"));
         }
+
         let mut packed = Vec::new();
         new.put(&mut packed);
         edits.replace(node, packed)?;
         Ok(Some(new))
     })?;
+
     let mut out = Vec::new();
     if ctx.reply.is_resp3() {
         reply_all(&mut ctx.reply, results.into_iter(), |reply, number| match number {

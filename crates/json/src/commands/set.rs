@@ -78,6 +78,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
             return Err(SYNTAX);
         }
     }
+
     let key = ctx.key(1);
     let env = ctx.data.env;
     let max = env.string_max;
@@ -88,6 +89,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
     }
     let path = Path::parse(ctx.args[2])?;
     let rounded = precision.map(|_| print::text(new.root()));
+
     let is_stored = match (old, condition) {
         (None, Condition::Existing) => false,
         (None, _) if !path.is_root() => return Err(NOT_AT_ROOT),
@@ -108,6 +110,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.null();
         return Ok(());
     }
+
     // Redis Stack refuses FPHA, so the log gets its result. NX or XX has held, and is not needed.
     if let Some(text) = rounded {
         ctx.data.effect([ctx.args[0], ctx.args[1], ctx.args[2], &text].into_iter());
@@ -188,6 +191,7 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
     let (triples, []) = ctx.args[1..].as_chunks::<3>() else {
         return Err(wrong_arity("json.mset"));
     };
+
     let max = ctx.data.env.string_max;
     let mut parsed = Vec::new();
     for [name, path, text] in triples {
@@ -199,6 +203,7 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
         }
         parsed.push((path, new));
     }
+
     // Nothing is stored until all is checked, so that an error stores nothing.
     let mut changes = BTreeMap::<&[u8], Change<'_>>::new();
     let mut stored = Vec::new();
@@ -208,16 +213,19 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
             stored.push(triple);
             continue;
         }
+
         let old = peek(&mut ctx.data, Key::new(name))?.ok_or(NOT_AT_ROOT)?;
         let edits = plan(old, path, Condition::Any, new, max)?;
         if edits.is_empty() {
             continue;
         }
+
         let Some(earlier) = changes.remove(name) else {
             changes.insert(name, Change::Edits(edits));
             stored.push(triple);
             continue;
         };
+
         let mut copy = earlier.result(old);
         let edits = plan(&copy, path, Condition::Any, new, max)?;
         if !edits.is_empty() {
@@ -226,12 +234,14 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
         copy.apply(edits);
         changes.insert(name, Change::Whole(copy));
     }
+
     for (name, change) in changes {
         match change {
             Change::Whole(document) => ctx.data.put_module(Key::new(name), document),
             Change::Edits(edits) => apply(&mut ctx.data, Key::new(name), edits)?,
         }
     }
+
     for [name, path, text] in stored {
         ctx.data.changed(Key::new(name), Class::Module, "json.mset");
         ctx.data.effect([&b"JSON.SET"[..], name, path, text].into_iter());
@@ -244,12 +254,14 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 4 {
         return Err(SYNTAX);
     }
+
     let key = ctx.key(1);
     let env = ctx.data.env;
     let max = env.string_max;
     let old = peek(&mut ctx.data, key)?;
     let patch = value(env, ctx.args[3])?;
     let path = Path::parse(ctx.args[2])?;
+
     let Some(old) = old else {
         if !path.is_root() {
             return Err(NOT_AT_ROOT);
@@ -259,6 +271,7 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.ok();
         return Ok(());
     };
+
     let mut edits = Edits::new(old, max);
     let height = patch.root().height();
     let mut nodes = path.select(old.root())?;
@@ -266,6 +279,7 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
         add_member(old, &path, patch.root(), &mut edits)?;
     }
     let is_found = !nodes.is_empty() || !edits.is_empty();
+
     // Only the outermost matches count.
     nodes.sort_by_key(|node| node.at());
     nodes.dedup_by(|inner, outer| inner.at() < outer.end());
@@ -275,10 +289,12 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
         token::spend(patch.root().len())?;
         merge::merge(node, patch.root(), &mut edits)?;
     }
+
     if !is_found {
         ctx.reply.null();
         return Ok(());
     }
+
     ctx.reply.ok();
     // A patch that changes nothing counts as a write too.
     if edits.is_empty() {

@@ -102,6 +102,7 @@ impl<'a> Parser<'a> {
             } else if !self.take(".") && self.text.get(self.at) != Some(&b'[') {
                 return Ok(steps);
             }
+
             steps.push(if self.take("[") {
                 let step = self.bracket()?;
                 self.need("]")?;
@@ -130,6 +131,7 @@ impl<'a> Parser<'a> {
             }
             return Ok(Step::Names(names));
         }
+
         let first = self.index();
         if self.take(":") {
             let start = first.unwrap_or(0);
@@ -142,6 +144,7 @@ impl<'a> Parser<'a> {
                 step: step.ok_or_else(|| self.expected("pos_number"))?,
             });
         }
+
         let all = "'<string>[,<string>,...]', '<number>', ['start:end:steps'], '*'";
         let mut indices = vec![first.ok_or_else(|| self.expected(all))?];
         while self.take(",") {
@@ -207,6 +210,7 @@ impl<'a> Parser<'a> {
             self.need(")")?;
             return Ok(inner);
         }
+
         let left = self.term()?;
         if self.take("!=") {
             return Ok(Test::Differ(left, self.term()?));
@@ -223,6 +227,7 @@ impl<'a> Parser<'a> {
                 path => Test::MatchesTerm(left, path),
             });
         }
+
         match ORDERS.iter().find(|(operator, _)| self.take(operator)) {
             Some((_, orders)) => Ok(Test::Compare(left, orders, self.term()?)),
             None => Ok(Test::Exists(left)),

@@ -57,6 +57,7 @@ impl<'a> Selection<'a> {
             0.. => index as usize,
             _ => len.saturating_sub(index.unsigned_abs() as usize),
         };
+
         match (step, node.kind()) {
             (Step::Names(names), Kind::Object(len)) => {
                 for name in names {
@@ -108,6 +109,7 @@ impl<'a> Selection<'a> {
             Kind::String(text) => Some(text),
             _ => None,
         };
+
         Ok(match test {
             Test::Any(tests) | Test::All(tests) => {
                 // The first true test decides `||`, and the first false one `&&`.

@@ -91,6 +91,7 @@ impl Kit {
             let loading = load(key);
             Box::pin(async move { loading.await.map_err(Into::into) })
         };
+
         let settings = Settings {
             kit: self.clone(),
             name: name.into(),

@@ -74,6 +74,7 @@ impl Codec {
             #[cfg(feature = "msgpack")]
             (Some(value), Format::MessagePack) => rmp_serde::to_vec_named(value).map_err(codec)?,
         };
+
         if value.is_none() {
             flags |= ABSENT;
         }
@@ -81,6 +82,7 @@ impl Codec {
             body = compress(&body)?;
             flags |= COMPRESSED;
         }
+
         let mut bytes = Vec::with_capacity(HEAD + VERSION + body.len());
         bytes.push(if version.is_some() { flags | VERSIONED } else { flags });
         bytes.extend(if stale.is_zero() { 0 } else { millis(stale) }.to_le_bytes());

@@ -157,6 +157,7 @@ impl<K: Key, V: Value> Inner<K, V> {
                 Found::Nothing(ttl_ms) => ttl_ms,
                 Found::Unreachable => return answer(readers, &self.ask_source_alone(key).await),
             };
+
             if let Some(known) = &self.settings.known
                 && !known.may_have(key).await
             {
@@ -187,6 +188,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         if self.is_unconfirmed(key) {
             return Found::Unreachable;
         }
+
         let commands = &["GET", "PTTL"].map(|name| redis::cmd(name).arg(&names.value).take());
         let is_tracked = self.near.is_some();
         let request = Request { key: &names.value, script: None, commands, is_tracked };
@@ -197,6 +199,7 @@ impl<K: Key, V: Value> Inner<K, V> {
                 return Found::Unreachable;
             }
         };
+
         let [Reply::BulkString(bytes), Reply::Int(left_ms)] = &*found.replies else {
             return Found::Nothing(0);
         };
@@ -209,6 +212,7 @@ impl<K: Key, V: Value> Inner<K, V> {
                 return Found::Nothing(left_ms);
             }
         };
+
         // A negative TTL means that the key expired after the GET.
         let left = Duration::from_millis(u64::try_from(left_ms).unwrap_or(0));
         let fresh = left.saturating_sub(stale);

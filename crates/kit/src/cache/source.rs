@@ -51,6 +51,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         let refusal =
             |last| BoxError::from(format!("the circuit breaker of {name:?} is open after: {last}"));
         self.breaker.admit(steady_now()).map_err(refusal)?;
+
         self.counts.loads.add_one();
         // A panic in the loader is a failed load. It must not leave readers without an answer.
         let load = AssertUnwindSafe(async { (self.settings.load)(key.clone()).await });
@@ -69,6 +70,7 @@ impl<K: Key, V: Value> Inner<K, V> {
             Ok(Err(_)) => format!("the loader of {name}:{key} panicked").into(),
             Err(_) => format!("the load of {name}:{key} took longer than {limit:?}").into(),
         };
+
         let failure = Failure::from(error);
         self.counts.failures.add_one();
         tracing::warn!(error = %failure, name, %key, "cache load failed; serving a stale value if there is one");

@@ -181,6 +181,7 @@ impl<K: Key, V: Value> Inner<K, V> {
             kit.retry_policy(if is_down { TIMEOUT_FACTOR_BEFORE } else { TIMEOUT_FACTOR_AFTER });
         let first = self.unmark(key, &names, id, retry_policy).await;
         kit.shared.removals.remember(&names);
+
         let mut must_retry = false;
         if let Err(error) = &first {
             must_retry = self.count_unconfirmed(key) == 1;
@@ -192,9 +193,11 @@ impl<K: Key, V: Value> Inner<K, V> {
                 tracing::debug!(%error, "failed to remove a value from a moving slot");
             }
         }
+
         self.forget(key, &names);
         // The caller may have been cancelled.
         drop(caller.send(first));
+
         // One task retries for all updates of a key. The marks of the others expire.
         while must_retry {
             let updates = self.unconfirmed().get(key).copied();
@@ -204,6 +207,7 @@ impl<K: Key, V: Value> Inner<K, V> {
             {
                 sleep(RETRY_DELAY).await;
             }
+
             let mut unconfirmed = self.unconfirmed();
             must_retry = unconfirmed.get(key).copied() != updates;
             if !must_retry {

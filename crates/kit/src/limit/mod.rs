@@ -137,6 +137,7 @@ impl Limiter {
         if count > limit {
             return Err(Error::Misuse("more requests at once than the quota ever allows"));
         }
+
         let name = format!("{}:{of}", self.name);
         let (kind, script) = match quota.algorithm {
             Algorithm::TokenBucket => ("rate", &script::LIMIT_BUCKET),
@@ -159,11 +160,13 @@ impl Limiter {
             .await?;
         let answer: (bool, u32, u64, u64, u64) = parse(reply)?;
         let (allowed, remaining, retry_us, reset_us, queued_us) = answer;
+
         count!(
             "ochre_kit_limiter_requests_total",
             "limiter" => self.name.clone(),
             "decision" => if allowed { "allowed" } else { "refused" }
         );
+
         let decision = Decision {
             allowed,
             limit,

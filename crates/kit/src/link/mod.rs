@@ -210,6 +210,7 @@ impl Link {
         let mut backoff = Backoff::up_to(PAUSE_MAX);
         let mut redirects = 0;
         let mut last = None;
+
         let error = loop {
             let error =
                 match timeout_at(retry_policy.end, self.attempt(request, &mut progress)).await {
@@ -223,11 +224,13 @@ impl Link {
                 progress.sends_text = true;
                 continue;
             }
+
             progress.redirect = self.topology.report(&error, progress.server.as_deref());
             redirects = if progress.redirect.is_some() { redirects + 1 } else { 0 };
             if progress.redirect.is_some() && redirects <= REDIRECTS_MAX {
                 continue;
             }
+
             let pause = backoff.next();
             if Instant::now() + pause >= retry_policy.end
                 || Some(recovery(&error)) > retry_policy.retries_on
@@ -238,6 +241,7 @@ impl Link {
             last = Some(error);
             sleep(pause).await;
         };
+
         let address = progress.server.as_ref().map_or(self.topology.name(), |one| one.address());
         let context = format!("key {:?} on {address}", request.key);
         Err(explain(&error, &context, progress.uncertain > 0))
@@ -286,6 +290,7 @@ impl Link {
                 kept.push(reply);
                 continue;
             };
+
             let refusal = RedisError::from(refusal);
             if kept.is_empty() && !is_from_inside_a_script(&refusal) {
                 progress.uncertain -= 1;

@@ -218,6 +218,7 @@ impl ConnectionTask {
                         tracing::info!(address, "connected to the server again");
                         self.changes.send_replace(());
                     }
+
                     let opened = Instant::now();
                     let next = self.until_disconnected(live).await;
                     if opened.elapsed() > PING_INTERVAL {

@@ -114,6 +114,7 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
         tasks.spawn(watch(sentinel, group.name.clone(), publisher.reply_timeout, sender.clone()))
     };
     start(&mut tasks, group.sentinel.clone());
+
     let mut watched: HashMap<Address, AbortHandle> = HashMap::new();
     let mut views: HashMap<String, View> = HashMap::new();
     let started = Instant::now();
@@ -123,6 +124,7 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
             views.insert(sentinel, view);
         }
         views.retain(|_, view| view.at.elapsed() < lives);
+
         let peers = Vec::from_iter(views.values().flat_map(|view| &view.peers));
         watched.extract_if(|peer, _| !peers.contains(&peer)).for_each(|(_, task)| task.abort());
         while tasks.try_join_next().is_some() {}
@@ -132,6 +134,7 @@ async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, I
                 watched.insert(peer.clone(), start(&mut tasks, Arc::new(sentinel)));
             }
         }
+
         // The address breaks ties between sentinels that were configured differently.
         let best = views.values().max_by_key(|view| (view.epoch, view.is_promoting, &view.primary));
         let has_heard_all = views.len() > watched.len() || started.elapsed() > FIRST_VIEWS;
@@ -211,6 +214,7 @@ impl Session {
         let ours = primaries.iter().find(|fields| fields.get("name").is_some_and(|it| it == name));
         let forgotten = || unavailable("the sentinel no longer monitors the primary");
         let fields = ours.ok_or_else(forgotten)?;
+
         let mut view = View {
             primary: address(fields).ok_or_else(forgotten)?,
             epoch: fields.get("config-epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or(0),
@@ -227,6 +231,7 @@ impl Session {
                 Err(_) => view.is_promoting = true,
             },
         }
+
         // A restricted user may not list the sentinels. Then the first one is the only one.
         let peers: Vec<Fields> = self.ask(&command("SENTINELS")).await.unwrap_or_default();
         view.peers = peers.iter().filter_map(address).collect();

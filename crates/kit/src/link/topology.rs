@@ -183,6 +183,7 @@ impl Topology {
         // rustls needs a process-wide crypto provider. The application may have installed one.
         #[cfg(feature = "tls")]
         drop(rustls::crypto::ring::default_provider().install_default());
+
         let mut topology = Topology::empty(reply_timeout);
         let map = topology.map.clone();
         let refresh_requests = topology.refresh_requests.clone();

@@ -111,6 +111,7 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
         taken = acquire(&part, &id, wait) => taken,
         () = caller.closed() => Err(Error::Timeout),
     };
+
     match taken {
         Ok(Some((token, since))) => {
             took!("ochre_kit_lock_wait_seconds", started.elapsed());
@@ -148,6 +149,7 @@ async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Times
         (Taken::Busy { .. }, None) => return Ok(None),
         (Taken::Busy { .. }, Some(end)) => end,
     };
+
     let listeners = target.listen(id);
     let gate = target.has_gate().then(|| kit.shared.gates.of(&target.name));
     let _turn = match &gate {
@@ -157,6 +159,7 @@ async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Times
         },
         None => None,
     };
+
     loop {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -184,6 +187,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
             );
             break;
         }
+
         let is_renewed = taken.elapsed() < part.at_most;
         let age = hold.state().since.elapsed();
         let pause = if is_renewed { left.min((part.lease / 3).saturating_sub(age)) } else { left };
@@ -197,6 +201,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
         if taken.elapsed() >= part.at_most || hold.left().is_zero() {
             continue;
         }
+
         tokio::select! {
             biased;
             () = hold.leave.notified() => return,
@@ -216,6 +221,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
             }
         }
     }
+
     count!("ochre_kit_locks_lost_total");
     hold.lost.send_replace(true);
     hold.leave.notified().await;
@@ -239,6 +245,7 @@ async fn release(part: &Part, id: &str, hold: &Hold) {
         Err(_) if !hold.is_held() => Err(Error::Lost),
         Err(error) => Err(error),
     };
+
     let retries =
         matches!(&result, Err(error) if error.is_transient() && !matches!(error, Error::Lost));
     let caller = hold.state().caller.take();

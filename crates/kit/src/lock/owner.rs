@@ -41,6 +41,7 @@ impl Owners {
             None => slot.try_lock().ok(),
         };
         let Some(mut slot) = entered else { return Ok(None) };
+
         if let Some((kind, hold)) = &*slot
             && let Some(share) = hold.upgrade().and_then(|hold| hold.enter())
         {
@@ -51,6 +52,7 @@ impl Owners {
             }
             return Ok(Some(share));
         }
+
         let share = start().await?;
         *slot = share.as_ref().map(|share| (target.kind, Arc::downgrade(share.hold())));
         Ok(share)

@@ -66,6 +66,7 @@ impl Redlock<'_> {
                 }
             }
         };
+
         let mut asking: FuturesUnordered<_> = self.kits.iter().map(ask).collect();
         let mut replies = Vec::<Vec<i64>>::new();
         let mut failures = Vec::new();
@@ -87,6 +88,7 @@ impl Redlock<'_> {
                 None => break,
             }
         }
+
         if replies.len() < self.majority() {
             tracing::warn!(name = self.name, ?failures, "most servers of a Redlock have failed");
         }
@@ -162,6 +164,7 @@ impl Redlock<'_> {
                 _ => return Err(script::unexpected()),
             }
         }
+
         if replies.len() < self.majority() {
             return Err(Error::NoQuorum { granted, of: self.kits.len() });
         }
@@ -172,6 +175,7 @@ impl Redlock<'_> {
                 return Ok(Round { taken: Taken::Held { token, since }, granted, lacked });
             }
         }
+
         // Jitter breaks ties between contenders that each won a minority of the servers.
         let pause = random::between(Duration::from_millis(10), Duration::from_millis(200));
         Ok(Round { taken: Taken::Busy { look_in: look_in.min(pause) }, granted, lacked })

@@ -206,6 +206,7 @@ impl Lease<'_> {
         let is_received = Arc::new(AtomicBool::new(false));
         // If the caller is gone, the delivery is dropped.
         drop(caller.send(Ok(Delivery { job, end, is_received: is_received.clone() })));
+
         let ending = tokio::select! {
             biased;
             ending = ended => ending,
@@ -225,6 +226,7 @@ impl Lease<'_> {
             Ok(false) if since.elapsed() >= validity(LEASE) => Err(Error::Lost),
             other => other.map(drop),
         };
+
         let retries = matches!(&answer, Err(error @ Error::Server(_)) if error.is_transient());
         // The caller may have been cancelled.
         drop(caller.send(answer));

@@ -126,6 +126,7 @@ impl<T: Value> Inbox<T> {
                 while running.try_join_next().is_some() {}
                 self.take_with_retries().await
             };
+
             let delivery = tokio::select! {
                 biased;
                 _ = &mut stop => break Ok(()),
@@ -134,11 +135,13 @@ impl<T: Value> Inbox<T> {
                     Err(error) => break Err(error),
                 },
             };
+
             // A panic counts as a failed attempt. Dropping the delivery schedules a retry.
             if let Ok(work) = catch_unwind(AssertUnwindSafe(|| handle(delivery.job.clone()))) {
                 running.spawn(finish(delivery, async { work.await.map_err(Into::into) }));
             }
         };
+
         while running.join_next().await.is_some() {}
         result
     }
@@ -195,12 +198,14 @@ impl<T: Value> Inbox<T> {
                     return;
                 }
             };
+
             let error = match (self.decode)(&taken.body) {
                 Ok(value) => {
                     return Lease { source, id: &id, tries }.hand_over(&taken, value, caller).await;
                 }
                 Err(error) => error,
             };
+
             source
                 .end_quietly(Held { delivery: &id, job: Some(&taken.id) }, End::Dead, tries)
                 .await;

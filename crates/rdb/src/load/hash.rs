@@ -74,6 +74,7 @@ fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -
     let count = input.count(2)?;
     let stride = if expiries == Expiries::None { PAIR } else { TRIPLE };
     let mut hash = Builder::new(limits, count, stride, count.min(FIELDS_MAX) * FIELD_BYTES);
+
     let mut name = Vec::new();
     let mut value = Vec::new();
     for _ in 0..count {
@@ -85,6 +86,7 @@ fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -
                 after => earliest.checked_add(after - 1).ok_or(BAD_EXPIRY)?,
             },
         };
+
         input.string_into(&mut name)?;
         input.string_into(&mut value)?;
         if expiries == Expiries::Behind {
@@ -93,6 +95,7 @@ fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -
                 at => u64::try_from(at).map_err(|_| BAD_EXPIRY)?,
             };
         }
+
         hash.add(&name, &value, expiry)?;
     }
     hash.finish()
@@ -164,6 +167,7 @@ impl<'a> Builder<'a> {
         if expiry > EXPIRE_AT_MS_MAX || (expiry > 0 && self.stride == PAIR) {
             return Err(BAD_EXPIRY);
         }
+
         if name.len().max(value.len()) > self.limits.hash_max_listpack_value
             || self.hashes.len() >= self.limits.hash_max_listpack_entries
         {
@@ -176,6 +180,7 @@ impl<'a> Builder<'a> {
         {
             self.grow()?;
         }
+
         let mut name_room = [0; 20];
         let mut value_room = [0; 20];
         let text = name.text(&mut name_room);
@@ -188,6 +193,7 @@ impl<'a> Builder<'a> {
             }
             return Ok(());
         }
+
         self.hashes.push(hash(text));
         Encoded::of_entry(name).append_to(&mut self.packed);
         Encoded::of_entry(value).append_to(&mut self.packed);

@@ -139,6 +139,7 @@ impl<R: Read> Input<R> {
         if let Some(kept) = &mut self.kept {
             kept.from = 0;
         }
+
         let room = usize::try_from(self.left()).unwrap_or(usize::MAX).clamp(1, BUFFER_BYTES);
         self.buf.resize(room, 0);
         loop {

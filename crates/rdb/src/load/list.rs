@@ -19,6 +19,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> 
         push_all(&mut list, page, elements(&text, true)?)?;
         return Ok(list);
     }
+
     for _ in 0..input.count(1)? {
         let form = match kind {
             kind::LIST => container::PLAIN,

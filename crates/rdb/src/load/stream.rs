@@ -27,6 +27,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
             return Err(LoadError::Corrupt("stream: blocks out of order"));
         }
     }
+
     // Entries are recounted, so tolerate a wrong count unless it is impossible.
     if input.len()? > 0 && stream.len() == 0 {
         return Err(LoadError::Corrupt("stream length"));
@@ -36,6 +37,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
         return Err(LoadError::Corrupt("stream: last id before the last entry"));
     }
     stream.set_last_id(last_id);
+
     if kind == kind::STREAM_1 {
         stream.entries_added = stream.len();
     } else {
@@ -47,6 +49,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
             return Err(BAD_TIME);
         }
     }
+
     for _ in 0..input.count(4)? {
         input.string_into(&mut bytes)?;
         let group = group(input, kind, &stream)?;
@@ -54,6 +57,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
             return Err(LoadError::Corrupt("stream: a group stands twice"));
         }
     }
+
     if kind >= kind::STREAM_4
         && let Some(seen) = idempotence::read_of_redis(input)?
     {
@@ -81,6 +85,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
         },
     };
     let mut group = Group::new(last_id, entries_read);
+
     // The flag says that a list of pending IDs below has named the entry.
     let mut pending: BTreeMap<StreamId, (Pending, bool)> = BTreeMap::new();
     // An entry takes at least 25 bytes: 16 of its ID, 8 of its time and 1 of its count.
@@ -93,6 +98,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
             return Err(LoadError::Corrupt("stream: an entry is pending twice"));
         }
     }
+
     // A consumer takes at least 10 bytes: 1 of its name, 8 of its time and 1 of its count.
     for _ in 0..input.count(10)? {
         consumer(input, kind, &mut group, &mut pending)?;
@@ -100,6 +106,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
     if kind == kind::STREAM_5 {
         assign(input, None, &mut pending)?;
     }
+
     if pending.values().any(|(_, taken)| !taken) {
         return Err(LoadError::Corrupt("stream: a pending entry without consumer"));
     }

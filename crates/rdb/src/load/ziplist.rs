@@ -61,6 +61,7 @@ impl<'a> Walk<'a> {
             let ends = self.before.unwrap_or(HEAD) == self.last_at;
             return if counted && ends { Ok(None) } else { Err(BROKEN) };
         }
+
         let rest = &entries[self.at..];
         let (size_before, head_at) = match *rest.first().ok_or(BROKEN)? {
             LONG => {
@@ -73,6 +74,7 @@ impl<'a> Walk<'a> {
         if size_before != self.before.map_or(0, |before| self.at - before) {
             return Err(LoadError::Corrupt("ziplist sizes"));
         }
+
         let (entry, size) = read(&rest[head_at..]).ok_or(BROKEN)?;
         self.before = Some(self.at);
         self.at += head_at + size;

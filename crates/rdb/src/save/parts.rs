@@ -84,12 +84,14 @@ impl PartsEncoder {
                 (Form::Stream(Box::new(form)), dialect.stream_kind())
             }
         };
+
         if let Head::Stream(StreamHead { idempotence: Some(seen), .. }) = head {
             idempotence::put(out, seen, dialect);
         }
         put_meta(out, meta);
         out.push(kind);
         put_string(out, key, dialect);
+
         if let Form::HashExpiring { from } = form {
             out.extend_from_slice(&from.to_le_bytes());
         }
@@ -99,6 +101,7 @@ impl PartsEncoder {
             }
             Head::Stream(head) => put_len(out, head.blocks as u64),
         }
+
         let mut encoder = Self { dialect: *dialect, form };
         encoder.after_blocks(out);
         encoder

@@ -143,6 +143,7 @@ impl Decoder<'_, '_> {
         if matches!(token.0, Token::ObjectEnd) {
             return Ok(());
         }
+
         loop {
             match token {
                 (Token::Text(key), _) => self.stack.push_string(key),
@@ -152,9 +153,11 @@ impl Decoder<'_, '_> {
             if !matches!(colon, Token::Colon) {
                 return Err(expected("colon", colon.name(), start));
             }
+
             let (first, start) = self.token()?;
             self.value(first, start, depth)?;
             self.stack.set_pair();
+
             let (next, start) = self.token()?;
             match next {
                 Token::ObjectEnd => return Ok(()),

@@ -167,6 +167,7 @@ impl<'t> Parser<'t> {
             self.expect(")")?;
             return Some(Value::Unknown);
         }
+
         if let Some(variable) = self.variable(0) {
             let name = self.name()?;
             if self.facts.variables[variable].value == Value::Caller {
@@ -180,6 +181,7 @@ impl<'t> Parser<'t> {
             self.facts.variables[variable].shared = true;
             return Some(Value::Variable(variable));
         }
+
         if let Some(list) = self.builtin_on_list(&["unpack"]) {
             return Some(Value::Elements(list));
         }
@@ -189,6 +191,7 @@ impl<'t> Parser<'t> {
         if self.eat("redis") || self.eat("server") {
             return self.api();
         }
+
         if self.sees(0, FORBIDDEN) {
             return None;
         }

@@ -340,6 +340,7 @@ impl<'t> Parser<'t> {
             if is_method {
                 parser.declare(b"self", parameters.next()?)?;
             }
+
             parser.expect("(")?;
             while !parser.sees(0, &[")"]) {
                 if parser.eat("...") {
@@ -353,6 +354,7 @@ impl<'t> Parser<'t> {
                 }
             }
             parser.expect(")")?;
+
             parser.block()
         })?;
         self.function = outer;

@@ -142,6 +142,7 @@ impl Operator {
             None if left.is_absent() || right.is_absent() => Ok(Value::Null),
             None => Err(NOT_A_NUMBER),
         };
+
         match self {
             // `evaluate` comes here only if the left operand has not decided.
             Self::Or | Self::And => Ok(truth(right.is_true())),
@@ -228,6 +229,7 @@ impl<'a> Parser<'a, '_> {
             let name = text::unescape(self.advance(text::word_len(self.rest)));
             return (self.column)(&name).map(Expression::Column);
         }
+
         match *self.rest {
             [quote @ (b'"' | b'\''), ref inner @ ..] => {
                 let mut len = 0;

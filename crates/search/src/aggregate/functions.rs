@@ -144,6 +144,7 @@ fn contains(args: &[Value]) -> Option<Value> {
     if part.is_empty() {
         return Some(Value::Number(text.len() as f64 + 1.0));
     }
+
     // For each prefix of `part`, the longest shorter prefix that it ends with.
     let mut borders = vec![0; 2];
     let extend = |borders: &[usize], mut matched: usize, byte: &u8| {
@@ -155,6 +156,7 @@ fn contains(args: &[Value]) -> Option<Value> {
     for byte in &part[1..] {
         borders.push(extend(&borders, borders[borders.len() - 1], byte));
     }
+
     let mut matched = 0;
     let mut count = 0_usize;
     for byte in text.iter() {

@@ -131,6 +131,7 @@ impl Group {
     fn add_below(&mut self, row: &Row, key: &mut Vec<Value>) -> Result {
         // Several arrays multiply the work.
         token::spend(10 + self.reducers.len())?;
+
         // Each level of the recursion adds one column to `key`.
         if let Some(column) = self.keys.get(key.len()) {
             let choices = match row.get(*column) {
@@ -145,6 +146,7 @@ impl Group {
             }
             return Ok(());
         }
+
         let add = |states: &mut [State]| {
             for (reducer, state) in self.reducers.iter().zip(states) {
                 reducer.add(state, row);
@@ -209,6 +211,7 @@ impl Flow {
                 Step::Group(group) => return group.add(row),
             }
         }
+
         token::check()?;
         self.output.push_back(std::mem::take(row));
         Ok(())
@@ -253,6 +256,7 @@ impl Pipeline {
         if !(is_paged && self.reads_documents()) {
             self.narrow_query();
         }
+
         let takes_rows = !is_paged && !self.reads_documents();
         let Self { request, inputs, flow, .. } = self;
         let mut row = Row::default();
@@ -269,6 +273,7 @@ impl Pipeline {
             outcome = flow.push(0, &mut row);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
+
         let found = options::find_into(ctx, request, profile, takes_rows.then_some(&mut push))?;
         // The time limit ends a step with an error.
         if found.warning != Some(TIMED_OUT) {
@@ -409,6 +414,7 @@ impl Pipeline {
                 }
                 Step::Apply(..) | Step::Filter(_) => {}
             }
+
             for mut row in rows {
                 self.flow.push(at + 1, &mut row)?;
             }

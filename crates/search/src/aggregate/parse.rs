@@ -118,6 +118,7 @@ impl<'a> Steps<'a> {
         if self.adds_scores {
             builder.column(SCORE, "")?;
         }
+
         // Loads come first, wherever they were written.
         let grouped = self.written.iter().position(|step| matches!(step, Written::Group(..)));
         let end = grouped.unwrap_or(self.written.len());
@@ -125,6 +126,7 @@ impl<'a> Steps<'a> {
         for step in self.written {
             builder.add(step)?;
         }
+
         let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
         let request = options.request(index, query, stored.contains(&Stored::Score), stored);
         let dialect = options.dialect;
@@ -351,6 +353,7 @@ impl Builder<'_> {
             group.keys.push(self.column(name, "")?);
             outputs.push(name.to_vec());
         }
+
         for (name, words, alias) in reductions {
             group.reducers.push(Reducer::parse(name, words, &mut |name| {
                 self.column(bare(name), "pipeline")
@@ -361,6 +364,7 @@ impl Builder<'_> {
             };
             outputs.push(alias.map_or_else(generated, <[u8]>::to_vec));
         }
+
         self.columns.names = Vec::new();
         self.columns.is_grouped = true;
         for (at, name) in outputs.iter().enumerate() {

@@ -104,6 +104,7 @@ impl Reducer {
             _ if value.is_absent() => &[],
             _ => std::slice::from_ref(value),
         };
+
         let held = state.values.len();
         match self.kind {
             Kind::Count => state.count += 1,

@@ -102,6 +102,7 @@ impl<'a> Similar<'a> {
             .ok_or_else(|| {
                 error!("Invalid vector argument, expected a parameter name starting with $")
             })?;
+
         let mut similar = Self { field, parameter, count: 10, ..Self::default() };
         if let Some(method) = ["KNN", "RANGE"].into_iter().find(|method| args.take(method)) {
             similar.parse_options(method, Cursor::new(args.list(method)?, 0), alias)?;
@@ -110,6 +111,7 @@ impl<'a> Similar<'a> {
             }
         }
         take_alias(args, alias)?;
+
         if args.take("filter") {
             // The filter may be the first of some counted words.
             let word = args.word("FILTER")?;
@@ -153,6 +155,7 @@ impl<'a> Similar<'a> {
         let Some(Kind::Vector(vector)) = kind else {
             return Err(error!("Expected a VECTOR field `{}`", shown(self.field)));
         };
+
         // The clause is rewritten in the query language, where punctuation needs an escape.
         let mut field = Vec::new();
         for &byte in self.field {
@@ -161,6 +164,7 @@ impl<'a> Similar<'a> {
             }
             field.push(byte);
         }
+
         let (before, after) = match self.radius {
             Some(radius) => ("@".to_owned(), format!(":[VECTOR_RANGE {radius}")),
             None => (format!("*=>[KNN {} @", self.count), String::new()),
@@ -168,6 +172,7 @@ impl<'a> Similar<'a> {
         let parameter = shown(self.parameter);
         let after =
             format!("{after} ${parameter}]=>{{$yield_distance_as: {DISTANCE}{}}}", self.attributes);
+
         let mut query =
             options.query(index, &[before.as_bytes(), &field, after.as_bytes()].concat())?;
         if let Some(filter) = self.filter {
@@ -239,6 +244,7 @@ impl Fusion {
                 };
             }
         }
+
         let mut fused = Vec::from_iter(all.into_values().map(|(mut hit, scores)| {
             for (value, stored) in hit.values.iter_mut().zip(stored) {
                 match stored {
@@ -251,6 +257,7 @@ impl Fusion {
             }
             hit
         }));
+
         fused.sort_by(|a, b| b.score.total_cmp(&a.score).then(a.write.cmp(&b.write)));
         fused
     }

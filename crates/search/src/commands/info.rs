@@ -41,6 +41,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         Err(reason) => return Err(reason.into()),
     }
     search.settle_writes(&mut ctx.data, &index);
+
     // The progress is read first, so that a complete index never shows too few documents.
     let schema = &*index.schema();
     let is_scanning = index.is_scanning();
@@ -52,6 +53,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         ("attributes", List(schema.fields.iter().map(attribute).collect())),
     ];
     pairs.extend(sizes(schema, &index.read()));
+
     let (all, own) = search.cursors.counts(&index.name);
     let cursors = [
         ("global_idle", all),
@@ -59,6 +61,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         ("index_capacity", CURSORS_MAX),
         ("index_total", own),
     ];
+
     let statistics = index.statistics.lock();
     pairs.extend(activity(&index, &statistics, is_scanning, progress));
     pairs.push(("cursor_stats", Map(cursors.map(|(name, count)| (name, Count(count))).into())));
@@ -68,6 +71,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     pairs.extend(errors(schema, &statistics));
     drop(statistics);
     pairs.push(("unlinked_vectors", Count(index.gauges.unlinked.load(SeqCst))));
+
     Map(pairs).write(&mut ctx.reply);
     Ok(())
 }
@@ -136,6 +140,7 @@ fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
     };
     let columns =
         |figure: fn(&Column) -> usize| -> usize { contents.columns.iter().map(figure).sum() };
+
     let docs = contents.len();
     let records = postings(|it| it.postings) + columns(Column::number_count);
     let inverted = postings(|it| it.bytes) + columns(Column::number_bytes);
@@ -145,6 +150,7 @@ fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
     let fields = schema.fields.iter().zip(&contents.columns);
     let shapes = fields.filter(|(field, _)| matches!(field.kind, Kind::Shape { .. }));
     let shapes = shapes.map(|(_, column)| column.cell_bytes()).sum();
+
     vec![
         ("num_docs", Count(docs)),
         ("max_doc_id", Count(docs)),
@@ -206,6 +212,7 @@ fn errors(schema: &Schema, statistics: &Statistics) -> Pairs {
             ),
         ])
     };
+
     let fields = schema.fields.iter().enumerate().map(|(at, field)| {
         let mut pairs = names(field);
         let own = statistics.failures.get(&at);
@@ -214,6 +221,7 @@ fn errors(schema: &Schema, statistics: &Statistics) -> Pairs {
     });
     let dialects =
         ["dialect_1", "dialect_2", "dialect_3", "dialect_4"].into_iter().zip(statistics.queries);
+
     vec![
         (
             "dialect_stats",

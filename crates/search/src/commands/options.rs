@@ -145,6 +145,7 @@ impl<'a> QueryOptions<'a> {
         let ModuleSettings { prefix_min, expansions_max, query_timeout_ms: timeout_ms, .. } =
             self.settings;
         index.statistics.lock().queries[usize::from(self.dialect) - 1] += 1;
+
         let wanted = Wanted {
             scorer: is_scored.then_some(self.scorer),
             explains: false,

@@ -33,6 +33,7 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
     if keyword(ctx.arg(at - 1)) != "QUERY" || ctx.args.len() <= at {
         return Err(error!("The QUERY keyword is expected"));
     }
+
     let began_ns = ctx.data.env.server.ticks_ns();
     let is_resp3 = ctx.reply.is_resp3();
     let has_shards = lists_shards(ctx);
@@ -42,12 +43,14 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.map(2);
         ctx.reply.status("Results");
     }
+
     let mut profile = Some(Profile::default());
     match &*keyword(ctx.arg(2)) {
         "SEARCH" => search::search(ctx, at, &mut profile)?,
         "AGGREGATE" => aggregate::profiled(ctx, at, &mut profile)?,
         _ => return Err(error!("No `SEARCH` or `AGGREGATE` provided")),
     }
+
     let Profile { parsed_ns, settled_ns, root, warning } = profile.unwrap_or_default();
     let ended_ns = ctx.data.env.server.ticks_ns();
     let rest_ns =
@@ -60,6 +63,7 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         ("Result processing time", time(rest_ns)),
     ];
     pairs.extend(warning.map(|text| ("Warning", word(text))));
+
     results::label(&mut ctx.reply, if has_shards { "Profile" } else { "profile" });
     let item = if has_shards {
         pairs.extend(roots.into_iter().map(|root| ("Iterators profile", root)));

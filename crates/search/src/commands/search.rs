@@ -81,6 +81,7 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
     let mut has_no_content = false;
     let schema = index.schema();
     let field = |name, kind| schema.position(name).filter(|at| schema.fields[*at].kind == kind);
+
     while let Some(word) = args.take_next() {
         match &*keyword(word) {
             "NOCONTENT" => has_no_content = true,
@@ -123,6 +124,7 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
             _ => common.parse(word, &mut args, at + 1)?,
         }
     }
+
     let max = common.settings.results_max;
     if own.page.count > max {
         return Err(error!("LIMIT exceeds maximum of {max}"));
@@ -139,6 +141,7 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
     } else if conditions.len() > RETURNED_MAX {
         return Err(error!("Too many filters"));
     }
+
     let mut named =
         Vec::from_iter(own.highlight.named().take(RETURNED_MAX).map(|name| (name, name)));
     named.sort_unstable();
@@ -149,6 +152,7 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
         // Without RETURN, the fields of HIGHLIGHT and SUMMARIZE select what is returned.
         own.returned = Some(named);
     }
+
     let mut query = common.query(index, ctx.arg(at))?;
     for condition in conditions {
         query.restrict(condition.into());
@@ -299,6 +303,7 @@ fn find(
         request.wanted.page = options.page;
         return options::find(ctx, request, profile);
     };
+
     let stored = match (
         request.query.yields.iter().position(|known| known == name),
         schema.position(name),
@@ -313,10 +318,12 @@ fn find(
         request.wanted.values.push(stored);
         return options::find(ctx, request, profile);
     }
+
     // The field is not sortable, so every match is read.
     let end = options.page.end();
     request.wanted.page = Page::first(if end == 0 { 0 } else { usize::MAX });
     let mut found = options::find(ctx, request, profile)?;
+
     let selectors = [schema.selector(name)];
     let mut rest = std::mem::take(&mut found.hits).into_iter();
     while rest.len() > 0 {
@@ -331,6 +338,7 @@ fn find(
             found.hits.truncate(end);
         }
     }
+
     found.hits.sort_unstable_by(|a, b| by_sort_key(a, b, is_descending));
     found.hits.truncate(end);
     found.hits.drain(..options.page.skipped.min(found.hits.len()));
@@ -357,10 +365,12 @@ fn show(
     if !reads {
         return Ok(rest.map(plain).collect());
     }
+
     let Schema { payload_field, language_field, .. } = projection.schema;
     let special = payload_field.iter().chain(language_field);
     let selectors = Vec::from_iter(projection.selectors.iter().chain(special).cloned());
     let selectors = (!projection.shows_all).then_some(&selectors[..]);
+
     let count = rest.len();
     let mut all = Vec::new();
     let deadline = Deadline::after_ms(request.timeout_ms);
@@ -379,6 +389,7 @@ fn show(
         }
         Ok(())
     };
+
     let outcome = read_all();
     if deadline.end() {
         options::allow_timeout(&ctx.data, found.warning)?;
@@ -404,6 +415,7 @@ fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_conten
             explanation.write(reply);
         }
     }
+
     if options.with_payloads {
         results::label(reply, "payload");
         shown.payload.as_ref().map_or(Value::Null, Value::text).write(reply);
@@ -416,6 +428,7 @@ fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_conten
             _ => reply.null(),
         }
     }
+
     let pairs = Vec::from_iter(shown.fields.iter().map(|(name, value)| (name, value)));
     results::fields(reply, has_content.then_some(&pairs));
 }

@@ -105,6 +105,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
     let search = service(ctx)?;
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let catalog = search.catalog();
+
     let mut options = QueryOptions::new(ctx);
     let mut args = Cursor::new(ctx.args, 3);
     let mut distance = 1;
@@ -132,6 +133,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
             _ => options.parse(word, &mut args, 3)?,
         }
     }
+
     // Only the words as written are checked, not their stems or synonyms.
     options.is_verbatim = true;
     let query = options.query(&index, ctx.arg(2))?;
@@ -141,6 +143,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
             words.push((&text[..], *fields));
         }
     });
+
     search.settle(&mut ctx.data, &index, &ctx.args[2..]);
     let contents = index.read();
     words.retain(|(word, fields)| {
@@ -149,6 +152,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
             && !excluded.iter().any(|terms| terms.contains(*word))
     });
     words.truncate(CORRECTED_MAX);
+
     if ctx.reply.is_resp3() {
         ctx.reply.map(1);
         ctx.reply.status("results");
@@ -156,6 +160,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
     } else {
         ctx.reply.array(words.len());
     }
+
     for (word, fields) in words {
         token::check()?;
         let near_word = || Distance::new(word, distance);
@@ -164,12 +169,14 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         let known = known.filter(|term| text::is_word(term));
         let known = known.map(|term| (term, share(&contents, term, fields)));
         let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
+
         for terms in &included {
             let from = |start: &[u8]| terms.range(start.to_vec()..).map(|term| (&term[..], term));
             for (term, _) in near_word().search(|edits| edits.whole, from) {
                 near.entry(term).or_insert(0.0);
             }
         }
+
         let mut near = Vec::from_iter(near);
         near.sort_by(|a, b| b.1.total_cmp(&a.1));
         write_corrections(&mut ctx.reply, word, &near);

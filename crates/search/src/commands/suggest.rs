@@ -87,6 +87,7 @@ fn del(ctx: &mut Ctx<'_>) -> Result {
 fn get(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let prefix = ctx.arg(2);
+
     let mut args = Cursor::new(ctx.args, 3);
     let mut is_fuzzy = false;
     let mut with_scores = false;
@@ -101,10 +102,12 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
             _ => return Err(error!("Unrecognized argument: {}", shown(word))),
         }
     }
+
     let Some(all) = ctx.data.module::<Suggestions>(key)? else {
         ctx.reply.null();
         return Ok(());
     };
+
     let best = all.best(prefix, is_fuzzy, count);
     ctx.reply.array(best.len() * (1 + usize::from(with_scores) + usize::from(with_payloads)));
     for (text, score, payload) in best {

@@ -98,6 +98,7 @@ impl<'a> Parser<'a> {
         let numeric = self.indexed(at, |kind| kind == Kind::Numeric);
         let range =
             |low, high| numeric.map_or(Clause::Nothing, |(at, _)| Clause::Range(at, low, high));
+
         self.skip_blanks();
         // `>=` and `<=` must be tried before `>` and `<`.
         let mut operators = ["==", "!=", ">=", "<=", ">", "<"].into_iter();
@@ -119,12 +120,14 @@ impl<'a> Parser<'a> {
                 _ => range(Unbounded, without),
             }));
         }
+
         self.need(":")?;
         if self.take("{") {
             return self.tags(at).map(Some);
         } else if !self.take("[") {
             return Ok(None);
         }
+
         self.skip_blanks();
         let clause = match &*keyword(&self.rest()[..text::word_len(self.rest())]) {
             "VECTOR_RANGE" if !self.is_dialect_1() => self.within(at)?,
@@ -154,6 +157,7 @@ impl<'a> Parser<'a> {
                 }
             }
         };
+
         self.need("]")?;
         Ok(Some(clause))
     }
@@ -217,6 +221,7 @@ impl<'a> Parser<'a> {
             }
             fold(&text::unescape(self.advance(end)))
         };
+
         Ok(match (is_suffix, self.take_here("*")) {
             (true, true) => Pattern::Infix(tag),
             (true, false) => Pattern::Suffix(tag),
@@ -302,9 +307,11 @@ impl<'a> Parser<'a> {
         let count = self.operand_text()?;
         let count = parse_u64(count)
             .ok_or_else(|| error!("Invalid numeric value ({}) for K", shown(count)))?;
+
         self.need("@")?;
         let name = text::unescape(self.word()?);
         let mut near = self.near(self.grammar.schema.position(&name))?;
+
         while !self.take("]") {
             let option = shown(self.operand_text()?).to_ascii_lowercase();
             let value = self.operand_text()?;
@@ -317,6 +324,7 @@ impl<'a> Parser<'a> {
         for (option, value) in self.attribute_list()? {
             self.tune(&mut near, &option, value)?;
         }
+
         if near.yields.is_none() {
             self.tune(&mut near, "yield_distance_as", &[b"__", &name[..], b"_score"].concat())?;
         }
@@ -328,6 +336,7 @@ impl<'a> Parser<'a> {
         let invalid = |why: &str| error!("Error parsing vector similarity parameters: {why}");
         let bad_value = || invalid("Invalid value was given");
         let positive = || parse_f64(value).filter(|number| *number > 0.0).ok_or_else(bad_value);
+
         match option {
             "yield_distance_as" if self.grammar.schema.position(value).is_some() => {
                 return Err(error!("Property `{}` already exists in schema", shown(value)));

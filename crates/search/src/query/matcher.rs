@@ -173,6 +173,7 @@ impl<'a> Matcher<'a> {
         fn first(ids: std::ops::Range<DocId>, mut test: impl FnMut(DocId) -> bool) -> DocId {
             ids.take_while(|_| token::goes_on(1)).find(|id| test(*id)).unwrap_or(END)
         }
+
         match &mut self.kind {
             Kind::All(end) | Kind::Optional(_, end) if target >= *end => END,
             Kind::All(_) => target,
@@ -258,10 +259,12 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
     if window.slop.is_none() && !window.in_order {
         return true;
     }
+
     let lists = children.iter().filter_map(Matcher::positions);
     let lists = SmallVec::<[_; 4]>::from_iter(lists.take_while(|list| token::goes_on(list.len())));
     let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
     let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
+
     if window.in_order {
         for &start in first {
             if !token::goes_on(lists.len()) {
@@ -274,6 +277,7 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
         }
         return false;
     }
+
     // Any of the words may come first, so each is tried as the start of the window.
     for (leader, starts) in lists.iter().enumerate() {
         for &start in starts {

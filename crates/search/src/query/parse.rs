@@ -50,6 +50,7 @@ pub(crate) fn parse(text: &[u8], grammar: Grammar<'_>) -> Result<Query> {
     if text.len() > TEXT_MAX {
         return Err(error!("The query is longer than 1 MB"));
     }
+
     let yields = Vec::new();
     let fields = grammar.fields;
     let mut parser = Parser {
@@ -63,11 +64,13 @@ pub(crate) fn parse(text: &[u8], grammar: Grammar<'_>) -> Result<Query> {
         yields,
         is_in_field: false,
     };
+
     let root = if parser.peek().is_none() { None } else { parser.any()? };
     let knn = if !parser.is_dialect_1() && parser.take("=>") { Some(parser.knn()?) } else { None };
     if parser.peek().is_some() {
         return Err(parser.syntax_error());
     }
+
     let mut root = root.unwrap_or_else(|| Clause::Nothing.into());
     if let Some(language) = grammar.language {
         expand(&mut root, &grammar, language);
@@ -374,6 +377,7 @@ impl<'a> Parser<'a> {
             let text = self.advance(len).to_vec();
             return self.node(Clause::Term { text, fields, is_expansion: false });
         }
+
         // Each `%` around a word allows one edit.
         let mut distance = 0;
         while distance < 3 && self.take_here("%") {
@@ -384,6 +388,7 @@ impl<'a> Parser<'a> {
             let is_allowed = !self.is_dialect_1() || self.text.trim_ascii() == b"*";
             return if is_allowed { self.node(Clause::All) } else { Err(self.syntax_error()) };
         }
+
         let given = self.parameter()?.map(|[_, value]| value);
         let raw = match given {
             Some(value) => value,
@@ -393,12 +398,14 @@ impl<'a> Parser<'a> {
         let word = if given.is_some() { language.fold(raw) } else { language.term(raw) };
         // A parameter is one word, but Chinese has no separators by which a client could split it.
         let is_one_word = given.is_some() && (language != Language::CHINESE || raw.is_empty());
+
         for _ in 0..distance {
             self.need("%")?;
         }
         if distance > 0 {
             return self.node(Clause::Words(Pattern::Fuzzy(word, distance), fields));
         }
+
         let is_prefix = self.take_here("*");
         let pattern = match (is_suffix, is_prefix) {
             (true, true) => Pattern::Infix(word),
@@ -447,6 +454,7 @@ impl<'a> Parser<'a> {
                 words.push((range, std::mem::take(&mut parts)));
             }
         });
+
         let mut terms = Vec::new();
         for (word, parts) in words {
             let whole = self.term(language.term(&text[word.clone()]))?;
@@ -456,6 +464,7 @@ impl<'a> Parser<'a> {
             let pieces = pieces.collect::<Result<_>>()?;
             terms.extend(union(vec![whole, self.intersection(pieces)]));
         }
+
         Ok(match terms.len() {
             0 => None,
             1 if !window.is_phrase => terms.pop(),
@@ -490,6 +499,7 @@ impl<'a> Parser<'a> {
                 b"false" | b"0" => Ok(false),
                 _ => Err(invalid()),
             };
+
             match (&*name, clause) {
                 ("weight", _) => {
                     *weight = parse_f64(value).filter(|it| *it >= 0.0).ok_or_else(invalid)?;
@@ -537,6 +547,7 @@ fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
         }
         _ => return,
     };
+
     let groups = grammar.synonyms.get(word).into_iter().flatten();
     let mut terms = Vec::from_iter(groups.map(|group| text::marked(text::SYNONYM, group)));
     if grammar.schema.any_text(fields, |it| matches!(it.kind, Kind::Text { is_phonetic: true, .. }))
@@ -551,6 +562,7 @@ fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
             terms.push(stem);
         }
     }
+
     if !terms.is_empty() {
         let expansions =
             terms.into_iter().map(|text| Clause::Term { text, fields, is_expansion: true }.into());

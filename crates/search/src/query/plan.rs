@@ -140,6 +140,7 @@ impl<'a> Planner<'a> {
                 ids(keys.iter().filter_map(|key| contents.id_of(key)).collect(), 0)
             }
         };
+
         matcher.weight *= node.weight;
         if matcher.name.is_empty() {
             matcher.name = profile::name(&node.clause);
@@ -193,6 +194,7 @@ impl<'a> Planner<'a> {
             self.readers += out.len() - before;
             self.is_cut_short |= terms.next().is_some();
         };
+
         let mut fits = pattern.tester();
         let around = match pattern {
             Pattern::Exact(text) => return keep(&mut std::iter::once(&text[..])),
@@ -212,6 +214,7 @@ impl<'a> Planner<'a> {
         if let Some(candidates) = around {
             return keep(&mut candidates.into_iter().filter(|text| fits(text)));
         }
+
         let head = pattern.head();
         let is_candidate = |text: &&[u8]| text.starts_with(head) && token::goes_on(1 + text.len());
         keep(&mut dictionary.texts_from(head).take_while(is_candidate).filter(|text| fits(text)));

@@ -352,6 +352,7 @@ impl<'a> Run<'a> {
         if !is_plain || self.timer.measures || self.index.schema.fields[at].kind != Kind::Numeric {
             return None;
         }
+
         let column = &self.index.contents.columns[at];
         let mut numbers = column.numbers(0..=u64::MAX);
         let mut best = self.best();
@@ -387,6 +388,7 @@ impl<'a> Run<'a> {
                 Continue(())
             });
         }
+
         let nearest = self.index.nearest(count, near, filter.as_ref());
         let mut scores = HashMap::new();
         if filter.is_some()
@@ -401,6 +403,7 @@ impl<'a> Run<'a> {
         if let Some(at) = near.yields {
             self.distances[at] = nearest.iter().copied().collect();
         }
+
         let mut best = self.best();
         for (id, _) in &nearest {
             best.add(self.found(*id, scores.get(id).copied().unwrap_or(0.0)));

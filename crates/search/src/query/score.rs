@@ -157,6 +157,7 @@ impl Rating<'_> {
                 return note.noted(score, || format!("Hamming score is {score:.2}"));
             }
         };
+
         let sum = self.sum(root, doc, note.child());
         note.set_text(|| {
             let mut text =
@@ -169,6 +170,7 @@ impl Rating<'_> {
             }
             text
         });
+
         if norm == Some(0) {
             return 0.0;
         }
@@ -227,6 +229,7 @@ impl Rating<'_> {
         let f = f64::from(count);
         let average = self.average_len;
         let idf = term.map_or(1.0, |(_, idf)| idf);
+
         match (self.scorer, term) {
             (Scorer::DisMax, _) => note.noted(weight * f, || {
                 format!("DISMAX {:.2} = Weight {weight:.2} * Frequency {f}", weight * f)

@@ -120,6 +120,7 @@ impl Input<'_> {
         for _ in 0..self.integer()? {
             self.field(&mut fields)?;
         }
+
         let mut words = vec![catalog::INDEX.to_vec(), name.clone(), b"ON".to_vec(), self.string()?];
         self.list("PREFIX", &mut words)?;
         for option in ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"] {
@@ -127,6 +128,7 @@ impl Input<'_> {
                 words.extend([option.into(), value]);
             }
         }
+
         let score = self.part()?.double()?;
         let language = self.integer()?;
         let language = Language::numbered(language).ok_or(Corrupt)?.name();
@@ -137,17 +139,20 @@ impl Input<'_> {
         if flags & HAS_STOP_WORDS != 0 {
             self.list("STOPWORDS", &mut words)?;
         }
+
         let at = records.len();
         let synonyms = if flags & HAS_SYNONYMS != 0 { self.integer()? } else { 0 };
         for _ in 0..synonyms {
             let head = vec![catalog::SYNONYM.to_vec(), name.clone(), self.string()?];
             records.push([head, self.strings()?].concat());
         }
+
         let timeout_ms = self.integer()?;
         if flags & TEMPORARY != 0 {
             push(&mut words, &format!("TEMPORARY {}", timeout_ms / 1000));
         }
         push(&mut words, "SCHEMA");
+
         // The index must be loaded before its synonyms.
         records.insert(at, [words, fields].concat());
         let aliases = self.strings()?.into_iter();
@@ -165,6 +170,7 @@ impl Input<'_> {
             words.extend([path, b"AS".to_vec()]);
         }
         words.push(name);
+
         let kind = self.integer()?;
         let options = self.integer()?;
         let _sort_index = self.integer()?;
@@ -188,6 +194,7 @@ impl Input<'_> {
             32 => push(words, if self.integer()? == 0 { "GEOSHAPE FLAT" } else { "GEOSHAPE" }),
             _ => return Err(Corrupt),
         }
+
         for (bit, flag) in FIELD_FLAGS {
             if options & bit != 0 {
                 push(words, &flag.name());

@@ -56,6 +56,7 @@ impl Schema {
             stop_words: text::STOP_WORDS.split(' ').map(Vec::from).collect(),
             ..Self::default()
         };
+
         let mut args = Cursor::new(words, 0);
         let mut filter = None;
         let mut language_field = None;
@@ -73,10 +74,12 @@ impl Schema {
             }
         }
         schema.options_end = words.len() - args.left() - 1;
+
         // These depend on ON HASH or ON JSON, which may be the last option.
         schema.language_field = language_field.map(|name| schema.raw_selector(name));
         schema.score_field = score_field.map(|name| schema.raw_selector(name));
         schema.payload_field = payload_field.map(|name| schema.raw_selector(name));
+
         if args.left() == 0 {
             return Err(error!("Fields arguments are missing").into());
         }
@@ -91,6 +94,7 @@ impl Schema {
             let field = schema.field(identifier, name, &mut args)?;
             schema.fields.push(field);
         }
+
         // The filter may name fields of the schema, so it is parsed after them.
         if let Some(text) = filter {
             let mut inputs = Vec::new();
@@ -158,6 +162,7 @@ impl Schema {
         if self.fields.len() >= FIELDS_MAX {
             return Err(error!("Schema is limited to {FIELDS_MAX} fields"));
         }
+
         let kind =
             args.take_next().ok_or_else(|| error!("Field `{shown}` does not have a type"))?;
         let mut kind = match &*keyword(kind) {
@@ -177,6 +182,7 @@ impl Schema {
             "GEOSHAPE" => return Err(error!("This server was built without GEOSHAPE fields")),
             _ => return Err(error!("Invalid field type for field `{shown}`")),
         };
+
         let mut flags = Vec::new();
         while field_option(&mut kind, &mut flags, args)? {}
         if flags.contains(&Flag::NoIndex) && flags.contains(&Flag::IndexMissing) {
@@ -189,6 +195,7 @@ impl Schema {
         }
         flags.sort();
         flags.dedup();
+
         let selector =
             Selector { is_numeric: kind == Kind::Numeric, ..self.raw_selector(identifier) };
         Ok(Field { name: name.to_vec(), selector, kind, flags })
@@ -233,6 +240,7 @@ fn field_option(kind: &mut Kind, flags: &mut Vec<Flag>, args: &mut Cursor<'_>) -
         Kind::Numeric | Kind::Geo => &[Sortable, Unf, NoIndex, IndexMissing],
         Kind::Vector(_) | Kind::Shape { .. } => &[NoIndex, IndexMissing],
     };
+
     let flag = allowed.iter().find(|flag| args.take(&flag.name()));
     flags.extend(flag);
     Ok(flag.is_some())
@@ -243,6 +251,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
     let algorithm = ["FLAT", "HNSW", "SVS-VAMANA"].into_iter().find(|known| *known == given);
     let algorithm = algorithm
         .ok_or_else(|| error!("Bad arguments for vector similarity algorithm: Unknown argument"))?;
+
     let mut pairs = Cursor::new(args.list("vector similarity number of parameters")?, 0);
     let mut element = None;
     let mut metric = None;
@@ -250,6 +259,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
     let mut graph = GraphOptions { m: 16, ef_construction: 200 };
     let mut ef_runtime = 10;
     let mut epsilon = 0.01;
+
     while let Some(word) = pairs.take_next() {
         let name = keyword(word);
         let option = format!("vector similarity {algorithm} index {name}");
@@ -258,6 +268,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
             count if (1..=max).contains(&count) => Ok(count),
             _ => Err(error!("Bad arguments for {option}: Value is outside acceptable bounds")),
         };
+
         match (algorithm, &*name) {
             (_, "DIM") => dim = Some(up_to(DIM_MAX)?),
             ("HNSW", "M") => graph.m = up_to(M_MAX)?.max(2),
@@ -283,6 +294,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
             _ => return Err(error!("Bad arguments for algorithm {algorithm}: {}", shown(word))),
         }
     }
+
     let lacks = |name: &str| {
         error!(
             "Missing mandatory parameter: cannot create {algorithm} index without specifying {name} argument"

@@ -130,12 +130,14 @@ pub(super) fn create_rule(ctx: &mut Ctx<'_>) -> Result {
     if let Some(word) = ctx.args.get(6) {
         grid.align = time(word).ok_or_else(|| unparsable("alignTimestamp"))?;
     }
+
     let from = ctx.key(1);
     let to = ctx.key(2);
     let data = &mut ctx.data;
     if from.name == to.name {
         return Err(error("the source key and destination key should be different"));
     }
+
     let from_live = Live::of(data, from)?.ok_or(NO_KEY)?;
     if from_live.source.is_some() {
         return Err(error("the source key already has a source rule"));
@@ -147,6 +149,7 @@ pub(super) fn create_rule(ctx: &mut Ctx<'_>) -> Result {
     if to_live.source.is_some() {
         return Err(error("the destination key already has a src rule"));
     }
+
     let state = Accumulator::new(aggregator);
     let rule = Rule { destination: to.name.into(), grid, open: None, state };
     relink(data, from, &from_live, "ts.createrule:src", |_, rules| rules.push(rule))?;

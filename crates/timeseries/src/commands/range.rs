@@ -34,6 +34,7 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
     let options = Options::new(ctx, at + 2);
     // A longer reply would be cut off with its connection.
     let count = count(options)?.min(ctx.reply.room() / SAMPLE_REPLY_BYTES_MIN + 1);
+
     let mut more = Vec::new();
     let mut aggregation = aggregation(options, &mut more)?;
     if let Some(word) = options.word("ALIGN")? {
@@ -46,6 +47,7 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
         } else {
             time(word).ok_or_else(|| error("unknown ALIGN parameter"))?
         };
+
         let Some(aggregation) = &mut aggregation else {
             return Err(error("ALIGN parameter can only be used with AGGREGATION"));
         };
@@ -57,6 +59,7 @@ pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
         }
         aggregation.grid.align = align;
     }
+
     let values = options.after("FILTER_BY_VALUE").map(values).transpose()?;
     let times = options.after("FILTER_BY_TS").map(times).transpose()?;
     Ok(Query { from, to, order, count, times, values, aggregation, more })
@@ -101,6 +104,7 @@ fn aggregation(options: Options<'_>, more: &mut Vec<Aggregator>) -> Result<Optio
         }
         more.push(buckets(&[name, width])?.0);
     }
+
     let empty = options.position("EMPTY");
     if empty.is_some_and(|it| it != at + 3 && it != at + 5) {
         return Err(error("EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag"));
@@ -110,6 +114,7 @@ fn aggregation(options: Options<'_>, more: &mut Vec<Aggregator>) -> Result<Optio
             "BUCKETTIMESTAMP flag should be the 3rd or 4th flag after AGGREGATION flag",
         ));
     }
+
     let offset = match options.word("BUCKETTIMESTAMP")?.unwrap_or(b"-") {
         word if word == b"-" || is(word, "start") => 0,
         word if word == b"~" || is(word, "mid") => grid.width / 2,

@@ -51,6 +51,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 3 {
         return Err(wrong_arity(ctx.name()));
     }
+
     let key = ctx.key(1);
     let is_debug = Options::new(ctx, 2).has("DEBUG");
     // Redis 8 shows the policy that applies. Redis Stack shows only the series' own.
@@ -59,6 +60,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
         (env.compat == Compat::Redis8).then(|| Policy::ALL[env.limits.modules.duplicate_policy]);
     let live = Live::of(&mut ctx.data, key)?.unwrap_or_default();
     let series = existing(&mut ctx.data, key)?;
+
     let reply = &mut ctx.reply;
     let samples = series.samples();
     let settings = series.settings();
@@ -74,6 +76,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
     ] {
         field(reply, name).integer(number);
     }
+
     field(reply, "chunkType").status(match samples.encoding() {
         Encoding::Compressed => "compressed",
         Encoding::Uncompressed => "uncompressed",
@@ -83,6 +86,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
         Some(policy) => reply.status(policy.name()),
         None => reply.null(),
     }
+
     let labels = Vec::from_iter(series.labels.iter().map(|(name, value)| (name, Some(value))));
     replies::labels(field(reply, "labels"), &labels);
     reply.status("sourceKey");
@@ -90,6 +94,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
         Some(source) => reply.bulk(source),
         None => reply.null(),
     }
+
     replies::entries(field(reply, "rules"), live.destinations.len());
     for rule in live.rules(&series.links) {
         replies::entry(reply, &rule.destination, 3);
@@ -97,6 +102,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {
         reply.status(rule.state.aggregator().name().to_ascii_uppercase());
         reply.integer(rule.grid.align);
     }
+
     field(reply, "ignoreMaxTimeDiff").integer(settings.ignore.time);
     field(reply, "ignoreMaxValDiff").double(settings.ignore.value);
     if is_debug {

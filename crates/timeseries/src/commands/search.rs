@@ -61,6 +61,7 @@ fn find<T>(
     if matchers.is_empty() {
         return Err(error("please provide at least one matcher"));
     }
+
     let env = data.env;
     let db = data.db;
     let mut found = Vec::new();
@@ -82,6 +83,7 @@ fn find<T>(
             }
         });
     }
+
     if env.user.is_some_and(|user| !found.iter().all(|it| user.reads(&it.name))) {
         return Err(NOT_ALLOWED);
     }
@@ -251,19 +253,23 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
         Some([]) => return Err(error("missing labels for filter argument")),
         Some(expressions) => expressions,
     };
+
     let grouping = Grouping::parse(options)?;
     if grouping.is_some() && !query.more.is_empty() {
         return Err(error("GROUPBY is not allowed when multiple aggregators are specified"));
     }
+
     let excerpt = |it: &Series| (it.samples().excerpt(query.from, query.to), it.floor());
     let mut found = find(&mut ctx.data, expressions, excerpt)?;
     if options.has("LATEST") {
         add_latest(&mut ctx.data, &mut found);
     }
+
     let ranges = Ranges { query, shown };
     let Some(grouping) = grouping else {
         return each_entry(ctx, found, |reply, series| ranges.write_series(reply, &series));
     };
+
     let mut groups: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
     for series in &found {
         if let Some((_, value)) = series.labels.iter().find(|(name, _)| *name == grouping.label) {
@@ -303,16 +309,19 @@ impl Ranges<'_> {
             query.order = Order::Forward;
             query.count = usize::MAX;
         }
+
         let mut reduction = Reduction::new(reducer);
         for series in members {
             reduction.add(&query.run(series.input())?);
         }
+
         let sources = Vec::from_iter(members.iter().map(|series| series.name.as_slice()));
         let joined = sources.join(&b',');
         let labels: [(&[u8], &[u8]); 3] =
             [(label, value), (b"__reducer__", reducer.name().as_bytes()), (b"__source__", &joined)];
         // RESP3 has fields for the last two, and shows them as labels only if they are selected.
         let count = if reply.is_resp3() && matches!(self.shown, Shown::All) { 1 } else { 3 };
+
         let name = [label, b"=", value].concat();
         replies::entry(reply, &name, if reply.is_resp3() { 4 } else { 2 });
         self.shown.write(reply, labels.into_iter().take(count));

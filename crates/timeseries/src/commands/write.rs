@@ -132,6 +132,7 @@ fn add_sample(
             series.add(sample)
         }))
     })?;
+
     match outcome.ok_or(NO_KEY)? {
         Ok(changes) => links::apply(data, changes)?,
         Err(Refusal::Ignored(time)) => return Ok(Added::Ignored(time)),
@@ -181,6 +182,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
     let (triples, []) = ctx.args[1..].as_chunks::<3>() else {
         return Err(wrong_arity(ctx.name()));
     };
+
     let now = ctx.now().unix_ms;
     let mut logged = vec![Cow::Borrowed(ctx.arg(0))];
     let flush = |data: &mut Data<'_>, logged: &mut Vec<Cow<'_, [u8]>>| {
@@ -189,6 +191,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
             logged.truncate(1);
         }
     };
+
     ctx.reply.array(triples.len());
     for &[name, time, value] in triples {
         let key = ctx.data.key(name);
@@ -198,6 +201,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
             let live = live_for_add(data, key)?.ok_or(NOT_SERIES)?;
             add_sample(data, key, &live, sample, policy, "ts.add")
         });
+
         if let Ok(Added::Stored(_)) = added {
             let time = if time == b"*" { now.to_string().into_bytes().into() } else { time.into() };
             match policy {
@@ -211,11 +215,13 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
                 }
             }
         }
+
         match added {
             Ok(added) => ctx.reply.integer(added.time()),
             Err(error) => ctx.reply.error(error.0.as_bytes()),
         }
     }
+
     flush(&mut ctx.data, &mut logged);
     Ok(())
 }
@@ -229,9 +235,11 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
         // A mistake in the options of a new series is reported before any other.
         Given::parse(options)?;
     }
+
     let amount = parse_f64(ctx.arg(2)).ok_or_else(|| error("invalid increase/decrease value"))?;
     let word = options.word("TIMESTAMP")?.filter(|word| word != b"*");
     let time = word.map_or(Some(ctx.now().unix_ms), options::time).ok_or(BAD_TIME)?;
+
     let last = ctx.data.peek_module(key)?.and_then(|series: &Series| series.samples().last());
     let last = last.unwrap_or_default();
     if time < last.time {
@@ -239,10 +247,12 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
     } else if last.value.is_nan() {
         return Err(error("cannot increment/decrement NaN value"));
     }
+
     let words = if live.is_none() { put_new(ctx, options)? } else { Vec::new() };
     let live = live.unwrap_or_default();
     let sample = Sample { time, value: last.value + sign * amount };
     let added = add_sample(&mut ctx.data, key, &live, sample, Some(Policy::Last), event)?;
+
     if let Added::Stored(time) = added
         && (word.is_none() || !words.is_empty())
     {
@@ -251,6 +261,7 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
         let words = [vec!["TIMESTAMP".into(), time.to_string()], words].concat();
         log_with(&mut ctx.data, &ctx.args[..3], &words, &options.words[skipped..]);
     }
+
     ctx.reply.integer(added.time());
     Ok(())
 }

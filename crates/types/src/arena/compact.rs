@@ -74,12 +74,14 @@ impl Arena {
             self.trim_chunks(step);
             Ok(())
         })?;
+
         cursor.stage(2, |next| {
             step.each(next, self.large.end(), |step, index| {
                 self.defrag_large(index as u32, step, &mut relink);
             })
         })?;
         cursor.stage(3, |_| self.large.trim(step))?;
+
         cursor.stage(4, |next| {
             step.each(next, self.chunks.len(), |step, index| step.vec(&mut self.chunks[index]))?;
             step.vec(&mut self.chunks);
@@ -239,6 +241,7 @@ impl Arena {
         let size = class_size(class);
         let first = self.partial[class];
         let Some((page, _)) = self.page(Ref(page_start(source))) else { return Ok(()) };
+
         let mut copy = [0; LARGE_MIN];
         for from in page.blocks() {
             let to = match target {
@@ -246,12 +249,14 @@ impl Arena {
                 Target::Page | Target::SmallPage => self.alloc(size),
             };
             let is_full = self.partial[class] != first;
+
             relink(self, from, to);
             copy[..size].copy_from_slice(&self.bytes(from)[..size]);
             self.bytes_mut(to)[..size].copy_from_slice(&copy[..size]);
             self.free(from, size);
             *moves += 1;
             step.counts.hits += 1;
+
             if is_full {
                 break;
             }

@@ -100,6 +100,7 @@ impl Arena {
             let step = bytes.len();
             return Some((Page { bytes, step, live, start }, Ref(start.0 + 1)));
         }
+
         let page = page_of(start.0).0;
         let Some(&meta) = self.pages.get(page).filter(|meta| meta.live > 0) else {
             let next = match self.pages.get(page) {
@@ -111,6 +112,7 @@ impl Arena {
             let page = Page { bytes: &mut [], step: page_bytes(page), live: Blocks::NONE, start };
             return Some((page, Ref(next)));
         };
+
         let step = class_size(usize::from(meta.class));
         let mut live = Blocks::first(usize::from(meta.bump));
         let mut free = if meta.live < meta.bump { meta.free_head } else { NO_BLOCK };
@@ -118,6 +120,7 @@ impl Arena {
             live.remove(usize::from(free));
             free = next_free(&self.chunks, start.0 + u32::from(free) * (step / GRANULE) as u32);
         }
+
         let at = (start.0 & (CHUNK_GRANULES - 1)) as usize * GRANULE;
         let chunk = &mut self.chunks[(start.0 >> CHUNK_SHIFT) as usize];
         let bytes = &mut chunk[at..at + usize::from(meta.bump) * step];

@@ -208,6 +208,7 @@ fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<[Range<u64>; 9]> {
                 || to_east < 0 && west < bounds.west
                 || to_east > 0 && east > bounds.east)
     };
+
     let mut ranges: SmallVec<[Range<u64>; 9]> = SmallVec::new();
     for (i, way) in AROUND.into_iter().enumerate() {
         if useless(way) {

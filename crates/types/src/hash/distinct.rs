@@ -50,6 +50,7 @@ pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
     if n.saturating_mul(DRAW_UNTIL) >= len {
         return select(n, count(), all, random, emit);
     }
+
     let mut seen = HashSet::with_capacity(n);
     // At most a third of the items are selected, so at least two thirds of the draws are new. The
     // bound guards against many expired items, and a random source that repeats itself.
@@ -63,6 +64,7 @@ pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
             emit(item);
         }
     }
+
     let missing = n - seen.len();
     let left = count() - seen.len();
     select(missing, left, all.filter(|item| !seen.contains(item)), random, emit);

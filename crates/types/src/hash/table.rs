@@ -365,6 +365,7 @@ impl HashTable {
         if self.earliest_expiry().is_none_or(|earliest| earliest >= now_ms) {
             return 0;
         }
+
         let last_ms = now_ms - 1;
         let mut n = 0;
         let mut from = 0;
@@ -372,6 +373,7 @@ impl HashTable {
             let Some(segment) = self.table.due_segment(from, last_ms) else {
                 break;
             };
+
             let segments = self.table.segments();
             let due = self.due_in(segment, now_ms, most - n);
             for &value in &due {
@@ -384,9 +386,11 @@ impl HashTable {
                 }
             }
             n += due.len();
+
             // Restart if a removal merged segments, because that moves other fields.
             from = if self.table.segments() == segments { segment } else { 0 };
         }
+
         self.earliest_ms = self.table.earliest().unwrap_or(0);
         n
     }

@@ -176,6 +176,7 @@ impl<'a> HashRef<'a> {
             }
             return;
         };
+
         let mut live: Option<Vec<u32>> = None;
         for _ in 0..n {
             if live.is_none() {
@@ -183,6 +184,8 @@ impl<'a> HashRef<'a> {
                     emit(field);
                     continue;
                 }
+
+                // Random draws have found only expired fields, so the live ones are listed once.
                 let fields = table.values().filter(|&value| !table.field(value).is_expired(now_ms));
                 live = Some(fields.collect());
             }

@@ -125,6 +125,7 @@ pub(super) fn raise(
     if value > VALUE_MAX {
         return Ok(Raised::DoesNotFit);
     }
+
     let mut at = HEADER;
     let mut first = 0;
     let mut before = None;
@@ -140,6 +141,7 @@ pub(super) fn raise(
     if run.value >= value {
         return Ok(Raised::No);
     }
+
     let mut cut = SmallVec::new();
     append(&mut cut, run.value, index - first);
     append(&mut cut, value, 1);
@@ -147,6 +149,7 @@ pub(super) fn raise(
     if cut.len() > run.size && bytes.len() + cut.len() - run.size > max {
         return Ok(Raised::DoesNotFit);
     }
+
     if cut.len() == run.size {
         bytes[at..at + run.size].copy_from_slice(&cut);
     } else {

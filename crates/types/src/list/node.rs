@@ -174,6 +174,7 @@ impl Node {
         let mut at = 0;
         let mut kept_from = 0;
         let mut write = 0;
+
         while left > 0 {
             let Some((entry, after)) = packed::entry_at(self.bytes(), at) else {
                 break;
@@ -190,6 +191,7 @@ impl Node {
             }
             at = after;
         }
+
         let end = self.buf.len();
         self.buf.copy_within(start + kept_from.., start + write);
         self.buf.truncate(end - (kept_from - write));
@@ -273,6 +275,7 @@ impl Node {
             End::Back => start > 0,
             End::Front => capacity > self.buf.len(),
         };
+
         let most = limit.bytes as usize + limit.bytes as usize / 8;
         let wanted = if is_queue { (needed + needed / 8).min(most).max(needed) } else { needed };
         let capacity_new = memory::class(wanted).max(capacity);
@@ -281,6 +284,7 @@ impl Node {
             End::Back => start.min(free / 2),
             End::Front => capacity_new - len - (capacity - self.buf.len()).min(free / 2),
         };
+
         if capacity_new == capacity {
             if start_new > start {
                 self.buf.resize(start_new + len, 0);

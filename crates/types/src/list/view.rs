@@ -104,11 +104,13 @@ impl<'a> ListRef<'a> {
         if len == 0 {
             return;
         }
+
         let wanted = Entry::of(text);
         let unbounded = |n: usize| if n == 0 { usize::MAX } else { n };
         let mut most = unbounded(most);
         let looks = unbounded(looks).min(len);
         let mut skipped = rank.unsigned_abs().saturating_sub(1);
+
         let backwards = rank < 0;
         let elements =
             if backwards { self.range_rev(len - 1, looks) } else { self.range(0, looks) };
@@ -120,6 +122,7 @@ impl<'a> ListRef<'a> {
                 skipped -= 1;
                 continue;
             }
+
             found(if backwards { len - 1 - step } else { step });
             most -= 1;
             if most == 0 {

@@ -283,6 +283,7 @@ impl SetTable {
                 self.arena.bytes(Ref::from_raw(value)).first().into_iter().for_each(prefetch);
             });
         }
+
         while let Some(capture) = &self.capture.0 {
             let mut room = [0; 20];
             next = self.scan(capture.cursor, |member| {
@@ -292,6 +293,7 @@ impl SetTable {
                     copied.push(text, [&[], &[]]);
                 }
             });
+
             if next == 0 || copied.is_full() {
                 break;
             }
@@ -299,6 +301,7 @@ impl SetTable {
                 capture.cursor = next;
             }
         }
+
         ByHash::step(&mut self.capture, copied, next)
     }
 

@@ -263,6 +263,7 @@ impl TDigest {
         let [_, count, _, compressions] = integers(next)?;
         let _ = next()?.double()?;
         let unmerged = next()?.double()?;
+
         let has_bounds = min.is_finite() && max.is_finite() && min <= max;
         if count > digest.capacity() as u64 || count > 0 && !has_bounds {
             return Err(Corrupt);
@@ -270,6 +271,7 @@ impl TDigest {
             digest.add(min);
             return Ok(digest);
         }
+
         let means = (0..count).map(|_| next()?.double()).collect::<Result<Vec<_>, _>>()?;
         for mean in means {
             let weight = next()?.double()? as u64;
@@ -285,6 +287,7 @@ impl TDigest {
             digest.min = min;
             digest.max = max;
         }
+
         digest.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
         if unmerged.is_sign_positive() && count + digest.compression < digest.capacity() as u64 {
             digest.split();
@@ -394,6 +397,7 @@ impl Sorted {
         if position >= self.count as f64 - 1.0 {
             return self.max;
         }
+
         // The last node that begins at or before the position.
         let at = self.before.partition_point(|before| *before as f64 <= position).max(1) - 1;
         let at = if position < self.left_edge(at) { at.wrapping_sub(1) } else { at };
@@ -405,6 +409,7 @@ impl Sorted {
                 part_of(1.0, self.left_edge(0), position),
             );
         }
+
         let from = self.right_edge(at);
         if position < from || at == last && self.nodes[last].weight == 1 {
             return self.nodes[at].mean;
@@ -413,6 +418,7 @@ impl Sorted {
             let end = self.count as f64 - 1.0;
             return between(self.nodes[last].mean, self.max, part_of(from, end, position));
         }
+
         let to = self.left_edge(at + 1);
         let part = if to > from { part_of(from, to, position) } else { 1.0 };
         between(self.nodes[at].mean, self.nodes[at + 1].mean, part)
@@ -426,22 +432,26 @@ impl Sorted {
         if number > self.max {
             return self.count as f64;
         }
+
         let start = self.nodes.partition_point(|node| node.mean < number);
         let end = self.nodes.partition_point(|node| node.mean <= number);
         if start < end {
             let equal: u64 = self.nodes[start..end].iter().map(|node| node.weight).sum();
             return self.before[start] as f64 + equal as f64 / 2.0;
         }
+
         if start == 0 {
             // Interpolate between the minimum, whose weight counts as one half, and the first mean.
             let to = self.left_edge(0);
             return between(0.5, to.max(0.5), part_of(self.min, self.nodes[0].mean, number));
         }
+
         let from = self.right_edge(start - 1);
         if start == self.nodes.len() {
             let to = (self.count as f64 - 0.5).max(from);
             return between(from, to, part_of(self.nodes[start - 1].mean, self.max, number));
         }
+
         let low = self.nodes[start - 1].mean;
         let high = self.nodes[start].mean;
         between(from, self.left_edge(start).max(from), part_of(low, high, number))

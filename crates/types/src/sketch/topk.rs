@@ -157,6 +157,7 @@ impl TopK {
             *self.buckets.cell_mut(at) = bucket(print, count);
             return count;
         }
+
         let before = count;
         // Each unit of the increment is one attempt at decay. If the count reaches zero, the item
         // takes the bucket with the remaining units.
@@ -173,6 +174,7 @@ impl TopK {
                 }
             }
         }
+
         if count != before {
             *self.buckets.cell_mut(at) = bucket(owner, count);
         }
@@ -305,6 +307,7 @@ impl TopK {
         if heap.len() != k as usize * ENTRY_BYTES || !(decay > 0.0 && decay <= 1.0) {
             return Err(Corrupt);
         }
+
         let mut topk = Self::new(k, width, depth, decay).map_err(|TooLarge| Corrupt)?;
         topk.buckets.load(buckets)?;
         for (at, mut entry) in heap.chunks(ENTRY_BYTES).map(Reader::new).enumerate() {
@@ -312,6 +315,7 @@ impl TopK {
             let _ = entry.u32()?;
             let spare = entry.u64()?;
             let count = entry.u32()?;
+
             let mut item = next()?.string()?;
             item.pop().ok_or(Corrupt)?;
             topk.item_bytes += item.len();

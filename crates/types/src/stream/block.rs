@@ -234,9 +234,11 @@ impl Block {
         let body = &mut self.body;
         let texts: usize = pairs.iter().map(|text| text.len() + FRAME_MAX).sum();
         packed::grow(body, texts + INTEGERS * FRAME_MAX);
+
         listpack::push_int(body, if same { SAME_FIELDS } else { 0 });
         listpack::push_int(body, id.ms.wrapping_sub(self.master.ms) as i64);
         listpack::push_int(body, id.seq.wrapping_sub(self.master.seq) as i64);
+
         // The count includes the flags, both parts of the ID and, if stored, the field count.
         let pieces = if same {
             for pair in pairs.chunks_exact(2) {
@@ -250,6 +252,7 @@ impl Block {
             }
             2 * fields + 4
         };
+
         listpack::push_int(body, pieces as i64);
         self.elements += pieces as u32 + 1;
         self.live += 1;
@@ -408,6 +411,7 @@ impl Block {
         let fields = u32::try_from(fields).ok()?;
         let names_end = listpack::skip(&body, at, fields as usize)?;
         let (zero, start) = listpack::read_int(&body, names_end)?;
+
         let mut block = Self {
             master,
             start: u32::try_from(start).ok()?,
@@ -418,6 +422,7 @@ impl Block {
             elements: fields.checked_add(2)?,
             lately: Hint::default(),
         };
+
         let mut at = start;
         let mut last = None;
         while at < block.end_at() {
@@ -430,6 +435,7 @@ impl Block {
             if !sound || !flags_fit || block.place_before(place.next)?.at != at {
                 return None;
             }
+
             block.elements =
                 block.elements.checked_add(u32::try_from(pieces).ok()?)?.checked_add(1)?;
             if place.deleted {
@@ -440,6 +446,7 @@ impl Block {
             last = Some(place.id);
             at = place.next;
         }
+
         let counted = i64::from(block.live) == live && i64::from(block.dead) == dead;
         (zero == 0 && counted && block.live > 0).then_some(block)
     }

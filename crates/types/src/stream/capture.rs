@@ -231,6 +231,7 @@ impl Stream {
         let Some(capture) = &mut self.capture.0 else {
             return Step { is_last: true, ..Step::default() };
         };
+
         let mut step = Step::default();
         if capture.next.is_some() {
             step.parts.push(Part::Blocks(capture.blocks(&self.blocks)));
@@ -246,12 +247,14 @@ impl Stream {
                 step.parts.push(Part::Pending(group.captured_pending()));
                 is_over = !group.is_captured();
             }
+
             capture.is_in_group = !is_over;
             if is_over && let Some(name) = capture.groups.pop() {
                 let gone = capture.gone.remove(&name);
                 step.parts.extend(gone.map(|gone| Part::Remains(Remains(Box::new(gone)))));
             }
         }
+
         step.is_last = capture.next.is_none() && capture.groups.is_empty();
         if step.is_last {
             step.parts.extend(self.capture.end().map(Part::Remains));

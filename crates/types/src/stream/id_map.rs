@@ -78,6 +78,7 @@ impl<V> IdMap<V> {
             Ok(at) => return Some(std::mem::replace(&mut chunk[at].1, value)),
             Err(at) => at,
         };
+
         if chunk.len() == CHUNK {
             // The new key leaves no gap after the full chunk, so descending IDs share a chunk too.
             let upper = chunk.split_off(if at == CHUNK { CHUNK } else { CHUNK / 2 });
@@ -86,6 +87,7 @@ impl<V> IdMap<V> {
             self.chunks.insert(key, upper);
             return self.insert(id, value);
         }
+
         if chunk.len() == chunk.capacity() {
             chunk.reserve_exact((chunk.len() + 1).next_power_of_two().max(4) - chunk.len());
             self.capacity += chunk.capacity() - chunk.len();

@@ -128,6 +128,7 @@ pub(super) fn read(buf: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
         Some((Entry::Str(rest.get(header..end)?), end))
     };
     let second = || rest.get(1).map(|&byte| usize::from(byte));
+
     let (entry, used) = match first {
         0x00..=0x7F => (Entry::Int(i64::from(first)), 1),
         0x80..=0xBF => text(1, usize::from(first & 0x3F))?,
@@ -146,6 +147,7 @@ pub(super) fn read(buf: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
         0xF4 => int(8)?,
         _ => return None,
     };
+
     let next = at + used + Backlen::of(*rest.get(used)?).width(used);
     (next <= buf.len()).then_some((entry, next))
 }

@@ -59,10 +59,12 @@ impl<'a> Range<'a> {
                 };
                 continue;
             };
+
             let Some(place) = block.place(self.at) else {
                 self.block = None;
                 continue;
             };
+
             self.at = place.next;
             if place.id > self.end {
                 self.at = usize::MAX;

@@ -167,6 +167,7 @@ impl Stream {
             if trim.approximate && trim.limit > 0 && trimmed.count + live > trim.limit {
                 break;
             }
+
             if self.may_go(block, trim.bound) {
                 if remove {
                     // References to deleted entries stay, so that the result is the same for any blocks.
@@ -195,6 +196,7 @@ impl Stream {
     /// an entry within bounds.
     fn trim_block(&mut self, master: StreamId, trim: &Trim, trimmed: &mut Trimmed) -> bool {
         let Some(block) = self.blocks.get(&master) else { return false };
+
         let mut doomed = SmallVec::<[EntryHeader; 4]>::new();
         let mut at = block.first_at();
         let mut has_stopped = false;
@@ -206,12 +208,14 @@ impl Stream {
             if has_stopped {
                 break;
             }
+
             at = place.next;
             let is_needed = || trim.references == References::Respect && self.is_needed(place.id);
             if !place.deleted && !is_needed() {
                 doomed.push(place);
             }
         }
+
         self.keep_block(master);
         self.kill(master, &doomed);
         trimmed.count += doomed.len() as u64;

@@ -319,6 +319,7 @@ impl Table {
             *self = Self::new();
             return;
         }
+
         let segment = &self.segments[index];
         if segment.depth == 0 {
             let half = segment.buckets.len() / 2;
@@ -329,6 +330,7 @@ impl Table {
             }
             return;
         }
+
         let depth = segment.depth;
         let prefix = segment.prefix;
         let buddy = self.segment_index(prefix ^ (1 << (32 - depth)));
@@ -337,6 +339,7 @@ impl Table {
         if other.depth != depth || together * MERGE_FILL >= segment.capacity() {
             return;
         }
+
         let (keep, gone) = if prefix < other.prefix { (index, buddy) } else { (buddy, index) };
         // Draining resets the deadline count, so save it: merging changes no deadline.
         let deadlines = self.segments[gone].deadlines;
@@ -349,6 +352,7 @@ impl Table {
         for (hash, value) in values {
             place(kept, hash, value);
         }
+
         let prefix = kept.prefix;
         let depth = kept.depth;
         self.point(prefix, depth, keep);

@@ -178,6 +178,7 @@ impl Segment {
         let to = (from + by) & mask;
         let used = self.buckets[from].used();
         let guests = self.buckets[from].guests();
+
         // Try displaced values last: finding their home needs their key, a likely cache miss.
         for lane in lanes(used & !guests).chain(lanes(guests)) {
             let value = self.buckets[from].value(lane);
@@ -185,6 +186,7 @@ impl Segment {
                 0 => from,
                 _ => self.index(home_of(keyed.hash(value))),
             };
+
             let away = (from + self.buckets.len() - home) & mask;
             if away + by < WINDOW {
                 let tag = self.buckets[from].tag(lane);

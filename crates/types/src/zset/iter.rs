@@ -170,6 +170,7 @@ impl<'a, const L: usize, const F: usize> Iterator for TreeIter<'a, L, F> {
             }
             self.load();
         }
+
         let slot = match self.order {
             Order::Ascending => {
                 if let Some(ahead) = self.leaf.get(PREFETCH) {

@@ -275,6 +275,7 @@ pub(super) fn relieve<C: Child, const F: usize>(
     let room = |j: usize| C::CAPACITY - kids[j].width();
     let left = if i > 0 { room(i - 1) } else { 0 };
     let right = if i + 1 < children { room(i + 1) } else { 0 };
+
     // Require two free positions, so that both nodes have room afterwards, and a sixteenth of the
     // capacity, to amortize the copy.
     if left.max(right) >= (C::CAPACITY / 16).max(2) {
@@ -291,6 +292,8 @@ pub(super) fn relieve<C: Child, const F: usize>(
         index.refresh(from + 1, &*kids[from + 1]);
         return;
     }
+
+    // Splitting two nodes into three leaves them fuller than splitting one into two.
     let mut middle = kids[i].empty_beside();
     let from = i.min(children.saturating_sub(2));
     if children == 1 {
@@ -301,6 +304,7 @@ pub(super) fn relieve<C: Child, const F: usize>(
         right.give_front(right.width() / 3, &mut middle);
         index.refresh(from + 1, &*kids[from + 1]);
     }
+
     index.refresh(from, &*kids[from]);
     index.insert(from + 1, &middle);
     kids.insert(from + 1, Page::new(middle));
@@ -319,10 +323,12 @@ pub(super) fn mend<C: Child, const F: usize>(
         index.remove(i);
         return;
     }
+
     index.refresh(i, &*kids[i]);
     if width >= C::CAPACITY / 2 || kids.len() == 1 {
         return;
     }
+
     let last = kids.len() - 1;
     let from = match i {
         0 => 0,
@@ -330,6 +336,7 @@ pub(super) fn mend<C: Child, const F: usize>(
         i if kids[i - 1].width() <= kids[i + 1].width() => i - 1,
         i => i,
     };
+
     let (left, right) = neighbours(kids, from);
     let held = left.width();
     let sum = left.width() + right.width();

@@ -208,6 +208,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
                 _ => Change::Unchanged,
             };
         };
+
         let at = Ref::from_raw(self.members.value(place));
         let old = entry::score(self.arena.bytes(at));
         match decide(Some(old)) {
@@ -392,6 +393,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         let Some(mut capture) = self.capture.0.take() else {
             return Step { is_last: true, ..Step::default() };
         };
+
         let source = capture.removed.as_deref().unwrap_or(self);
         let end = match &capture.cursor {
             None => source.len(),
@@ -399,6 +401,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
                 source.tree.rank_of(precedes(&source.arena, Entry { member, score: *score }))
             }
         };
+
         let mut left = end;
         let mut cursor = None;
         let mut copied = Copied::new();
@@ -415,6 +418,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
             }
         }
         let cursor = cursor.map(|entry| (entry.score, entry.member.to_vec()));
+
         let mut step = Step::of(Part::Elements(copied));
         if left == 0 {
             let FromTop { kept, removed, .. } = *capture;

@@ -200,6 +200,7 @@ impl<'a> ZsetRef<'a> {
         if count >= len {
             return self.iter().for_each(emit);
         }
+
         if count > len / 2 {
             // Most entries are selected, so draw the ranks to omit instead.
             let mut left_out = distinct_ranks(len - count, len, rng).into_iter().peekable();
@@ -210,6 +211,7 @@ impl<'a> ZsetRef<'a> {
             }
             return;
         }
+
         let mut ranks = distinct_ranks(count, len, rng).into_iter().peekable();
         match self {
             Self::Packed(..) => {
@@ -396,6 +398,7 @@ impl Zset {
             Self::Tree(tree) => return tree.put_with(member, decide),
             Self::Packed(bytes, named) => (bytes, named),
         };
+
         if let Some(found) = packed::find(bytes, member) {
             return match decide(Some(found.score)) {
                 Some(score) if score != found.score && !score.is_nan() => {
@@ -405,6 +408,7 @@ impl Zset {
                 _ => Change::Unchanged,
             };
         }
+
         let Some(score) = decide(None).filter(|score| !score.is_nan()) else {
             return Change::Unchanged;
         };
@@ -416,6 +420,7 @@ impl Zset {
         {
             *named = Named::Large;
         }
+
         if *named == Named::Small || stays_packed(entries + 1, size) {
             packed::insert(bytes, signed(score, *named), member);
         } else {
@@ -481,12 +486,14 @@ impl Zset {
         if len > limits.zset_max_listpack_entries.max(LONG_ELEMENTS_MAX) {
             return;
         }
+
         let mut longest = 0;
         let mut size = 0;
         for entry in view.iter() {
             longest = longest.max(entry.member.len());
             size += entry::size(entry.score, entry.member.len());
         }
+
         let is_small = len <= limits.zset_max_listpack_entries
             && longest <= limits.zset_max_listpack_value
             && size <= packed::BYTES_MAX;
@@ -496,6 +503,7 @@ impl Zset {
         {
             return;
         }
+
         let mut bytes = Vec::with_capacity(packed::HEAD + size);
         for entry in view.iter() {
             packed::push(&mut bytes, signed(entry.score, named), entry.member);

@@ -121,6 +121,7 @@ fn vemb(ctx: &mut Ctx<'_>) -> Result {
     if !options.iter().all(|option| is(option, "raw")) {
         return Err(BAD_OPTION);
     }
+
     let reply = &mut ctx.reply;
     match element(&mut ctx.data, key, name)? {
         None => reply.null(),
@@ -159,6 +160,7 @@ fn vinfo(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.null_array();
         return Ok(());
     };
+
     let shape = set.shape();
     let numbers = [
         ("hnsw-m", shape.m as i64),
@@ -171,6 +173,7 @@ fn vinfo(ctx: &mut Ctx<'_>) -> Result {
         ("vset-uid", 0),
         ("hnsw-max-node-uid", set.last_uid() as i64),
     ];
+
     ctx.reply.map(1 + numbers.len());
     ctx.reply.status("quant-type");
     ctx.reply.status(shape.quantization.name());
@@ -194,6 +197,7 @@ fn vlinks(ctx: &mut Ctx<'_>) -> Result {
         [option] if is(option, "withscores") => true,
         _ => return Err(wrong_arity("VLINKS")),
     };
+
     let key = ctx.key(1);
     let name = ctx.arg(2);
     let reply = &mut ctx.reply;
@@ -201,6 +205,7 @@ fn vlinks(ctx: &mut Ctx<'_>) -> Result {
         reply.null();
         return Ok(());
     };
+
     let levels = set.neighbours(node);
     reply.array(levels.len());
     for links in levels.into_iter().rev() {
@@ -225,10 +230,12 @@ fn vrandmember(ctx: &mut Ctx<'_>) -> Result {
         [count] => Some(int_or(count, SAMPLE_NOT_INTEGER)?),
         _ => return Err(wrong_arity("VRANDMEMBER")),
     };
+
     // The set borrows the struct that holds the shared generator.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let mut below = |n: u32| rng.below(n.into()) as NodeId;
     let set = if count == Some(0) { None } else { ctx.data.module::<VectorSet>(ctx.key(1))? };
+
     let reply = &mut ctx.reply;
     match (set, count) {
         (set, None) => bulk_or_null(reply, set.map(|set| set.name(below(set.len())))),

@@ -69,9 +69,11 @@ impl<'a> Addition<'a> {
         if reduce.is_some_and(|dim| dim > vector.len()) {
             return Err(BAD_VECTOR);
         }
+
         let name = args.take_next().ok_or_else(|| wrong_arity("VADD"))?;
         let quantization = Quantization::Q8;
         let mut all = Self { reduce, vector, name, quantization, m: 16, ef: 200, attributes: None };
+
         while let Some(option) = args.take_next() {
             let mut value = || args.take_next().ok_or(BAD_OPTION);
             if is(option, "noquant") {

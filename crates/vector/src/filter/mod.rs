@@ -145,6 +145,7 @@ fn postfix(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
             }
         }
     }
+
     for step in waiting.into_iter().rev() {
         steps.push(step?);
     }

@@ -136,6 +136,7 @@ impl Graph {
             beam.offer(node, distance);
             open.push(Reverse(Scored { distance, order: seen.len() as u32, node }));
         }
+
         let mut effort = search.effort;
         let mut unseen = Vec::new();
         while let Some(Reverse(near)) = open.pop() {
@@ -144,10 +145,12 @@ impl Graph {
                 break;
             }
             effort = effort.checked_sub(1)?;
+
             // The filter may be slow, so it sees only the nodes that are opened.
             if is_result && (search.accepts)(near.node) {
                 results.offer(near.node, near.distance);
             }
+
             let first_order = seen.len() as u32 + 1;
             unseen.clear();
             unseen.extend(self.links(near.node, level).iter().filter(|node| seen.insert(**node)));
