@@ -271,23 +271,8 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         return Err(BAD_TTL);
     }
 
-    let server = ctx.data.env.server;
-    let restore = if server.skips_checksums() {
-        ochre_rdb::dump::restore_unchecked
-    } else {
-        ochre_rdb::restore
-    };
     let payload = ctx.args[3];
-    check_version(payload, server)?;
-    let value = token::stoppable(|| restore(payload, ctx.data.env.limits))?.map_err(|error| {
-        let RestoreError::Value(why) = error else { return BAD_FOOTER };
-        if matches!(why, LoadError::ValkeyType { .. }) {
-            return ReplyError::new(format!("{BAD_VALUE}: {why}"));
-        }
-        let name = ochre_rdb::dump::kind_name(payload);
-        server.report(&format!("{name} integrity check failed in RESTORE: {why}"));
-        BAD_VALUE
-    })?;
+    let value = load_payload(payload, ctx.data.env)?;
     token::check()?;
 
     let expiry = match (ttl, given.absolute) {
@@ -328,6 +313,27 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
 
     ctx.reply.ok();
     Ok(())
+}
+
+/// Validates and decodes the payload of RESTORE. A corrupt value is reported in the server's log.
+fn load_payload(payload: &[u8], env: &Env<'_>) -> Result<LoadedValue> {
+    let server = env.server;
+    let restore = if server.skips_checksums() {
+        ochre_rdb::dump::restore_unchecked
+    } else {
+        ochre_rdb::restore
+    };
+    check_version(payload, server)?;
+
+    token::stoppable(|| restore(payload, env.limits))?.map_err(|error| {
+        let RestoreError::Value(why) = error else { return BAD_FOOTER };
+        if matches!(why, LoadError::ValkeyType { .. }) {
+            return ReplyError::new(format!("{BAD_VALUE}: {why}"));
+        }
+        let name = ochre_rdb::dump::kind_name(payload);
+        server.report(&format!("{name} integrity check failed in RESTORE: {why}"));
+        BAD_VALUE
+    })
 }
 
 /// Whether the key of RESTORE has been written during the running recovery.

@@ -151,7 +151,9 @@ fn add_to(
         return lend_bytes(data, key, Some(entry_ref), len, |bytes| {
             let mut raised = 0;
             for element in elements {
-                raised += usize::from(sketch::add_dense(bytes, element));
+                if sketch::add_dense(bytes, element) {
+                    raised += 1;
+                }
             }
             if raised > 0 {
                 sketch::forget_cached(bytes);
@@ -173,7 +175,9 @@ fn add_to(
 fn add_all(bytes: &mut Vec<u8>, elements: &[&[u8]], sparse_max: usize) -> Result<usize> {
     let mut raised = 0;
     for element in elements {
-        raised += usize::from(sketch::add(bytes, element, sparse_max).map_err(corrupt)?);
+        if sketch::add(bytes, element, sparse_max).map_err(corrupt)? {
+            raised += 1;
+        }
     }
     Ok(raised)
 }

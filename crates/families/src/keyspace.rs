@@ -142,35 +142,13 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
 /// slot scans only that slot, and the cursor is a position in it.
 fn scan(ctx: &mut Ctx<'_>) -> Result {
     let cursor: u64 = ochre_base::num::parse_u64(ctx.args[1]).ok_or(BAD_CURSOR)?;
-    let mut pattern = None;
-    let mut count = 10;
-    let mut wanted = None;
-    let mut options = Cursor::new(ctx.args, 2);
-    while let Some(word) = options.take_next() {
-        if is(word, "match") && options.left() > 0 {
-            pattern = Some(options.need()?).filter(|pattern| !is_match_all(pattern));
-        } else if is(word, "count") && options.left() > 0 {
-            count = int(options.need()?)?;
-            if count < 1 {
-                return Err(SYNTAX);
-            }
-        } else if is(word, "type") && options.left() > 0 {
-            let name = options.need()?;
-            if ctx.data.env.compat == Compat::Valkey9 && !is_type(name) {
-                let name = String::from_utf8_lossy(name);
-                return Err(ReplyError::new(format!("ERR unknown type name '{name}'")));
-            }
-            wanted = Some(name);
-        } else {
-            return Err(SYNTAX);
-        }
-    }
+    let ScanArguments { pattern, count, type_name } = ScanArguments::parse(ctx)?;
 
     let db = ctx.db();
     let shown = Visibility::new(ctx);
     let is_wanted = |key: &Listed<'_>| {
         pattern.is_none_or(|pattern| matches(pattern, key.name, Case::Sensitive))
-            && wanted.is_none_or(|kind| is(kind, key.kind().name()))
+            && type_name.is_none_or(|kind| is(kind, key.kind().name()))
             && shown.is_here(key.name)
     };
 
@@ -230,6 +208,45 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
 
     let next = if shard >= shards { 0 } else { inner / CURSOR_STEP * SHARD_SPAN + shard };
     answer_scan(ctx, next, &names)
+}
+
+/// The options of SCAN.
+struct ScanArguments<'a> {
+    /// `None` if every key matches.
+    pattern: Option<&'a [u8]>,
+    /// At least 1.
+    count: i64,
+    type_name: Option<&'a [u8]>,
+}
+
+impl<'a> ScanArguments<'a> {
+    fn parse(ctx: &Ctx<'a>) -> Result<Self> {
+        let mut pattern = None;
+        let mut count = 10;
+        let mut type_name = None;
+        let mut options = Cursor::new(ctx.args, 2);
+        while let Some(word) = options.take_next() {
+            if is(word, "match") && options.left() > 0 {
+                pattern = Some(options.need()?).filter(|pattern| !is_match_all(pattern));
+            } else if is(word, "count") && options.left() > 0 {
+                count = int(options.need()?)?;
+                if count < 1 {
+                    return Err(SYNTAX);
+                }
+            } else if is(word, "type") && options.left() > 0 {
+                let name = options.need()?;
+                if ctx.data.env.compat == Compat::Valkey9 && !is_type(name) {
+                    let name = String::from_utf8_lossy(name);
+                    return Err(ReplyError::new(format!("ERR unknown type name '{name}'")));
+                }
+                type_name = Some(name);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+
+        Ok(Self { pattern, count, type_name })
+    }
 }
 
 fn answer_scan(ctx: &mut Ctx<'_>, next: u64, names: &[Vec<u8>]) -> Result {

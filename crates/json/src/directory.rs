@@ -93,7 +93,9 @@ impl Names {
         let (mut places, tag) = self.probe(name);
         let slot = tag | (chunk as u32 + 1);
         let at = places.find(|at| [0, slot].contains(&self.slots[*at])).unwrap_or_default();
-        self.used += usize::from(self.slots[at] == 0);
+        if self.slots[at] == 0 {
+            self.used += 1;
+        }
         self.slots[at] = slot;
     }
 

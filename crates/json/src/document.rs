@@ -88,7 +88,9 @@ impl Json {
     pub(crate) fn apply(&mut self, edits: Edits<'_>) {
         let mut edits = edits.outermost();
         let bytes = Arc::make_mut(&mut self.bytes);
-        if let Some(directory) = self.directory.as_mut().filter(|_| edits.len() <= FEW_EDITS) {
+        if let Some(directory) = self.directory.as_mut()
+            && edits.len() <= FEW_EDITS
+        {
             let directory = Arc::make_mut(directory);
             while edits.pop_if(|last| directory.edit(bytes, last)).is_some() {}
             if edits.is_empty() && directory.padding() < bytes.len() / 3 {

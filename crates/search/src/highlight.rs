@@ -167,7 +167,9 @@ impl<'a> Highlighter<'a> {
         let mut matches = Vec::<Match>::new();
         let mut word_number = 0;
         language.split(text, |range, is_part| {
-            word_number += usize::from(!is_part);
+            if !is_part {
+                word_number += 1;
+            }
             if token::goes_on(10 + 10 * self.patterns.len())
                 && self.may_be_wanted(&text[range.clone()], language)
                 && self.is_wanted(&language.term(&text[range.clone()]), language)

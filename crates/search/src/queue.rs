@@ -282,7 +282,9 @@ impl Queue {
     pub(crate) fn next_step(&self, goal: Place) -> Option<Step> {
         let mut state = self.state.lock();
         while !state.has_reached(goal) {
-            if let Some((place, name)) = state.first_waiting(goal).filter(|_| !state.is_full()) {
+            if let Some((place, name)) = state.first_waiting(goal)
+                && !state.is_full()
+            {
                 return Some(Step::Copy(*place, Arc::clone(name)));
             } else if state.has_ready() {
                 return Some(Step::Apply);

@@ -45,7 +45,9 @@ fn conditions<'a>(mut args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
     std::iter::from_fn(move || {
         let word = *args.split_off_first()?;
         let begins_list = !std::mem::take(&mut is_first) && LISTS.iter().any(|it| is(word, it));
-        if let Some(count) = args.first().and_then(|it| parse_u64(it)).filter(|_| begins_list) {
+        if let Some(count) = args.first().and_then(|it| parse_u64(it))
+            && begins_list
+        {
             args = args.get((count as usize).saturating_add(1)..).unwrap_or(args);
         }
         Some(word)

@@ -73,7 +73,11 @@ impl Rule {
 
     /// The value of the open bucket so far.
     pub(crate) fn latest(&self) -> Option<Sample> {
-        let open = self.open.filter(|_| !self.state.is_empty())?;
+        if self.state.is_empty() {
+            return None;
+        }
+
+        let open = self.open?;
         Some(Sample { time: open.first, value: self.state.value() })
     }
 

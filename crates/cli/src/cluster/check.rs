@@ -88,26 +88,7 @@ pub(super) fn check(
         "[OK] All nodes agree about slots configuration."
     });
 
-    log(">>> Check for open slots...");
-    for node in &cluster.nodes {
-        for (state, slots) in
-            [("migrating", &node.own.migrating), ("importing", &node.own.importing)]
-        {
-            if !slots.is_empty() {
-                log_problem(&format!(
-                    "[WARNING] Node {node} has slots in {state} state {}.",
-                    list(slots.keys().copied())
-                ));
-                problems.open.extend(slots.keys());
-            }
-        }
-    }
-    if !problems.open.is_empty() {
-        log_problem(&format!(
-            "[WARNING] The following slots are open: {}.",
-            list(problems.open.iter().copied())
-        ));
-    }
+    problems.open = open_slots(cluster);
 
     log(">>> Check slots coverage...");
     problems.uncovered = (0..SLOTS as u16)
@@ -123,6 +104,33 @@ pub(super) fn check(
         problems.scattered = search_owners(cluster)?;
     }
     Ok(problems)
+}
+
+/// Finds and reports the slots that are migrating or importing.
+fn open_slots(cluster: &Cluster) -> BTreeSet<u16> {
+    log(">>> Check for open slots...");
+    let mut open = BTreeSet::new();
+    for node in &cluster.nodes {
+        for (state, slots) in
+            [("migrating", &node.own.migrating), ("importing", &node.own.importing)]
+        {
+            if !slots.is_empty() {
+                log_problem(&format!(
+                    "[WARNING] Node {node} has slots in {state} state {}.",
+                    list(slots.keys().copied())
+                ));
+                open.extend(slots.keys());
+            }
+        }
+    }
+
+    if !open.is_empty() {
+        log_problem(&format!(
+            "[WARNING] The following slots are open: {}.",
+            list(open.iter().copied())
+        ));
+    }
+    open
 }
 
 fn search_owners(cluster: &mut Cluster) -> Result<BTreeSet<u16>> {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use ochre_base::slot::slot_of;
 
 use super::moves::migrate;
-use super::nodes::{Cluster, ranges};
+use super::nodes::{Cluster, Node, ranges};
 use super::{check, fail, log, log_problem, node};
 use crate::modes::keyspace::is_cluster;
 use crate::modes::sync::download;
@@ -156,26 +156,7 @@ pub(super) fn backup(options: &Options, mut cluster: Cluster, directory: &Path) 
             download(target, &directory.join(name), false)?;
         }
 
-        let string = |text: &str| quote(text.as_bytes(), false);
-        let slots = Vec::from_iter(
-            ranges(own.slots.iter().copied())
-                .iter()
-                .map(|(first, last)| format!("[{first},{last}]")),
-        );
-        let fields = [
-            ("name", string(&own.id)),
-            ("host", string(&target.host)),
-            ("port", target.port.to_string()),
-            ("replicate", own.primary.as_deref().map_or("null".into(), string)),
-            ("slots", format!("[{}]", slots.join(","))),
-            ("slots_count", own.slots.len().to_string()),
-            ("flags", string(if own.is_primary() { "master" } else { "slave" })),
-            ("current_epoch", own.epoch.to_string()),
-        ];
-        described.push(format!(
-            "  {{\n{}\n  }}",
-            fields.map(|(name, value)| format!("    \"{name}\": {value}")).join(",\n")
-        ));
+        described.push(node_json(node));
     }
 
     let path = directory.join("nodes.json");
@@ -190,4 +171,27 @@ pub(super) fn backup(options: &Options, mut cluster: Cluster, directory: &Path) 
     }
     log(&format!("[OK] Backup created into: {}", directory.display()));
     Ok(())
+}
+
+/// A node's entry in the `nodes.json` of a backup.
+fn node_json(Node { own, target, .. }: &Node) -> String {
+    let string = |text: &str| quote(text.as_bytes(), false);
+    let slots = Vec::from_iter(
+        ranges(own.slots.iter().copied()).iter().map(|(first, last)| format!("[{first},{last}]")),
+    );
+    let fields = [
+        ("name", string(&own.id)),
+        ("host", string(&target.host)),
+        ("port", target.port.to_string()),
+        ("replicate", own.primary.as_deref().map_or("null".into(), string)),
+        ("slots", format!("[{}]", slots.join(","))),
+        ("slots_count", own.slots.len().to_string()),
+        ("flags", string(if own.is_primary() { "master" } else { "slave" })),
+        ("current_epoch", own.epoch.to_string()),
+    ];
+
+    format!(
+        "  {{\n{}\n  }}",
+        fields.map(|(name, value)| format!("    \"{name}\": {value}")).join(",\n")
+    )
 }

@@ -29,7 +29,9 @@ struct Counts {
 
 impl Counts {
     fn add(&mut self, reply: &Value) {
-        self.replies += u64::from(!matches!(reply, Value::Push(_)));
+        if !matches!(reply, Value::Push(_)) {
+            self.replies += 1;
+        }
         if let Some(error) = reply.error() {
             out::write_error(&[error, b"\n"].concat());
             self.errors += 1;

@@ -201,7 +201,9 @@ fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
     lend_bytes(&mut ctx.data, key, entry_ref, reach, |bytes| {
         for operation in operations {
             let (answer, differs) = operation.run(bytes);
-            changes += usize::from(differs || old_len < reach);
+            if differs || old_len < reach {
+                changes += 1;
+            }
             match answer {
                 Some(value) => reply.integer(value),
                 None => reply.null(),

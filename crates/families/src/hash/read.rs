@@ -291,7 +291,9 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         count += 1;
         if with_values {
             write_entry(reply, field.value);
-            count += usize::from(!pairs_apart);
+            if !pairs_apart {
+                count += 1;
+            }
         }
     };
 

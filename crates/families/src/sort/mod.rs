@@ -15,6 +15,8 @@
 //!
 //! Source: documentation of SORT of Redis 7.2; texts and order of checks as redis-server 7.0.15.
 
+use std::ops::Range;
+
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;
 use ochre_base::token;
@@ -166,7 +168,7 @@ impl<'a> Query<'a> {
     }
 
     /// The part of an ordered collection that must be loaded. Afterwards, LIMIT counts from its start.
-    fn take_part(&mut self, len: usize) -> std::ops::Range<usize> {
+    fn take_part(&mut self, len: usize) -> Range<usize> {
         if self.keeps_order {
             part(len, std::mem::take(&mut self.offset), self.count)
         } else {
@@ -179,7 +181,11 @@ impl<'a> Query<'a> {
 fn visited(call: &Preview<'_>) -> Option<usize> {
     let query = Query::parse(call.args, false).ok()?;
     let is_ordered = query.keeps_order && call.value()?.set().is_none();
-    let count = usize::try_from(query.count).ok().filter(|_| is_ordered)?;
+    if !is_ordered {
+        return None;
+    }
+
+    let count = usize::try_from(query.count).ok()?;
     Some(count.saturating_mul(1 + query.gets.len()))
 }
 
@@ -192,14 +198,7 @@ fn sort_ro(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
-    const BAD_WEIGHT: ReplyError =
-        ReplyError::fixed("ERR One or more scores can't be converted into double");
-
     let mut query = Query::parse(ctx.args, may_store)?;
-    // Newer servers refuse an empty weight and leading blanks, but an older primary has accepted them.
-    let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_obeyed;
-    let weight = |text: &[u8]| if is_strict { parse_f64(text) } else { order::weight(text) };
-
     let key = ctx.key(1);
     let (elements, is_set) = load(ctx, key, &mut query)?;
 
@@ -215,32 +214,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     let chosen = if query.keeps_order {
         range.map(|at| at as u32).collect()
     } else {
-        let order = if query.descending { Order::Descending } else { Order::Ascending };
-        match (&query.by, query.alpha) {
-            (None, true) => elements.by_bytes(range, order),
-            (None, false) => {
-                let weights = elements.iter().map(weight).collect::<Option<Vec<f64>>>();
-                elements.by_weight(&weights.ok_or(BAD_WEIGHT)?, range, order)
-            }
-            (Some(by), true) => {
-                let texts = order::Texts::load(&elements, |element, out| {
-                    by.append(&mut ctx.data, element, out)
-                })?;
-                elements.by_texts(&texts, range, order)
-            }
-            (Some(by), false) => {
-                let mut text = Vec::new();
-                let mut weights = Vec::with_capacity(elements.len());
-                for element in elements.iter() {
-                    token::check()?;
-                    text.clear();
-                    let found = by.append(&mut ctx.data, element, &mut text);
-                    let weight = if found { weight(&text) } else { Some(0.0) };
-                    weights.push(weight.ok_or(BAD_WEIGHT)?);
-                }
-                elements.by_weight(&weights, range, order)
-            }
-        }
+        sort_elements(ctx, &query, &elements, range)?
     };
 
     match query.target {
@@ -248,6 +222,48 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
         // The row of SORT says that it writes, but this call does not.
         None => Ok(token::stoppable(|| answer(ctx, &query, &elements, &chosen))?),
     }
+}
+
+/// Returns the indexes of the elements whose ranks are in `range`, in the query's order.
+fn sort_elements(
+    ctx: &mut Ctx<'_>,
+    query: &Query<'_>,
+    elements: &Elements,
+    range: Range<usize>,
+) -> Result<Vec<u32>> {
+    const BAD_WEIGHT: ReplyError =
+        ReplyError::fixed("ERR One or more scores can't be converted into double");
+
+    // Newer servers refuse an empty weight and leading blanks, but an older primary has accepted them.
+    let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_obeyed;
+    let weight = |text: &[u8]| if is_strict { parse_f64(text) } else { order::weight(text) };
+
+    let order = if query.descending { Order::Descending } else { Order::Ascending };
+    Ok(match (&query.by, query.alpha) {
+        (None, true) => elements.by_bytes(range, order),
+        (None, false) => {
+            let weights = elements.iter().map(weight).collect::<Option<Vec<f64>>>();
+            elements.by_weight(&weights.ok_or(BAD_WEIGHT)?, range, order)
+        }
+        (Some(by), true) => {
+            let texts = order::Texts::load(elements, |element, out| {
+                by.append(&mut ctx.data, element, out)
+            })?;
+            elements.by_texts(&texts, range, order)
+        }
+        (Some(by), false) => {
+            let mut text = Vec::new();
+            let mut weights = Vec::with_capacity(elements.len());
+            for element in elements.iter() {
+                token::check()?;
+                text.clear();
+                let found = by.append(&mut ctx.data, element, &mut text);
+                let weight = if found { weight(&text) } else { Some(0.0) };
+                weights.push(weight.ok_or(BAD_WEIGHT)?);
+            }
+            elements.by_weight(&weights, range, order)
+        }
+    })
 }
 
 /// Copies the elements that the query needs. Also returns whether the collection is a set.

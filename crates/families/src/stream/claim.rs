@@ -297,7 +297,6 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
 fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     const BAD_IDLE: ReplyError =
         ReplyError::fixed("ERR Invalid min-idle-time argument for XAUTOCLAIM");
-    const BAD_COUNT: ReplyError = ReplyError::fixed("ERR COUNT must be > 0");
 
     let key = ctx.key(1);
     let name = ctx.arg(2);
@@ -305,23 +304,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     let now_ms = ctx.now().unix_ms;
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let start = interval_start(ctx.arg(5))?;
-
-    let mut count = 100;
-    let mut just_id = false;
-    let mut options = Cursor::new(ctx.args, 6);
-    while options.left() > 0 {
-        if options.left() > 1 && options.take("count") {
-            count = int(options.need()?).map_err(|_| BAD_COUNT)?;
-            // The same bound as in Redis.
-            if !(1..=i64::MAX / 16).contains(&count) {
-                return Err(BAD_COUNT);
-            }
-        } else if options.take("justid") {
-            just_id = true;
-        } else {
-            return Err(SYNTAX);
-        }
-    }
+    let (count, just_id) = autoclaim_options(ctx.args)?;
 
     let Ctx { data, reply, .. } = ctx;
     // The cursor precedes the entries in the reply but is known only after them.
@@ -383,4 +366,28 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
 
     claims.log(data, key, name, consumer);
     Ok(())
+}
+
+/// Parses the options of XAUTOCLAIM. Returns COUNT, and whether JUSTID is given.
+fn autoclaim_options(args: &[&[u8]]) -> Result<(i64, bool)> {
+    const BAD_COUNT: ReplyError = ReplyError::fixed("ERR COUNT must be > 0");
+
+    let mut count = 100;
+    let mut just_id = false;
+    let mut options = Cursor::new(args, 6);
+    while options.left() > 0 {
+        if options.left() > 1 && options.take("count") {
+            count = int(options.need()?).map_err(|_| BAD_COUNT)?;
+            // The same bound as in Redis.
+            if !(1..=i64::MAX / 16).contains(&count) {
+                return Err(BAD_COUNT);
+            }
+        } else if options.take("justid") {
+            just_id = true;
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+
+    Ok((count, just_id))
 }

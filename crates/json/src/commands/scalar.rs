@@ -94,20 +94,25 @@ fn calculate(
             last.ok_or_else(|| missing(text, " or does not contains a number"))?,
         );
     } else {
-        out.push(b'[');
-        for (at, result) in results.into_iter().enumerate() {
-            if at > 0 {
-                out.push(b',');
-            }
-            match result {
-                Some(number) => print::put_number(&mut out, number),
-                None => out.extend_from_slice(b"null"),
-            }
-        }
-        out.push(b']');
+        put_number_array(&mut out, results);
     }
     ctx.reply.bulk(out);
     Ok(())
+}
+
+/// Appends a JSON array, with `null` for each match that was not a number.
+fn put_number_array(out: &mut Vec<u8>, results: impl IntoIterator<Item = Option<Number>>) {
+    out.push(b'[');
+    for (at, result) in results.into_iter().enumerate() {
+        if at > 0 {
+            out.push(b',');
+        }
+        match result {
+            Some(number) => print::put_number(out, number),
+            None => out.extend_from_slice(b"null"),
+        }
+    }
+    out.push(b']');
 }
 
 fn strappend(ctx: &mut Ctx<'_>) -> Result {

@@ -64,21 +64,7 @@ enum Condition {
 }
 
 fn set(ctx: &mut Ctx<'_>) -> Result {
-    let mut condition = Condition::Any;
-    let mut precision = None;
-    let mut options = Cursor::new(ctx.args, 4);
-    while let Some(word) = options.take_next() {
-        if is(word, "nx") && condition == Condition::Any {
-            condition = Condition::New;
-        } else if is(word, "xx") && condition == Condition::Any {
-            condition = Condition::Existing;
-        } else if is(word, "fpha") && precision.is_none() {
-            precision = Some(Precision::parse(options.need()?)?);
-        } else {
-            return Err(SYNTAX);
-        }
-    }
-
+    let (condition, precision) = set_options(ctx.args)?;
     let key = ctx.key(1);
     let env = ctx.data.env;
     let max = env.string_max;
@@ -117,6 +103,26 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
     }
     ctx.reply.ok();
     Ok(())
+}
+
+/// Parses the options of JSON.SET: NX or XX, and FPHA.
+fn set_options(args: &[&[u8]]) -> Result<(Condition, Option<Precision>)> {
+    let mut condition = Condition::Any;
+    let mut precision = None;
+    let mut options = Cursor::new(args, 4);
+    while let Some(word) = options.take_next() {
+        if is(word, "nx") && condition == Condition::Any {
+            condition = Condition::New;
+        } else if is(word, "xx") && condition == Condition::Any {
+            condition = Condition::Existing;
+        } else if is(word, "fpha") && precision.is_none() {
+            precision = Some(Precision::parse(options.need()?)?);
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+
+    Ok((condition, precision))
 }
 
 /// The edits that store `new` at a path.

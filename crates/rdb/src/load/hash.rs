@@ -199,7 +199,9 @@ impl<'a> Builder<'a> {
         Encoded::of_entry(value).append_to(&mut self.packed);
         if self.stride == TRIPLE {
             Encoded::of_int(expiry as i64).append_to(&mut self.packed);
-            self.expiring += usize::from(expiry > 0);
+            if expiry > 0 {
+                self.expiring += 1;
+            }
         }
         Ok(())
     }

@@ -144,7 +144,9 @@ impl<'t> Parser<'t> {
     /// Consumes the next token if it is this word or sign.
     pub(super) fn eat(&mut self, text: &str) -> bool {
         let found = self.sees(0, &[text]);
-        self.at += usize::from(found);
+        if found {
+            self.at += 1;
+        }
         found
     }
 

@@ -48,7 +48,9 @@ impl Parser<'_> {
             let mut height = parser.operand()?;
             while precedence(parser.word()) > floor {
                 let operator = parser.word();
-                parser.concatenations += usize::from(operator == b"..");
+                if operator == b".." {
+                    parser.concatenations += 1;
+                }
                 parser.accept()?;
 
                 let is_right_associative = matches!(operator, b".." | b"^");

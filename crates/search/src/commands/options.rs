@@ -193,7 +193,9 @@ pub(crate) fn find_into(
 /// Counts a query that its time limit cuts short, unless the `earlier` warning shows that it is
 /// counted. Fails if the server is configured to answer with an error instead of partial results.
 pub(crate) fn allow_timeout(data: &Data<'_>, earlier: Option<&str>) -> Result {
-    if let Some(search) = data.service::<Search>().filter(|_| earlier != Some(TIMED_OUT)) {
+    if let Some(search) = data.service::<Search>()
+        && earlier != Some(TIMED_OUT)
+    {
         search.timeouts.fetch_add(1, Ordering::Relaxed);
     }
     if data.env.limits.modules.fails_on_timeout {

@@ -125,20 +125,8 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
         }
     }
 
-    let max = common.settings.results_max;
-    if own.page.count > max {
-        return Err(error!("LIMIT exceeds maximum of {max}"));
-    } else if own.page.skipped > max {
-        return Err(error!("OFFSET exceeds maximum of {max}"));
-    } else if own.explains && !own.with_scores {
-        return Err(error!("EXPLAINSCORE must be accompanied with WITHSCORES"));
-    } else if own.highlight.is_on()
-        && ["NOHL", "NOOFFSETS"].iter().any(|it| schema.options.contains(it))
-    {
-        return Err(error!(
-            "Cannot use highlight/summarize because NOOFSETS was specified at index level"
-        ));
-    } else if conditions.len() > RETURNED_MAX {
+    check_options(&own, &schema, common.settings.results_max)?;
+    if conditions.len() > RETURNED_MAX {
         return Err(error!("Too many filters"));
     }
 
@@ -158,6 +146,24 @@ fn parse<'a>(ctx: &Ctx<'a>, index: &Index, at: usize) -> Result<Arguments<'a>> {
         query.restrict(condition.into());
     }
     Ok(Arguments { query, common, options: own })
+}
+
+/// Rejects a page beyond `max` results, and options that conflict with each other or the index.
+fn check_options(options: &Options<'_>, schema: &Schema, max: usize) -> Result {
+    if options.page.count > max {
+        return Err(error!("LIMIT exceeds maximum of {max}"));
+    } else if options.page.skipped > max {
+        return Err(error!("OFFSET exceeds maximum of {max}"));
+    } else if options.explains && !options.with_scores {
+        return Err(error!("EXPLAINSCORE must be accompanied with WITHSCORES"));
+    } else if options.highlight.is_on()
+        && ["NOHL", "NOOFFSETS"].iter().any(|it| schema.options.contains(it))
+    {
+        return Err(error!(
+            "Cannot use highlight/summarize because NOOFSETS was specified at index level"
+        ));
+    }
+    Ok(())
 }
 
 fn returned<'a>(words: &'a [&'a [u8]]) -> Result<Vec<(&'a [u8], &'a [u8])>> {
@@ -319,12 +325,23 @@ fn find(
         return options::find(ctx, request, profile);
     }
 
-    // The field is not sortable, so every match is read.
-    let end = options.page.end();
+    find_by_unsortable(ctx, request, options.page, schema.selector(name), is_descending, profile)
+}
+
+/// Finds a page in the order of a field that the index does not store, so every match is read.
+fn find_by_unsortable(
+    ctx: &mut Ctx<'_>,
+    request: &mut Request,
+    page: Page,
+    selector: Selector,
+    is_descending: bool,
+    profile: &mut Option<Profile>,
+) -> Result<Found> {
+    let end = page.end();
     request.wanted.page = Page::first(if end == 0 { 0 } else { usize::MAX });
     let mut found = options::find(ctx, request, profile)?;
 
-    let selectors = [schema.selector(name)];
+    let selectors = [selector];
     let mut rest = std::mem::take(&mut found.hits).into_iter();
     while rest.len() > 0 {
         token::check()?;
@@ -341,7 +358,7 @@ fn find(
 
     found.hits.sort_unstable_by(|a, b| by_sort_key(a, b, is_descending));
     found.hits.truncate(end);
-    found.hits.drain(..options.page.skipped.min(found.hits.len()));
+    found.hits.drain(..page.skipped.min(found.hits.len()));
     Ok(found)
 }
 

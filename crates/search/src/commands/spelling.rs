@@ -163,25 +163,37 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
 
     for (word, fields) in words {
         token::check()?;
-        let near_word = || Distance::new(word, distance);
-        let from = |start: &[u8]| contents.words.texts_from(start).map(|term| (term, term));
-        let known = near_word().search(|edits| edits.whole, from).map(|(term, _)| term);
-        let known = known.filter(|term| text::is_word(term));
-        let known = known.map(|term| (term, share(&contents, term, fields)));
-        let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
-
-        for terms in &included {
-            let from = |start: &[u8]| terms.range(start.to_vec()..).map(|term| (&term[..], term));
-            for (term, _) in near_word().search(|edits| edits.whole, from) {
-                near.entry(term).or_insert(0.0);
-            }
-        }
-
-        let mut near = Vec::from_iter(near);
-        near.sort_by(|a, b| b.1.total_cmp(&a.1));
+        let near = corrections(&contents, &included, word, fields, distance);
         write_corrections(&mut ctx.reply, word, &near);
     }
     Ok(())
+}
+
+/// The terms within `distance` edits of `word`, with their scores, best first.
+fn corrections<'a>(
+    contents: &'a Contents,
+    included: &[&'a BTreeSet<Vec<u8>>],
+    word: &[u8],
+    fields: FieldMask,
+    distance: usize,
+) -> Vec<(&'a [u8], f64)> {
+    let near_word = || Distance::new(word, distance);
+    let from = |start: &[u8]| contents.words.texts_from(start).map(|term| (term, term));
+    let known = near_word().search(|edits| edits.whole, from).map(|(term, _)| term);
+    let known = known.filter(|term| text::is_word(term));
+    let known = known.map(|term| (term, share(contents, term, fields)));
+    let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
+
+    for &terms in included {
+        let from = |start: &[u8]| terms.range(start.to_vec()..).map(|term| (&term[..], term));
+        for (term, _) in near_word().search(|edits| edits.whole, from) {
+            near.entry(term).or_insert(0.0);
+        }
+    }
+
+    let mut near = Vec::from_iter(near);
+    near.sort_by(|a, b| b.1.total_cmp(&a.1));
+    near
 }
 
 /// The share of the documents that have a term in one of these fields.

@@ -104,7 +104,7 @@ fn candidates<'d>(db: &'d Db, matchers: &[Vec<u64>]) -> Vec<&'d [u8]> {
 fn live_series<'d>(db: &'d Db, name: &[u8], now: Millis) -> Option<&'d Series> {
     let key = Key::new(name);
     let is_live = db.entry(db.find(key)?).is_live(now);
-    db.module_value(key).filter(|_| is_live)?.get()
+    if is_live { db.module_value(key)?.get() } else { None }
 }
 
 /// Fetches the open buckets of the sources, for LATEST.
