@@ -187,13 +187,13 @@ impl Segment {
                 _ => self.index(home_of(keyed.hash(value))),
             };
 
-            let away = (from + self.buckets.len() - home) & mask;
-            if away + by < WINDOW {
+            let distance = (from + self.buckets.len() - home) & mask;
+            if distance + by < WINDOW {
                 let tag = self.buckets[from].tag(lane);
                 self.buckets[from].clear(lane);
                 let moved = self.buckets[to].put(tag, value, true);
                 debug_assert!(moved.is_some(), "a hop ends in a bucket with a free lane");
-                if away == 0 {
+                if distance == 0 {
                     self.buckets[home].add_away();
                 }
                 return true;

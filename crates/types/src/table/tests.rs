@@ -25,12 +25,12 @@ fn check_counts(table: &Table, hash: fn(u32) -> u64) {
         for (at, bucket) in segment.buckets.iter().enumerate() {
             let here: Vec<u32> = segment::values_of(bucket).collect();
             let lanes = (0..bucket::LANES).filter(|lane| bucket.used() >> lane & 1 == 1);
-            let guests = lanes.filter(|lane| home(bucket.value(*lane)) != at);
-            let guests = guests.fold(0, |mask, lane| mask | 1 << lane);
+            let displaced = lanes.filter(|lane| home(bucket.value(*lane)) != at);
+            let guests = displaced.fold(0, |mask, lane| mask | 1 << lane);
             assert_eq!(bucket.guests(), guests);
-            let guests = guests.count_ones() as usize;
+            let displaced = guests.count_ones() as usize;
             let own = all.iter().filter(|value| home(**value) == at).count();
-            assert_eq!(usize::from(bucket.away()), own - (here.len() - guests));
+            assert_eq!(usize::from(bucket.away()), own - (here.len() - displaced));
         }
     }
 }
