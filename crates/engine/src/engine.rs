@@ -22,7 +22,7 @@ use ochre_pubsub::Channels;
 use crate::host::Host;
 use crate::state::clients::Clients;
 use crate::state::cluster::Cluster;
-use crate::state::config::RuntimeConfig;
+use crate::state::config::{RuntimeConfig, SettingsRef};
 use crate::state::debug::DebugSwitches;
 use crate::state::failover::Failover;
 use crate::state::group::Group;
@@ -273,8 +273,18 @@ impl Engine {
         }
     }
 
-    /// The configuration and its version.
-    pub fn runtime(&self) -> (Arc<RuntimeConfig>, u64) {
+    /// A snapshot of the current settings.
+    pub fn settings(&self) -> SettingsRef {
+        SettingsRef(self.runtime())
+    }
+
+    /// A snapshot of the current settings, with the values derived from them.
+    pub fn runtime(&self) -> Arc<RuntimeConfig> {
+        Arc::clone(&self.runtime.lock())
+    }
+
+    /// The configuration and its version, read together, for a caller that caches them.
+    pub fn versioned_runtime(&self) -> (Arc<RuntimeConfig>, u64) {
         let runtime = self.runtime.lock();
         (Arc::clone(&runtime), self.runtime_version.load(Ordering::Acquire))
     }
@@ -571,7 +581,7 @@ fn default_budget(facts: &crate::host::Facts) -> usize {
 
 impl ochre_command::server::Server for Engine {
     fn is_too_full_to_build(&self) -> bool {
-        let runtime = self.runtime().0;
+        let runtime = self.runtime();
         let is_limited = runtime.maxmemory > 0
             && !(self.primary_link.is_on() && runtime.settings.replica.ignore_maxmemory);
         let can_evict = runtime.policy != ochre_keyspace::evict::Policy::NoEviction
@@ -602,7 +612,7 @@ impl ochre_command::server::Server for Engine {
     fn flushed_all(&self) {
         // A running snapshot would save obsolete data.
         self.saves.cancel_if(|work| work == snapshots::Work::BackgroundSave);
-        if !self.loading.is_on() && !self.runtime().0.settings.save_points.is_empty() {
+        if !self.loading.is_on() && !self.settings().save_points.is_empty() {
             self.saves.change(|state| state.scheduled = true);
         }
     }
@@ -620,7 +630,7 @@ impl ochre_command::server::Server for Engine {
     }
 
     fn refuses_unknown_versions(&self) -> bool {
-        !self.runtime().0.settings.rdb_relaxed
+        !self.settings().rdb_relaxed
     }
 
     fn skips_checksums(&self) -> bool {

@@ -171,7 +171,7 @@ impl Worker {
     /// Creates the worker of event loop `index`. It is boxed because a running script takes
     /// ownership of it.
     pub fn new(engine: &'static Engine, index: u16, bin: LazyFree, seed: u64) -> Box<Self> {
-        let (runtime, runtime_version) = engine.runtime();
+        let (runtime, runtime_version) = engine.versioned_runtime();
         Box::new(Self {
             index,
             runtime,
@@ -244,7 +244,7 @@ impl Worker {
 
     fn refresh(&mut self, engine: &Engine) {
         if engine.runtime_version() != self.runtime_version {
-            (self.runtime, self.runtime_version) = engine.runtime();
+            (self.runtime, self.runtime_version) = engine.versioned_runtime();
         }
         self.all_are_slow = engine.debug.all_are_slow.load(Ordering::Relaxed);
         self.take_role(engine);

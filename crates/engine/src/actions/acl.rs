@@ -122,7 +122,7 @@ pub fn log_in_browser(
         let info = ClientInfo { addr: addr.to_owned(), ..ClientInfo::internal() };
         info.change_names(|names| names.name = "console".to_owned());
         let now = engine.host.now();
-        let runtime = engine.runtime().0;
+        let runtime = engine.runtime();
         let denial =
             Denial { reason: Reason::Auth, context: "toplevel", object: b"AUTH", username: name };
         log_denial(engine, &info, now, &runtime.settings, denial);
@@ -331,7 +331,7 @@ pub(crate) fn still_allows(
     let user = engine.acl.users().find(&name).cloned();
     let row = outer(engine.registry, row);
     let db = waiter.command.db.into();
-    let databases = engine.runtime().0.databases.into();
+    let databases = engine.runtime().databases.into();
     let request = Request { row: row.id, spec: &row.spec, args, db, databases };
     let denied = user.map_or(Err(Denied::Command), |user| user.check(&request));
     denied

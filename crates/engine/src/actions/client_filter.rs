@@ -328,7 +328,7 @@ pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut S
     let user = String::from_utf8_lossy(&user);
 
     // Tools for older Redis versions match the whole line.
-    let compat = engine.runtime().0.settings.compat;
+    let compat = engine.settings().compat;
     let capa = match (compat, info.has_flag(FLAG_CAPA_REDIRECT)) {
         (Compat::Valkey9, true) => " capa=r",
         (Compat::Valkey9, false) => " capa=",

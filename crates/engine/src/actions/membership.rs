@@ -89,7 +89,7 @@ pub(crate) fn leave_group(engine: &Engine) {
         let _all = engine.shards.lock_all();
         group::with(engine, |machine| machine.adopt(None));
         // The AOF still has the group's data.
-        let has_aof = engine.runtime().0.settings.append_only;
+        let has_aof = engine.settings().append_only;
         engine.saves.change(|state| state.rewrite_scheduled |= has_aof);
     }
 }

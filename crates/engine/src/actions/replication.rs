@@ -26,7 +26,7 @@ pub fn promote(engine: &'static Engine) {
         membership::end_group(engine);
     }
 
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let divergence = engine.primary_link.end_divergence();
     if let Some(divergence) = &divergence {
         // The other replicas have other data at the same offsets, so none may go on from there.
@@ -100,7 +100,7 @@ pub fn serve_waiting(engine: &Engine) {
 
     let mut waiting = engine.replicas.waiting.lock();
     waiting.retain(|(waiter, wait)| {
-        let is_in_vain = wait.local > Some(0) && !engine.runtime().0.settings.append_only;
+        let is_in_vain = wait.local > Some(0) && !engine.settings().append_only;
         if waiter.is_claimed() || !(is_in_vain || wait.is_met(engine)) {
             return !waiter.is_claimed();
         }

@@ -122,7 +122,7 @@ pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms
 #[inline]
 pub fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
     now_ms < engine.history.yields_until_ms.load(Ordering::Acquire)
-        && engine.runtime().0.settings.restart_protection
+        && engine.settings().restart_protection
 }
 
 /// The offset that a successor must have reached; `None` unless this primary yields.
@@ -143,7 +143,7 @@ pub(crate) fn found_lacking_ms(engine: &Engine) -> Option<i64> {
 /// replica can be ahead.
 pub(crate) fn cleared_offset(engine: &Engine) -> Option<u64> {
     let offset = engine.history.descent.lock().start.as_ref()?.cleared_offset;
-    engine.runtime().0.settings.restart_protection.then_some(offset)
+    engine.settings().restart_protection.then_some(offset)
 }
 
 /// Reports the file that keeps the data from before a full synchronization: in the event list, in

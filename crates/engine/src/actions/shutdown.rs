@@ -110,7 +110,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
         return if ends { Begun::Ends } else { Begun::Waits };
     }
 
-    let timeout_s = engine.runtime().0.settings.shutdown_timeout_s;
+    let timeout_s = engine.settings().shutdown_timeout_s;
     let timeout_ms = i64::try_from(timeout_s).unwrap_or(i64::MAX).saturating_mul(1000);
     let deadline_ms = if order.now { now_ms } else { now_ms.saturating_add(timeout_ms) };
 
@@ -272,7 +272,7 @@ fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), AskError> {
 fn await_successor(engine: &Engine) {
     /// Interval between checks of whether this node still owns slots, in seconds.
     const STEP_S: f64 = 0.01;
-    let timeout_ms = engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
+    let timeout_ms = engine.settings().cluster.manual_failover_timeout_ms;
     let deadline_ms = engine.host.now().steady_ms.saturating_add(timeout_ms);
     while engine.cluster.owns_slots() {
         plant!(ExitBeforeElection, return);

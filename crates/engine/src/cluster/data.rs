@@ -129,7 +129,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
 fn should_give_way(engine: &Engine) -> bool {
     engine.group.is_on()
         && group::with(engine, |machine| machine.is_cut_off())
-        && engine.cluster.replicas_up() > engine.runtime().0.settings.sync_replicas as u64
+        && engine.cluster.replicas_up() > engine.settings().sync_replicas as u64
 }
 
 impl Server for NodeData {
@@ -183,7 +183,7 @@ impl Server for NodeData {
 
     fn secure_writes(&mut self) {
         // Under the other policies, a stalled disk must not stop the heartbeats.
-        let settings = &self.engine.runtime().0.settings;
+        let settings = &self.engine.settings();
         if settings.append_sync == ochre_config::snapshot::AppendSync::Always {
             self.engine.host.write_log(self.engine, settings);
         }

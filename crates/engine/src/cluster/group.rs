@@ -88,7 +88,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     });
 
     plant!(GrantEarly, return true);
-    let deadline = engine.host.boot_time() + engine.runtime().0.settings.sync_timeout_ms;
+    let deadline = engine.host.boot_time() + engine.settings().sync_timeout_ms;
     while commit_point.outcome() == Outcome::Waiting && engine.host.boot_time() < deadline {
         engine.host.sleep(POLL_S);
     }

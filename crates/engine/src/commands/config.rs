@@ -98,7 +98,7 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let loading = cx.engine.loading.is_on() || cx.engine.loading.is_aside();
     let context = SetContext { local_client: cx.session.info.is_local, loading };
     change(cx.engine, &args[2..], context)?;
-    (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.runtime();
+    (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.versioned_runtime();
     if cx.runtime().settings.sync_replicas == 0 && cx.engine.group.is_on() && cx.held.is_none() {
         admit::step_aside(cx);
         membership::await_switch_off(cx.engine);
@@ -113,7 +113,7 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     let mut config = engine.config.lock();
     let folder = Settings::of(&config).dir;
     let change = config.set(pairs, context).map_err(|error| match error {
-        SetError::Loading => loading_error(engine.runtime().0.settings.compat),
+        SetError::Loading => loading_error(engine.settings().compat),
         other => text(&other),
     })?;
 
@@ -132,7 +132,7 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
         engine.host.log(&notice.to_string());
     }
 
-    let old = &engine.runtime().0.settings;
+    let old = &engine.settings();
     let concerns_cluster = old.cluster != settings.cluster
         || (old.port, old.tls.port) != (settings.port, settings.tls.port)
         || old.availability_zone != settings.availability_zone;

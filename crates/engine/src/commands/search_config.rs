@@ -52,7 +52,7 @@ fn set(cx: &mut Context<'_>, name: &[u8], value: &[u8]) -> Result {
     let id = find_argument(PREFIX, name).ok_or(ReplyError::fixed("Invalid option"))?;
     let pair = [id.directive().name.as_bytes(), argument_value(id, value)];
     config::change(cx.engine, &pair, SetContext { local_client: false, loading: false })?;
-    (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.runtime();
+    (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.versioned_runtime();
     cx.worker.needs_barrier = true;
     cx.reply().ok();
     Ok(())

@@ -186,7 +186,7 @@ pub fn scrape(engine: &'static Engine, format: Format) -> String {
     const WALK_EVERY_MS: i64 = 600_000;
 
     let now = engine.host.now();
-    let runtime = engine.runtime().0;
+    let runtime = engine.runtime();
     let mut report = report(engine, now, true);
     if engine.is_sentinel() {
         return Scrape::new(&report, format).finish();
@@ -294,7 +294,7 @@ pub fn readiness(engine: &Engine) -> Result<(), Unhealthy> {
     if is_replica && link.state != LinkState::Connected {
         return Err(Unhealthy::LinkDown);
     }
-    if is_replica && silent_ms > engine.runtime().0.settings.web.ready_lag_max_ms {
+    if is_replica && silent_ms > engine.settings().web.ready_lag_max_ms {
         return Err(Unhealthy::PrimarySilent(silent_ms / 1000));
     }
     if engine.cluster.handle().is_some_and(|handle| !handle.view().is_ok) {

@@ -136,7 +136,7 @@ pub fn build(
     let needs = |source: u8| sections.iter().any(|section| section.needs & source != 0);
     let mut stats = if needs(COMMANDS) { engine.all_stats() } else { engine.counters() };
     stats.defrag = engine.stats(0).defrag;
-    let (runtime, runtime_version) = engine.runtime();
+    let (runtime, runtime_version) = engine.versioned_runtime();
     let keys = if needs(KEYS) { count_keys() } else { KeyCounts::default() };
     let facts = if needs(FACTS) { engine.host.facts() } else { Facts::default() };
     let observed = Observed { engine, runtime, runtime_version, now, used, keys, facts, stats };

@@ -3,12 +3,27 @@
 //! [`RuntimeConfig`] holds the typed settings, plus derived values that commands would otherwise
 //! recompute.
 
+use std::ops::Deref;
+use std::sync::Arc;
+
 use ochre_config::snapshot::EvictionPolicy;
 use ochre_config::special::CLASS_NORMAL;
 use ochre_config::{Compat, Settings};
 use ochre_keyspace::evict::Policy;
 use ochre_keyspace::shard::DbIndex;
 use ochre_types::limits::Limits;
+
+/// A shared snapshot of the settings. It holds no lock, and CONFIG SET does not change it.
+#[derive(Debug)]
+pub struct SettingsRef(pub(crate) Arc<RuntimeConfig>);
+
+impl Deref for SettingsRef {
+    type Target = Settings;
+
+    fn deref(&self) -> &Settings {
+        &self.0.settings
+    }
+}
 
 /// An immutable copy of the settings, with derived values.
 #[derive(Debug, Clone)]

@@ -276,7 +276,7 @@ impl Export {
     }
 
     fn timeout_ms(&self) -> i64 {
-        self.engine.runtime().0.settings.repl_timeout_ms.max(1000)
+        self.engine.settings().repl_timeout_ms.max(1000)
     }
 
     /// Timeout for sending to the target or awaiting its reply.
@@ -362,7 +362,7 @@ impl Export {
 
             loop {
                 self.send_logged()?;
-                let settings = &self.engine.runtime().0.settings;
+                let settings = &self.engine.settings();
                 let now_ms = self.now_ms();
                 let rate = settings.cluster.move_rate;
                 let delay_us =
@@ -401,7 +401,7 @@ impl Export {
 
     /// Sends rounds of changes until a round is small, or the rounds stop shrinking.
     fn catch_up(&mut self) -> Result<(), ExportError> {
-        let lag = match self.engine.runtime().0.settings.cluster.move_lag {
+        let lag = match self.engine.settings().cluster.move_lag {
             0 => LAG,
             lag => usize::try_from(lag).unwrap_or(usize::MAX),
         };
@@ -450,7 +450,7 @@ impl Export {
 
     /// Completes the migration while writes to the slots are paused.
     fn hand_over(&mut self) -> Result<(), ExportError> {
-        let patience_ms = 2 * self.engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
+        let patience_ms = 2 * self.engine.settings().cluster.manual_failover_timeout_ms;
         let until_ms = self.now_ms() + patience_ms;
 
         self.send_changes()?;

@@ -76,7 +76,7 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
 
 /// This server's address for a node that is connected to it at `local_ip`.
 fn own_address(engine: &Engine, services: Services, local_ip: &str) -> Address {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let announced = &settings.replica.announce_ip;
     let host = if announced.is_empty() { local_ip } else { announced };
     Address { host: host.to_owned(), port: services.announced_port(settings) }
@@ -265,7 +265,7 @@ impl PeerLink {
         let mut client = match self.client.take() {
             Some(client) => client,
             None => {
-                let uses_tls = engine.runtime().0.settings.tls.replication;
+                let uses_tls = engine.settings().tls.replication;
                 let tls = uses_tls.then_some(&self.services.listening.tls);
                 NodeClient::dial(engine, tls, &self.address.host, self.address.port, PATIENCE)?
             }

@@ -197,7 +197,7 @@ impl MigrateWorker {
     /// Sends the round's commands and reads the replies.
     fn attempt(&mut self, round: &mut Round) -> Result<(), Broken> {
         let target = Arc::clone(&round.target);
-        let is_tls = self.engine.runtime().0.settings.tls.cluster;
+        let is_tls = self.engine.settings().tls.cluster;
         let is_reusable = |connection: &TargetConnection| {
             connection.login == target.login && connection.stream.get_ref().is_tls() == is_tls
         };
@@ -273,7 +273,7 @@ pub(super) fn dial(
     port: u16,
     patience: Duration,
 ) -> Result<Stream, DialError> {
-    let runtime = engine.runtime().0;
+    let runtime = engine.runtime();
     let source = runtime.settings.bind_source.as_deref();
     let mut failure = DialError::NoAddress;
     for address in resolve(host, port).map_err(DialError::Resolve)? {

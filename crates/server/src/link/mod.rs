@@ -59,7 +59,7 @@ impl Services {
 /// discarded data.
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
     safety_copy::report_existing(engine);
-    group::configure(engine, services, &engine.runtime().0.settings);
+    group::configure(engine, services, &engine.settings());
     let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
     instance::spawn("replica-link", move || replica::LinkThread::new(engine, services, bin).run())

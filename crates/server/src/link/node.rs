@@ -83,7 +83,7 @@ impl NodeClient {
     ) -> Result<Self, NodeError> {
         let view = engine.cluster.handle().ok_or(NodeError::NoCluster)?.view();
         let node = view.node(node).ok_or(NodeError::UnknownNode)?;
-        let settings = engine.runtime().0.settings.clone();
+        let settings = engine.settings().clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
         Self::dial(engine, has_tls.then_some(tls), &node.ip, port, PATIENCE)
@@ -97,7 +97,7 @@ impl NodeClient {
         port: u16,
         patience: Duration,
     ) -> Result<Self, NodeError> {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let stream = dial(engine, tls, host, port, patience).map_err(NodeError::Dial)?;
         let mut client = Self { client: Client::new(stream) };
         let user = &settings.replica.user;

@@ -312,13 +312,13 @@ impl LinkThread {
             view.down_since_ms = self.down_since_ms;
         });
 
-        let source = engine.runtime().0.settings.bind_source.clone();
+        let source = engine.settings().bind_source.clone();
         let connect_timeout =
             if engine.group.is_on() { GROUP_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         let tcp = connect(primary, source.as_deref(), connect_timeout)?;
 
         // Connecting can take seconds, so the settings are read again.
-        let runtime = engine.runtime().0;
+        let runtime = engine.runtime();
         let settings = &runtime.settings;
         configure_socket(&tcp, settings)?;
         let stream = self.wrap_in_tls(host, tcp, settings)?;
@@ -789,7 +789,7 @@ impl PrimaryConnection<'_> {
         }
 
         // The AOF comes first, because an acknowledgement may say that the batch is stored.
-        engine.host.write_log(engine, &engine.runtime().0.settings);
+        engine.host.write_log(engine, &engine.settings());
         replication::wake_loops(engine, None);
 
         self.info.last_seen.store(now.steady_ms / 1000, Ordering::Relaxed);

@@ -17,8 +17,7 @@ pub(crate) fn take_primary(engine: &'static Engine) {
     // A cluster replica must load its file as a replica, or it needs a full synchronization.
     let view = engine.cluster.handle().map(|handle| handle.view());
     if let Some(node) = view.as_ref().and_then(|view| view.my_primary()) {
-        let port =
-            if engine.runtime().0.settings.tls.replication { node.tls_port } else { node.port };
+        let port = if engine.settings().tls.replication { node.tls_port } else { node.port };
         if !node.ip.is_empty() && port != 0 {
             engine.primary_link.follow(Primary { host: node.ip.clone(), port });
         }

@@ -46,7 +46,7 @@ impl SafetyCopy {
     /// Starts a safety copy of the data, if its lineage and its relation to the primary's data
     /// require one.
     pub(super) fn begin(&mut self, engine: &'static Engine, lineage: &Lineage, relation: Relation) {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let view = engine.primary_link.view();
         // Keys in a data set that has had no write, as after DEBUG POPULATE, are in no history.
         let is_proved = relation == Relation::Behind && lineage.last_write != Point::EMPTY;
@@ -103,7 +103,7 @@ fn warn(error: &io::Error) {
 }
 
 fn copy(engine: &'static Engine) -> io::Result<()> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let now = engine.host.now();
     let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
     let file = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?;
@@ -139,7 +139,7 @@ fn make_room(settings: &Settings, bytes: u64, unix_s: i64) -> io::Result<PathBuf
 
 /// Reports the newest safety copy of an earlier process again, so that a restart does not hide it.
 pub(super) fn report_existing(engine: &Engine) {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let dated = |path: PathBuf| Some((disk::metadata(&path).ok()?.modified_s(), path));
     if let Some((unix_s, path)) = names(settings).into_iter().filter_map(dated).max() {
         restart::note_copy(engine, settings.shown(&path).to_string(), unix_s);

@@ -67,7 +67,7 @@ pub(super) fn receive(
     let engine = connection.context.engine;
     connection.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
 
-    let mode = engine.runtime().0.settings.replica.diskless_load;
+    let mode = engine.settings().replica.diskless_load;
     let is_in_group = engine.group.is_on();
     let is_direct = match mode {
         _ if is_in_group => mode == DisklessLoad::Swap,
@@ -113,7 +113,7 @@ fn load_diskless(
     }
     adopt_open_slots(engine, origin);
 
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let is_saved = !settings.save_points.is_empty() && !settings.append_only;
     engine.saves.change(|state| state.scheduled |= is_saved);
     Ok(())
@@ -127,7 +127,7 @@ fn load_from_disk(
     total: Option<u64>,
 ) -> Result<(), LinkError> {
     let engine = connection.context.engine;
-    let mut received = Received::create(&engine.runtime().0.settings.dir, total)?;
+    let mut received = Received::create(&engine.settings().dir, total)?;
     to_file(connection, &mut received)?;
     let received = received.finish()?;
 
@@ -158,7 +158,7 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 fn keep(connection: &PrimaryConnection<'_>, received: Replacement) {
     let engine = connection.context.engine;
     let clock = &connection.context.services.clock;
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
     if settings.rdb_del_sync_files && keeps_nothing {
         log::notice("Removing the RDB file used to load the data from the primary");
@@ -337,7 +337,7 @@ fn swap(
     let services = connection.context.services;
     let bin = connection.context.bin.clone();
     let now = services.clock.now();
-    let lazy = engine.runtime().0.settings.replica.lazy_flush;
+    let lazy = engine.settings().replica.lazy_flush;
 
     let is_same = *connection.resumable && engine.history.id() == position.lineage.current.id;
     let loading = if is_same {
@@ -431,7 +431,7 @@ fn replace(
     let services = connection.context.services;
     let bin = connection.context.bin.clone();
     let now = services.clock.now();
-    let lazy = engine.runtime().0.settings.replica.lazy_flush;
+    let lazy = engine.settings().replica.lazy_flush;
 
     let replacing;
     let loading = {

@@ -118,7 +118,7 @@ struct BackupTask {
 impl BackupTask {
     fn run(mut self) {
         while !self.is_stopping() {
-            let settings = self.engine.runtime().0.settings.backup.clone();
+            let settings = self.engine.settings().backup.clone();
             let wait = self.look(&settings);
             if !self.is_stopping() {
                 thread::park_timeout(wait);
@@ -218,7 +218,7 @@ impl BackupTask {
         destination: &Destination<'_>,
         settings: &BackupSettings,
     ) -> Result<(), BackupError> {
-        let folder = self.engine.runtime().0.settings.dir.clone();
+        let folder = self.engine.settings().dir.clone();
         let path = folder.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
         let (file, at_s) = self.take(&path)?;
 

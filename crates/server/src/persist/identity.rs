@@ -54,7 +54,7 @@ fn is_wanted(settings: &Settings) -> bool {
 }
 
 fn path(engine: &Engine) -> PathBuf {
-    engine.runtime().0.settings.dir.join(NAME)
+    engine.settings().dir.join(NAME)
 }
 
 fn write(path: &Path, kind: &str, identity: Identity) -> io::Result<()> {
@@ -100,7 +100,7 @@ impl IdentityFile {
     /// Gives the node its ID, after the data is loaded.
     pub(crate) fn start(&self, engine: &Engine) -> io::Result<()> {
         let _writing = self.writing.lock();
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let mut state = State { is_wanted: is_wanted(settings), ..State::default() };
         let mut stored = None;
         if settings.sync_replicas > 0 {
@@ -126,7 +126,7 @@ impl IdentityFile {
         }
         let _writing = self.writing.lock();
         if !is_wanted(settings)
-            && let Err(error) = remove(&engine.runtime().0.settings.dir)
+            && let Err(error) = remove(&engine.settings().dir)
         {
             log::warning(&format!("Cannot remove {NAME}: {}", reason(&error)));
             // The ID in the file then acknowledges nothing further.
@@ -154,7 +154,7 @@ impl IdentityFile {
             identity.current_term = identity.current_term.max(old.current_term);
         } else {
             if state.written.is_some() {
-                remove(&engine.runtime().0.settings.dir)?;
+                remove(&engine.settings().dir)?;
                 self.state.lock().written = None;
             }
             if aof.synced().is_none() {
@@ -184,7 +184,7 @@ impl IdentityFile {
     pub(crate) fn close(&self, engine: &Engine) {
         let _writing = self.writing.lock();
         let Some(identity) = group::with(engine, Machine::retire) else { return };
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let has_files = settings.append_only || disk::may_exist(&settings.dbfilename);
         if has_files && let Err(error) = write(&path(engine), CLOSED, identity) {
             let why = reason(&error);

@@ -62,7 +62,7 @@ pub(super) fn whole_aof(
 
 /// Keeps the data that was just loaded, before the keys of other nodes' slots are deleted.
 pub(crate) fn loaded_data(engine: &'static Engine) -> io::Result<()> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let copy = disk::unused_name(&settings.dbfilename.with_added_extension("before-cleanup"))?;
     if settings.append_only {
         let now = engine.host.now();

@@ -49,7 +49,7 @@ enum RestoreError {
 
 /// Downloads a backup if `restore-url` is set and no data file exists.
 pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()> {
-    let runtime = engine.runtime().0;
+    let runtime = engine.runtime();
     let settings = &runtime.settings;
     let url = &settings.backup.restore_url;
     if url.is_empty() {

@@ -56,7 +56,7 @@ pub(crate) fn save(engine: &'static Engine, claim: Claim) -> io::Result<()> {
 /// Writes an already started snapshot to the configured file.
 fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
     let background = claim.work() == Work::BackgroundSave;
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let dirty = cut.dirty;
     let result = replace_file(engine, settings, cut);
     let ended_s = engine.host.now().steady_ms / 1000;
@@ -143,7 +143,7 @@ pub(crate) fn write_aside(
     path: &Path,
     now: Now,
 ) -> io::Result<Replacement> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let mut cut = Cut::take(Reader::File, engine, now, || ());
     cut.origin = None;
     cut.write(engine, settings, path, false)?.finish()
@@ -245,7 +245,7 @@ impl Cut {
         at_cut: impl FnOnce(),
     ) -> Self {
         debug_assert!(engine.saves.running().is_some(), "a snapshot needs a claim");
-        let runtime = engine.runtime().0;
+        let runtime = engine.runtime();
         let settings = &runtime.settings;
         let clock = AccessClock {
             lfu: runtime.policy.is_lfu(),
@@ -461,7 +461,7 @@ fn cancel_if_inconsistent(engine: &Engine, records: &Records) {
 
 /// Writes a file without keys as the base file of a new AOF.
 pub(super) fn empty(engine: &'static Engine, path: &Path, now: Now) -> io::Result<Replacement> {
-    if engine.runtime().0.settings.aof_has_snapshot {
+    if engine.settings().aof_has_snapshot {
         return without_keys(engine, path, now, Reader::AofBase, true)?.finish();
     }
     let snapshot = without_keys(engine, &path.with_extension("rdb"), now, Reader::AofBase, true)?;
@@ -476,7 +476,7 @@ pub(super) fn without_keys(
     reader: Reader,
     with_functions: bool,
 ) -> io::Result<Temporary> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let temporary = Temporary::create(path)?;
     let sink = IoSink(BufWriter::new(temporary.file()));
     let sources = if with_functions { engine.scripts.sources() } else { Vec::new() };
@@ -572,7 +572,7 @@ fn after_keys(engine: &Engine, keys: u64) {
     }
 
     for key in 1..=keys {
-        let delay = engine.runtime().0.settings.key_save_delay;
+        let delay = engine.settings().key_save_delay;
         let mut left = match delay {
             0 => return,
             1.. => Duration::from_micros(delay.unsigned_abs()),
@@ -583,7 +583,7 @@ fn after_keys(engine: &Engine, keys: u64) {
 
         while !left.is_zero() {
             let is_over = engine.saves.is_cancelled() || engine.stopping.load(Ordering::Relaxed);
-            if is_over || engine.runtime().0.settings.key_save_delay == 0 {
+            if is_over || engine.settings().key_save_delay == 0 {
                 return;
             }
             let step = left.min(WAIT_STEP);
@@ -627,7 +627,7 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
         log::notice("Not saving: the data is not completely loaded.");
         return true;
     }
-    let configured = !engine.runtime().0.settings.save_points.is_empty();
+    let configured = !engine.settings().save_points.is_empty();
     if how == LastSave::Never || (how == LastSave::AsConfigured && !configured) {
         return true;
     }
@@ -649,7 +649,7 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
         return saves.try_claim(Work::BackgroundSave, now_s);
     }
 
-    let points = &engine.runtime().0.settings.save_points;
+    let points = &engine.settings().save_points;
     if points.is_empty() || (saves.has_failed() && now_s - state.tried_s < REST_S) {
         return None;
     }

@@ -88,7 +88,7 @@ struct Rules {
 
 impl Rules {
     fn of(engine: &Engine) -> Self {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         Self {
             is_diskless: settings.diskless_sync,
             delay_ms: settings.diskless_sync_delay_ms,
@@ -298,7 +298,7 @@ fn reader(requests: &[SyncRequest]) -> Reader {
 }
 
 fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io::Result<()> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let path = settings.dir.join(format!("temp-sync-{}.rdb", ochre_os::process::id()));
     let mut start = Start::default();
     let mut at_cut = || start.note(engine, requests);
@@ -402,7 +402,7 @@ fn send_stream(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> i
     }
     let target =
         ToReplicas { engine, stream: Arc::clone(&stream), chunk: Vec::with_capacity(CHUNK) };
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let sent = cut.write_to(engine, settings, target, false).and_then(|mut target| {
         target.write_all(mark.as_bytes())?;
         target.flush()

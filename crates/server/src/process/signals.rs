@@ -61,7 +61,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
                 SIGINT if interrupts > 1 && ends() => {
                     log::warning("You insist... exiting now.");
                     // There is such a file only if a save is running.
-                    let dir = &engine.runtime().0.settings.dir;
+                    let dir = &engine.settings().dir;
                     drop(ochre_disk::remove(&unfinished_snapshot(dir)));
                     ochre_os::process::exit(1);
                 }
@@ -74,7 +74,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
 }
 
 fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
-    let (runtime, _) = engine.runtime();
+    let runtime = engine.runtime();
     let (name, flags) = if interrupted {
         ("SIGINT", runtime.settings.shutdown_on_sigint)
     } else {

@@ -218,7 +218,7 @@ impl Driver {
 
     fn connect(&self, id: LinkId, ip: &str, port: u16) -> io::Result<Link> {
         let now_ms = self.now_ms();
-        let settings = &self.engine.runtime().0.settings;
+        let settings = &self.engine.settings();
         let source = settings.bind_source.as_deref();
         let connector = if settings.tls.replication { Some(self.tls.connector(ip)?) } else { None };
         Link::open(ip, port, source, connector.as_ref(), &self.registry, Token(id as usize), now_ms)
@@ -322,7 +322,7 @@ impl Driver {
 
     /// Writes the state to the file.
     fn save(&mut self) {
-        let settings = &self.engine.runtime().0.settings;
+        let settings = &self.engine.settings();
         let version = self.engine.acl.version();
         let has_new_users = version != self.saved_users && settings.aclfile.is_none();
         let users = has_new_users.then(|| self.engine.acl.users().lines(settings.compat));

@@ -100,7 +100,7 @@ impl Ochre {
                 return Err(io::Error::other(why.to_string()));
             }
         };
-        let url = url(&running.engine.runtime().0.settings);
+        let url = url(&running.engine.settings());
         Ok(Ochre { instance, running: Some(running), url, port: Mutex::new(()), _folder: folder })
     }
 
@@ -120,7 +120,7 @@ impl Ochre {
         if running.engine.stopping.load(Ordering::Relaxed) {
             return Err(ended(self.instance.failure()));
         }
-        let port = running.engine.runtime().0.settings.port;
+        let port = running.engine.settings().port;
         if port != 0 {
             return Ok(port);
         }

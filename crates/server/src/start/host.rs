@@ -226,7 +226,7 @@ impl Process {
         } else {
             instance::program_engine().get_or_init(|| engine);
         }
-        let rule = engine.runtime().0.settings.oom_score;
+        let rule = engine.settings().oom_score;
         if let Err(error) = self.oom_score.change(rule, engine.primary_link.is_on()) {
             log::warning(&format!("Unable to write oom_score_adj: {error}"));
         }
@@ -250,7 +250,7 @@ impl Process {
     /// Brings the AOF up to date before shutdown. Returns false if that fails.
     fn complete_aof(&self, engine: &'static Engine) -> bool {
         let lacks_data = engine.loading.is_on() || engine.loading.is_incomplete();
-        if !engine.runtime().0.settings.append_only || lacks_data {
+        if !engine.settings().append_only || lacks_data {
             return true;
         }
         if self.aof.finish(engine) && !engine.saves.state().rewrite_scheduled {
@@ -282,7 +282,7 @@ impl Process {
 
 /// The reason that `min-sync-replicas` cannot get its new value now, if any.
 fn group_obstacle(engine: &Engine, new: &Settings) -> Option<Cause> {
-    if [0, engine.runtime().0.settings.sync_replicas].contains(&new.sync_replicas) {
+    if [0, engine.settings().sync_replicas].contains(&new.sync_replicas) {
         return None;
     }
     if engine.group.is_on() {
@@ -335,7 +335,7 @@ impl Process {
         let dir = const { table::id("dir") };
         let maxclients = const { table::id("maxclients") };
         let runtime =
-            self.engine.get().filter(|_| changed.contains(&dir)).map(|engine| engine.runtime().0);
+            self.engine.get().filter(|_| changed.contains(&dir)).map(|engine| engine.runtime());
         if settings.append_only && runtime.is_some_and(|old| old.settings.dir != settings.dir) {
             return Err(Cause::AofIsOn.of(dir));
         }
@@ -450,7 +450,7 @@ impl Host for Process {
 
         // The engine still has the old settings, so this moves the HTTP ports back.
         if let Some(engine) = engine
-            && let Err(refused) = self.open_web(engine, &engine.runtime().0.settings)
+            && let Err(refused) = self.open_web(engine, &engine.settings())
         {
             log::warning(&refused.cause.to_string());
         }
@@ -530,7 +530,7 @@ impl Host for Process {
         }
         let saves = match how {
             LastSave::Never => false,
-            LastSave::AsConfigured => !engine.runtime().0.settings.save_points.is_empty(),
+            LastSave::AsConfigured => !engine.settings().save_points.is_empty(),
             LastSave::Always => true,
         };
         let _busy = saves.then(|| self.manager.busy("Saving data before shutdown"));
@@ -538,7 +538,7 @@ impl Host for Process {
     }
 
     fn reload(&self, engine: &'static Engine) -> Result<(), LoadFailed> {
-        let path = engine.runtime().0.settings.dbfilename.clone();
+        let path = engine.settings().dbfilename.clone();
         let now = self.clock.now();
         let size = load::size_at_start(engine);
         let _loading = engine.loading.begin(now.steady_ms / 1000, size);
@@ -561,7 +561,7 @@ impl Host for Process {
     }
 
     fn rewrite_aof(&self, engine: &'static Engine, claim: Claim) -> io::Result<()> {
-        let is_wanted = engine.runtime().0.settings.append_only;
+        let is_wanted = engine.settings().append_only;
         self.start_rewrite(engine, claim, if is_wanted { After::Written } else { After::Off })
     }
 

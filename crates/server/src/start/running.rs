@@ -239,8 +239,8 @@ impl Running {
         shared.aof.finish(engine);
         shared.identity.close(engine);
         // There is such a file only if a background save is running.
-        drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
-        crate::persist::aof::rewrite::remove_temporary(&engine.runtime().0.settings);
+        drop(disk::remove(&unfinished_snapshot(&engine.settings().dir)));
+        crate::persist::aof::rewrite::remove_temporary(&engine.settings());
 
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
@@ -407,7 +407,7 @@ impl Running {
         let engine = self.engine;
         let shared = self.shared;
         // Once a loop runs, only CONFIG SET may change the ports.
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         self.host.open_web(engine, settings).map_err(|refused| io::Error::other(refused.cause))?;
         let (bin, queue) = LazyFree::with_thread();
         instance::spawn("lazy-free", move || lazyfree::drain(&queue))?;
@@ -463,7 +463,7 @@ fn join_cluster(
         clock: &shared.clock,
         tls: &shared.listening.tls,
         settings: Box::new(|| {
-            let (runtime, version) = engine.runtime();
+            let (runtime, version) = engine.versioned_runtime();
             (version, runtime.settings.clone())
         }),
         stands_still: Box::new(|| engine.primary_link.is_halted()),

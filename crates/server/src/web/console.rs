@@ -74,7 +74,7 @@ impl Console {
 
     fn route(&mut self, request: &Request<'_>, peer: &Peer) -> Result<Answer, Response> {
         let engine = self.engine;
-        let runtime = self.engine.runtime().0;
+        let runtime = self.engine.runtime();
         let host = guard::check_host(request, &runtime.settings.web.console_hosts)?;
         // A proxy on this machine makes every browser look local, but passes on its host.
         let is_local = peer.is_local && guard::is_loopback(host) && !guard::is_forwarded(request);

@@ -67,12 +67,8 @@ pub(crate) fn translate(
 ) -> io::Result<Replacement> {
     // None of this memory is data.
     let _working = Working::begin();
-    let options = ReadOptions {
-        limits: engine.runtime().0.limits,
-        checksum: true,
-        relaxed: false,
-        size: None,
-    };
+    let options =
+        ReadOptions { limits: engine.runtime().limits, checksum: true, relaxed: false, size: None };
     let source = BufReader::new(File::open(snapshot.path())?);
     let mut reader = RdbReader::new(source, options).map_err(io::Error::other)?;
 

@@ -208,7 +208,7 @@ impl Later {
             return match verb {
                 Verb::Del => named.extend(args[1..].iter().map(|name| (origin, name.to_vec()))),
                 Verb::FlushDb => flushed.extend([origin]),
-                Verb::FlushAll => flushed.extend((0..engine.runtime().0.databases).map(Origin)),
+                Verb::FlushAll => flushed.extend((0..engine.runtime().databases).map(Origin)),
             };
         }
 
@@ -263,7 +263,7 @@ pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), ExtractE
         name: manifest.increments[first.start.file].name.clone(),
         offset: first.start.offset,
     });
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     read_all(engine, folder, &manifest, settings, &|| engine.host.now(), until.as_ref())?;
 
     let mut extractor =

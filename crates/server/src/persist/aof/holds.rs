@@ -331,7 +331,7 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
     }
     follow(&aof.state(), engine);
 
-    let runtime = engine.runtime().0;
+    let runtime = engine.runtime();
     let now_s = engine.host.now().unix_ms / 1000;
     let mut kept = Vec::new();
     for (deletion, hold) in holds {

@@ -141,7 +141,7 @@ impl State {
 
     /// Leaves nothing unwritten or unsynced. Returns whether the listed files now hold all data.
     fn finish(&mut self, engine: &Engine) -> bool {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let mut has_failed = false;
         if let Err(failure) = self.write(engine, settings) {
             self.fail(engine, settings, failure);
@@ -264,7 +264,7 @@ impl Aof {
             return Ok(());
         }
 
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let mut state = self.state();
         // The earlier writes are synced even if the disk has no room for this one.
         let written = state.write(engine, settings);
@@ -315,7 +315,7 @@ impl Aof {
         // Before the snapshot cut only the request is visible: the rewrite thread may not have
         // started.
         let is_ordered = engine.saves.running() == Some(Work::Rewrite);
-        let is_starting = !self.is_on() && is_ordered && engine.runtime().0.settings.append_only;
+        let is_starting = !self.is_on() && is_ordered && engine.settings().append_only;
         is_starting || self.state().phase == Phase::First
     }
 
@@ -365,7 +365,7 @@ impl Aof {
             if engine.stopping.load(Ordering::Relaxed) {
                 return;
             }
-            let policy = engine.runtime().0.settings.append_sync;
+            let policy = engine.settings().append_sync;
             if matches!(policy, AppendSync::EverySecond | AppendSync::Always) {
                 // A failure is in the log and in INFO.
                 drop(self.sync_now(engine));

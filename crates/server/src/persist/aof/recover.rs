@@ -110,7 +110,7 @@ pub(crate) fn load_copy(
         Some(until) => Some(until.find(folder, &manifest)?),
         None => None,
     };
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     read_all(engine, folder, &manifest, settings, &|| engine.host.now(), point.as_ref())
         .map_err(failed)?;
     Ok(())

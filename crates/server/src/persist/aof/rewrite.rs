@@ -68,7 +68,7 @@ impl Aof {
         after: After,
         now: &dyn Fn() -> Now,
     ) {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let phase = self.state().phase;
 
         // The gaps are counted before the cut. This rewrite may not close a later one.

@@ -37,7 +37,7 @@ fn cannot_open(error: io::Error) -> anyhow::Error {
 impl Aof {
     /// Locates the AOF at startup, and returns the number of bytes to load.
     pub(crate) fn find(&self, engine: &'static Engine) -> anyhow::Result<u64> {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let mut directory = Directory::of(settings);
         if disk::may_exist(&directory.manifest_path()) {
             directory.manifest = read_manifest(&directory.manifest_path())?;
@@ -65,7 +65,7 @@ impl Aof {
         now: &dyn Fn() -> Now,
         until: Option<&Until>,
     ) -> anyhow::Result<()> {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let mut directory = self.state().directory.clone();
         // A single-file AOF comes from Redis 6, even if it has no snapshot that says so.
         if single::is_base(&directory, settings) {
@@ -122,7 +122,7 @@ impl Aof {
         engine: &'static Engine,
         now: &dyn Fn() -> Now,
     ) -> Result<(), AofError> {
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let mut directory = Directory::of(settings);
         directory.manifest = read_manifest(&directory.manifest_path())?;
         let bytes = directory.bytes()?;
@@ -206,7 +206,7 @@ fn recover(
     until: &Until,
     now: &dyn Fn() -> Now,
 ) -> anyhow::Result<()> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let place = until.find(&directory.path, &directory.manifest)?;
     log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
     read_all(engine, &directory.path, &directory.manifest, settings, now, Some(&place))?;
@@ -225,7 +225,7 @@ fn begin_with_snapshot(
     directory: &mut Directory,
     now: &dyn Fn() -> Now,
 ) -> anyhow::Result<()> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let why = if is_empty(directory) {
         "There is no append-only file yet"
     } else {
@@ -245,7 +245,7 @@ fn replace_by_memory(
     label: &str,
     now: &dyn Fn() -> Now,
 ) -> io::Result<()> {
-    let settings = &engine.runtime().0.settings;
+    let settings = &engine.settings();
     let claim = engine.saves.claim_urgently(Work::Rewrite, now().steady_ms / 1000);
     let base = save::write_base(engine, settings, &temporary(settings), now(), || Ok(()));
     claim.end_rewrite(now().steady_ms / 1000, base.is_ok());

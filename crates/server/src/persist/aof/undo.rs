@@ -159,7 +159,7 @@ pub(crate) fn start(
         record_writes(engine, !transfer.job.is_preview);
         // A slow script may have written before the record began. Its commit puts that into the AOF.
         engine.shards.barrier();
-        engine.host.write_log(engine, &engine.runtime().0.settings);
+        engine.host.write_log(engine, &engine.settings());
         let outcome = transfer.run(&deletion);
         record_writes(engine, false);
         // The user may release the held files as soon as the job has ended.
@@ -277,7 +277,7 @@ impl Transfer {
 
         if payload.is_empty() {
             self.job.kept += 1;
-        } else if payload.len() > self.engine.runtime().0.string_max {
+        } else if payload.len() > self.engine.runtime().string_max {
             self.refuse("a value is larger than proto-max-bulk-len");
         } else if self.job.is_preview {
             self.names.add(name, "", 1);
@@ -376,7 +376,7 @@ impl Transfer {
         /// passes through.
         const GROWTH: usize = 16;
         let needed = ochre_base::memory::counted() + GROWTH * self.batch.len();
-        let runtime = self.engine.runtime().0;
+        let runtime = self.engine.runtime();
         let evicts = runtime.policy != Policy::NoEviction && runtime.maxmemory > 0;
         if evicts && !self.sent.is_empty() && needed > runtime.maxmemory {
             return Err(JobError::WouldEvict);

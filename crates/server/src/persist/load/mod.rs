@@ -115,7 +115,7 @@ impl LoadOptions<'_> {
 
 /// Size of the configured RDB file in bytes; 0 if it does not exist.
 pub(crate) fn size_at_start(engine: &Engine) -> u64 {
-    let path = &engine.runtime().0.settings.dbfilename;
+    let path = &engine.settings().dbfilename;
     // If stat fails, attempt the load anyway so that it reports the error.
     if disk::may_exist(path) { disk::metadata(path).map_or(1, |meta| meta.bytes.max(1)) } else { 0 }
 }
@@ -126,7 +126,7 @@ pub(crate) fn at_start(
     now: Now,
     took: &dyn Fn() -> Now,
 ) -> anyhow::Result<()> {
-    let path = engine.runtime().0.settings.dbfilename.clone();
+    let path = engine.settings().dbfilename.clone();
     if !disk::may_exist(&path) {
         restart::note_start(engine);
         return Ok(());
@@ -207,7 +207,7 @@ pub(crate) fn load_into<R: Read>(
     options: &LoadOptions<'_>,
     aside: Option<&Aside>,
 ) -> Result<(Counts, (Vec<u8>, R)), RdbError> {
-    let runtime = engine.runtime().0;
+    let runtime = engine.runtime();
     let read_options = ReadOptions {
         limits: runtime.limits,
         checksum: runtime.settings.rdb_checksum,
@@ -307,7 +307,7 @@ where
             }
             Piece::Foreign(key) => foreign.note(batch.db, key),
             Piece::Item(Item::End) => {
-                let may_skip = engine.runtime().0.settings.skips_unknown_modules;
+                let may_skip = engine.settings().skips_unknown_modules;
                 foreign.judge(may_skip).map_err(RdbError::UnknownTypes)?;
                 foreign::judge_definitions(engine, &definitions, may_skip)
                     .map_err(RdbError::Definitions)?;
@@ -358,10 +358,7 @@ where
 pub(crate) fn succeed(engine: &Engine, predecessor: Predecessor) {
     let is_news = engine.saves.predecessor() != predecessor;
     engine.saves.change(|state| state.predecessor = predecessor);
-    if is_news
-        && predecessor == Predecessor::Redis6
-        && engine.runtime().0.settings.save_format.is_none()
-    {
+    if is_news && predecessor == Predecessor::Redis6 && engine.settings().save_format.is_none() {
         log::notice(
             "The data is in the format of Redis 6, and is saved in it. That format lacks the counters \
              of streams. `save-format redis-7.0` keeps them.",

@@ -33,7 +33,7 @@ pub(crate) struct Pace {
 impl Pace {
     /// Creates the state for a new loader thread.
     pub(crate) fn new(engine: &'static Engine) -> Self {
-        let (runtime, version) = engine.runtime();
+        let (runtime, version) = engine.versioned_runtime();
         let delay = runtime.settings.key_load_delay;
         Self { engine, delay, version, keys: 0, logged_ns: engine.host.ticks_ns() }
     }
@@ -41,7 +41,7 @@ impl Pace {
     /// Whether `key-load-delay` is enabled.
     pub(crate) fn waits(&mut self) -> bool {
         if self.engine.runtime_version() != self.version {
-            let (runtime, version) = self.engine.runtime();
+            let (runtime, version) = self.engine.versioned_runtime();
             self.delay = runtime.settings.key_load_delay;
             self.version = version;
         }

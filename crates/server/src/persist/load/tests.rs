@@ -277,7 +277,7 @@ fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
     let try_load = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
         let manifest = Manifest::parse("file a.aof seq 1 type i").unwrap();
-        let settings = &engine.runtime().0.settings;
+        let settings = &engine.settings();
         let result = read_all(engine, &folder, &manifest, settings, &now, None);
         let result = result.map(drop).map_err(|error| error.to_string());
         let left = std::fs::read(&path).unwrap();
