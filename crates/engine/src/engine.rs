@@ -161,7 +161,7 @@ pub struct Engine {
     /// Number of times that a watchdog took over an event loop during a slow command.
     pub(crate) handovers: AtomicU64,
     /// The process is shutting down: no new commands.
-    pub stopping: AtomicBool,
+    stopping: AtomicBool,
     /// The switches of DEBUG.
     pub debug: DebugSwitches,
     /// Pub/Sub subscriptions.
@@ -376,6 +376,11 @@ impl Engine {
     #[inline]
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// Marks the server as shutting down. Each thread ends when it next checks [`Self::is_stopping`].
+    pub fn stop(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
     }
 
     /// The notifications that writers collect.

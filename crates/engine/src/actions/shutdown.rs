@@ -67,7 +67,7 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         promote_replica(engine, end);
     }
 
-    engine.stopping.store(true, Ordering::Relaxed);
+    engine.stop();
     engine.send_to_all(|| Message::Wake);
     true
 }

@@ -247,11 +247,11 @@ impl EventLoop {
                 self.loop_slot().thread.store(own_thread_id(), Ordering::Relaxed);
                 if let Err(error) = pool.time.measure(|| self.run()) {
                     *pool.failure.lock() = Some(error);
-                    self.engine.stopping.store(true, Ordering::Relaxed);
+                    self.engine.stop();
                     self.engine.send_to_all(|| Message::Wake);
                 }
             }
-            if self.engine.stopping.load(Ordering::Relaxed) || !self.stand_by() {
+            if self.engine.is_stopping() || !self.stand_by() {
                 break;
             }
         }
@@ -306,7 +306,7 @@ impl EventLoop {
         let mut all = vec![Seen::default(); pool.loops.len()];
         let mut quiet = 0;
 
-        while !self.engine.stopping.load(Ordering::Relaxed) {
+        while !self.engine.is_stopping() {
             if quiet >= QUIET && pool.may_rest() {
                 thread::park();
                 quiet = 0;
@@ -495,8 +495,7 @@ impl EventLoop {
     /// Blocks while DEBUG SLEEP suspends the server.
     #[cold]
     pub(super) fn stand_still(&self) {
-        while self.engine.primary_link.is_halted() && !self.engine.stopping.load(Ordering::Relaxed)
-        {
+        while self.engine.primary_link.is_halted() && !self.engine.is_stopping() {
             thread::sleep(STANDSTILL);
         }
     }

@@ -292,7 +292,7 @@ impl EventLoop {
     /// Runs until shutdown, or until another thread takes over the event loop.
     fn run(&mut self) -> io::Result<()> {
         let mut events = Events::with_capacity(EVENTS);
-        while !self.engine.stopping.load(Ordering::Relaxed) {
+        while !self.engine.is_stopping() {
             let timeout = self.prepare_to_sleep();
             match self.io.poll(&mut events, timeout) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,

@@ -327,7 +327,7 @@ impl Export {
         if self.info.is_killed.load(Ordering::Relaxed) {
             return Err(ExportError::Killed);
         }
-        if self.engine.stopping.load(Ordering::Relaxed) {
+        if self.engine.is_stopping() {
             return Err(ExportError::ShuttingDown);
         }
         let view = self.view()?;

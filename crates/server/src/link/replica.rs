@@ -162,7 +162,7 @@ impl LinkThread {
     pub(super) fn run(mut self) {
         let engine = self.context.engine;
         let mut pause = RETRY;
-        while !engine.stopping.load(Ordering::Relaxed) {
+        while !engine.is_stopping() {
             let patience = std::mem::replace(&mut pause, RETRY);
             let (primary, version) = engine.primary_link.await_change(self.version, patience);
             let Some(primary) = primary else {
@@ -423,7 +423,7 @@ impl LinkThread {
         // The callback runs whenever a read times out, and may end the handshake.
         let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
         let handshake = stream.shake_hands(|| {
-            let is_stopping = engine.stopping.load(Ordering::Relaxed);
+            let is_stopping = engine.is_stopping();
             if is_stopping || engine.primary_link.version() != self.version {
                 return Err(LinkError::Obsolete);
             }
@@ -494,7 +494,7 @@ impl PrimaryConnection<'_> {
     /// Fails if the link has been asked to close.
     fn check(&self) -> Result<(), LinkError> {
         let engine = self.context.engine;
-        let is_stopping = engine.stopping.load(Ordering::Relaxed);
+        let is_stopping = engine.is_stopping();
         if is_stopping || engine.primary_link.version() != self.version {
             return Err(LinkError::Obsolete);
         }

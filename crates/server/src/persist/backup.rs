@@ -17,7 +17,6 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_backup::{Destination, Keep, Schedule, name, retry_after_s, surplus};
@@ -127,7 +126,7 @@ impl BackupTask {
     }
 
     fn is_stopping(&self) -> bool {
-        self.engine.stopping.load(Ordering::Relaxed)
+        self.engine.is_stopping()
     }
 
     fn now_s(&self) -> i64 {
@@ -187,7 +186,7 @@ impl BackupTask {
         schedule: Schedule,
     ) -> Result<(), BackupError> {
         let engine = self.engine;
-        let stop = move || engine.stopping.load(Ordering::Relaxed);
+        let stop = move || engine.is_stopping();
         let destination = Destination::open(&settings.url, &stop)?;
 
         if !self.is_listed {

@@ -13,7 +13,6 @@
 
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 use ochre_backup::destination::Object;
 use ochre_backup::{Destination, Inspected, Tee, inspect};
@@ -78,7 +77,7 @@ fn data_file(settings: &Settings) -> Option<PathBuf> {
 }
 
 fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<(), RestoreError> {
-    let stop = || engine.stopping.load(Ordering::Relaxed);
+    let stop = || engine.is_stopping();
     let destination = Destination::open(url, &stop)?;
     let file = fetch(&destination, &settings.dir)?;
     install(settings, file).map_err(RestoreError::Install)

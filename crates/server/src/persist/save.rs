@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
@@ -582,7 +581,7 @@ fn after_keys(engine: &Engine, keys: u64) {
         };
 
         while !left.is_zero() {
-            let is_over = engine.saves.is_cancelled() || engine.stopping.load(Ordering::Relaxed);
+            let is_over = engine.saves.is_cancelled() || engine.is_stopping();
             if is_over || engine.settings().key_save_delay == 0 {
                 return;
             }

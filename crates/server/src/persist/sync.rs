@@ -20,7 +20,6 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
@@ -210,7 +209,7 @@ impl Syncs {
 
     /// Removes disconnected replicas from the queue, or all of them at shutdown.
     fn remove_disconnected(&self, engine: &Engine) {
-        let over = engine.stopping.load(Ordering::Relaxed);
+        let over = engine.is_stopping();
         // The IDs are copied, because no other lock may be taken under that of the queue.
         let waiting: Vec<u64> = self.lock().waiting.iter().map(|w| w.request.client).collect();
         let gone = |client: &u64| over || engine.clients.by_id(*client).is_none();

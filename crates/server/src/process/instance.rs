@@ -166,7 +166,7 @@ impl Instance {
         failure.get_or_insert_with(|| why.to_owned());
         drop(failure);
         if let Some(engine) = self.engine.get() {
-            engine.stopping.store(true, Ordering::Relaxed);
+            engine.stop();
             engine.send_to_all(|| Message::Wake);
         }
     }

@@ -7,7 +7,6 @@
 //! Source: behaviour of redis-server 7.0.15.
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::trace::{self, Trace};
@@ -45,11 +44,8 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
             if signal == SIGINT {
                 interrupts += 1;
             }
-            let ends = || {
-                engine.stopping.load(Ordering::Relaxed)
-                    || engine.shutdown.has_begun()
-                    || engine.shutdown.is_on()
-            };
+            let ends =
+                || engine.is_stopping() || engine.shutdown.has_begun() || engine.shutdown.is_on();
 
             match signal {
                 SIGHUP => {}

@@ -12,7 +12,6 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
@@ -117,7 +116,7 @@ impl Ochre {
     pub fn port(&self) -> io::Result<u16> {
         let Some(running) = &self.running else { return Err(ended(None)) };
         let _one = self.port.lock();
-        if running.engine.stopping.load(Ordering::Relaxed) {
+        if running.engine.is_stopping() {
             return Err(ended(self.instance.failure()));
         }
         let port = running.engine.settings().port;
@@ -139,7 +138,7 @@ impl Ochre {
         drop(told);
         // A stopped event loop never answers.
         while all_know.recv_timeout(STEP) == Err(RecvTimeoutError::Timeout)
-            && !running.engine.stopping.load(Ordering::Relaxed)
+            && !running.engine.is_stopping()
         {}
     }
 }
@@ -242,7 +241,7 @@ fn stop(running: Running, instance: &Instance) {
         thread::sleep(STEP);
     }
 
-    if !engine.stopping.load(Ordering::Relaxed) {
+    if !engine.is_stopping() {
         let order = Order {
             save: LastSave::AsConfigured,
             now: false,

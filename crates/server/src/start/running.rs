@@ -257,7 +257,7 @@ impl Running {
     }
 
     fn stop_loops(&self) {
-        self.engine.stopping.store(true, Ordering::Relaxed);
+        self.engine.stop();
         self.engine.send_to_all(|| Message::Wake);
         self.shared.pool.join();
         self.host.close_web();
@@ -360,7 +360,7 @@ impl Running {
         drop(busy);
 
         // A shutdown during loading is not a load failure.
-        if loaded.is_err() && !engine.stopping.load(Ordering::Relaxed) {
+        if loaded.is_err() && !engine.is_stopping() {
             // Stop the event loops while still in the loading state, so that they do not touch the
             // files.
             self.stop_loops();

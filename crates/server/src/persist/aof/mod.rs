@@ -362,7 +362,7 @@ impl Aof {
         loop {
             // An embedded server's shutdown unparks the thread early.
             thread::park_timeout(SYNC_EVERY);
-            if engine.stopping.load(Ordering::Relaxed) {
+            if engine.is_stopping() {
                 return;
             }
             let policy = engine.settings().append_sync;

@@ -1,6 +1,5 @@
 //! Per-key duties of a loader thread: check for shutdown, log progress and apply `key-load-delay`.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_engine::engine::Engine;
@@ -96,7 +95,7 @@ impl Pace {
     }
 
     fn check_running(&self) -> Result<(), Interrupted> {
-        if self.engine.stopping.load(Ordering::Relaxed) {
+        if self.engine.is_stopping() {
             return Err(Interrupted);
         }
         Ok(())
