@@ -25,7 +25,37 @@ use crate::state::snapshots::Claim;
 use crate::state::transfer::SyncRequest;
 
 /// The engine's interface to the process, implemented by the server crate.
-pub trait Host: Send + Sync {
+///
+/// Its own methods concern the process as a whole: settings, threads and logging.
+pub trait Host: Clock + Storage + Links + Allocator + Send + Sync {
+    /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
+    /// the first directive that cannot be applied is named with the reason.
+    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError>;
+
+    /// Process information for INFO.
+    fn facts(&self) -> Facts;
+
+    /// Runs blocking work on a new thread with this name.
+    fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
+
+    /// Reports that the caller's command is slow, so that a watchdog can take over its event loop
+    /// at once.
+    fn takes_long(&self, event_loop: u16);
+
+    /// Writes a warning to the log.
+    fn log(&self, text: &str) {
+        self.log_at(LogLevel::Warning, text);
+    }
+
+    /// Writes a line to the log, unless `loglevel` is above `level`.
+    fn log_at(&self, level: LogLevel, text: &str);
+
+    /// Logs a fatal error and exits the process.
+    fn fail(&self, why: &str);
+}
+
+/// The clocks of the process.
+pub trait Clock {
     /// A reading of the monotonic clock in nanoseconds, cheap enough for every command.
     fn ticks_ns(&self) -> u64;
 
@@ -35,10 +65,12 @@ pub trait Host: Send + Sync {
     /// Reads a monotonic clock that goes on while the machine is suspended, for leases.
     fn boot_time(&self) -> BootTime;
 
-    /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
-    /// the first directive that cannot be applied is named with the reason.
-    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError>;
+    /// Blocks the calling thread: DEBUG SLEEP.
+    fn sleep(&self, seconds: f64);
+}
 
+/// The files of the server: snapshots, the AOF and the configuration.
+pub trait Storage {
     /// Durably replaces a file's content with the result of `rewrite`: temporary file, fsync,
     /// rename.
     fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()>;
@@ -46,16 +78,10 @@ pub trait Host: Send + Sync {
     /// Reads a whole file.
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// Process information for INFO.
-    fn facts(&self) -> Facts;
-
     /// The reason why no snapshot could be written to the data directory, if save points ask for one.
     fn data_directory_error(&self, _: &ochre_config::Settings) -> Option<String> {
         None
     }
-
-    /// Returns process memory statistics. Refreshing the allocator's statistics is slow.
-    fn memory_facts(&self) -> MemoryFacts;
 
     /// Saves a snapshot to the configured file on the calling thread.
     fn save(&self, engine: &'static Engine, claim: Claim) -> io::Result<()>;
@@ -75,10 +101,6 @@ pub trait Host: Send + Sync {
 
     /// Loads the configured snapshot over the existing data: DEBUG RELOAD.
     fn reload(&self, engine: &'static Engine) -> Result<(), LoadFailed>;
-
-    /// Takes a snapshot for a replica on a background thread, after the configured delay, and posts
-    /// it to the client's event loop.
-    fn send_snapshot(&self, engine: &'static Engine, request: SyncRequest) -> io::Result<()>;
 
     /// Writes the replication log to the AOF, and syncs as `appendfsync` requires before a reply.
     /// No lock is held.
@@ -122,6 +144,13 @@ pub trait Host: Send + Sync {
         user: Arc<User>,
         asker: &ClientInfo,
     ) -> Result<(), ReplyError>;
+}
+
+/// The connections to other servers: replicas, cluster nodes and the targets of MIGRATE.
+pub trait Links {
+    /// Takes a snapshot for a replica on a background thread, after the configured delay, and posts
+    /// it to the client's event loop.
+    fn send_snapshot(&self, engine: &'static Engine, request: SyncRequest) -> io::Result<()>;
 
     /// Sends the keys of a MIGRATE round to its target, on a background thread, which then calls
     /// [`crate::commands::migrate::finish`].
@@ -130,39 +159,24 @@ pub trait Host: Send + Sync {
     /// Exports slots to another node on a background thread.
     fn export_slots(&self, engine: &'static Engine, job: Arc<Move>) -> io::Result<()>;
 
-    /// Runs blocking work on a new thread with this name.
-    fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
-
     /// Sends a command to another cluster node and waits for the reply.
     fn ask_node(&self, engine: &Engine, node: &NodeId, command: &[&str])
     -> Result<Value, AskError>;
 
     /// Number of cached connections to MIGRATE targets.
     fn migrate_connections(&self) -> usize;
+}
+
+/// The memory allocator of the process.
+pub trait Allocator {
+    /// Returns process memory statistics. Refreshing the allocator's statistics is slow.
+    fn memory_facts(&self) -> MemoryFacts;
 
     /// Returns unused memory to the operating system, for MEMORY PURGE.
     fn purge_memory(&self);
 
     /// The allocator's report: MEMORY MALLOC-STATS.
     fn allocator_report(&self) -> String;
-
-    /// Reports that the caller's command is slow, so that a watchdog can take over its event loop
-    /// at once.
-    fn takes_long(&self, event_loop: u16);
-
-    /// Blocks the calling thread: DEBUG SLEEP.
-    fn sleep(&self, seconds: f64);
-
-    /// Writes a warning to the log.
-    fn log(&self, text: &str) {
-        self.log_at(LogLevel::Warning, text);
-    }
-
-    /// Writes a line to the log, unless `loglevel` is above `level`.
-    fn log_at(&self, level: LogLevel, text: &str);
-
-    /// Logs a fatal error and exits the process.
-    fn fail(&self, why: &str);
 }
 
 /// Loading a file has failed. The cause is in the log.

@@ -18,7 +18,9 @@ use ochre_os::thread;
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
-use crate::host::{AskError, Facts, Host, LoadFailed, MemoryFacts};
+use crate::host::{
+    Allocator, AskError, Clock, Facts, Host, Links, LoadFailed, MemoryFacts, Storage,
+};
 use crate::state::clients::ClientInfo;
 use crate::state::mailbox::Wake;
 use crate::state::migrate_round::Round;
@@ -49,6 +51,30 @@ impl Wake for NoProcess {
 }
 
 impl Host for NoProcess {
+    fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), SetError> {
+        Ok(())
+    }
+
+    fn facts(&self) -> Facts {
+        Facts::default()
+    }
+
+    fn run_aside(&self, _: &'static str, _: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn takes_long(&self, _: u16) {}
+
+    fn log_at(&self, _: LogLevel, text: &str) {
+        println!("{text}");
+    }
+
+    fn fail(&self, _: &str) {
+        unsupported()
+    }
+}
+
+impl Clock for NoProcess {
     fn ticks_ns(&self) -> u64 {
         0
     }
@@ -63,24 +89,22 @@ impl Host for NoProcess {
         }
     }
 
-    fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), SetError> {
-        Ok(())
+    fn boot_time(&self) -> BootTime {
+        BootTime::from_millis(self.now().steady_ms)
     }
 
+    fn sleep(&self, seconds: f64) {
+        thread::sleep(Duration::from_secs_f64(seconds));
+    }
+}
+
+impl Storage for NoProcess {
     fn rewrite_file(&self, _: &Path, _: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
         unsupported()
     }
 
     fn read_file(&self, _: &Path) -> io::Result<Vec<u8>> {
         unsupported()
-    }
-
-    fn memory_facts(&self) -> MemoryFacts {
-        MemoryFacts::default()
-    }
-
-    fn facts(&self) -> Facts {
-        Facts::default()
     }
 
     fn save(&self, _: &'static Engine, _: Claim) -> io::Result<()> {
@@ -96,10 +120,6 @@ impl Host for NoProcess {
     }
 
     fn reload(&self, _: &'static Engine) -> Result<(), LoadFailed> {
-        unsupported()
-    }
-
-    fn send_snapshot(&self, _: &'static Engine, _: SyncRequest) -> io::Result<()> {
         unsupported()
     }
 
@@ -119,10 +139,6 @@ impl Host for NoProcess {
 
     fn aof_facts(&self, _: &Engine) -> crate::host::AofFacts {
         crate::host::AofFacts::default()
-    }
-
-    fn boot_time(&self) -> BootTime {
-        BootTime::from_millis(self.now().steady_ms)
     }
 
     fn stored_offset(&self, engine: &Engine) -> Option<u64> {
@@ -152,16 +168,18 @@ impl Host for NoProcess {
     ) -> Result<(), ReplyError> {
         unsupported()
     }
+}
+
+impl Links for NoProcess {
+    fn send_snapshot(&self, _: &'static Engine, _: SyncRequest) -> io::Result<()> {
+        unsupported()
+    }
 
     fn migrate(&self, _: &'static Engine, _: Box<Round>) {
         unsupported()
     }
 
     fn export_slots(&self, _: &'static Engine, _: Arc<Move>) -> io::Result<()> {
-        unsupported()
-    }
-
-    fn run_aside(&self, _: &'static str, _: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         unsupported()
     }
 
@@ -172,26 +190,18 @@ impl Host for NoProcess {
     fn migrate_connections(&self) -> usize {
         0
     }
+}
+
+impl Allocator for NoProcess {
+    fn memory_facts(&self) -> MemoryFacts {
+        MemoryFacts::default()
+    }
 
     fn purge_memory(&self) {
         unsupported()
     }
 
     fn allocator_report(&self) -> String {
-        unsupported()
-    }
-
-    fn takes_long(&self, _: u16) {}
-
-    fn sleep(&self, seconds: f64) {
-        thread::sleep(Duration::from_secs_f64(seconds));
-    }
-
-    fn log_at(&self, _: LogLevel, text: &str) {
-        println!("{text}");
-    }
-
-    fn fail(&self, _: &str) {
         unsupported()
     }
 }

@@ -24,7 +24,7 @@ use crate::actions::{acl, inbox};
 use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::host::Host;
+use crate::host::Clock;
 use crate::request::batch::process;
 use crate::request::delivery::{self, Unblocked};
 use crate::session::Session;

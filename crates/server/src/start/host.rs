@@ -20,7 +20,9 @@ use ochre_config::{Id, Settings, table};
 use ochre_disk as disk;
 use ochre_engine::actions::events;
 use ochre_engine::engine::Engine;
-use ochre_engine::host::{AskError, Facts, Host, LoadFailed, MemoryFacts};
+use ochre_engine::host::{
+    self, Allocator, AskError, Clock as _, Facts, Host, Links, LoadFailed, MemoryFacts, Storage,
+};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
@@ -435,11 +437,6 @@ impl Process {
 }
 
 impl Host for Process {
-    #[inline]
-    fn ticks_ns(&self) -> u64 {
-        self.clock.ticks_ns()
-    }
-
     fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError> {
         let is_web =
             |id: &Id| ["metrics-", "console-"].iter().any(|it| id.directive().name.starts_with(it));
@@ -462,22 +459,6 @@ impl Host for Process {
         Err(SetError::not_applied(id, cause.to_string()))
     }
 
-    fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
-        let old = match disk::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            other => other?,
-        };
-        text_file::replace(path, &rewrite(&old))
-    }
-
-    fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        text_file::read(path)
-    }
-
-    fn now(&self) -> Now {
-        self.clock.now()
-    }
-
     fn facts(&self) -> Facts {
         Facts {
             port: self.listening.port(),
@@ -490,12 +471,57 @@ impl Host for Process {
         }
     }
 
-    fn data_directory_error(&self, settings: &ochre_config::Settings) -> Option<String> {
-        self.directory_checks.error(settings)
+    fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        instance::spawn(name, work)
     }
 
-    fn memory_facts(&self) -> MemoryFacts {
-        crate::process::allocator::stats()
+    fn takes_long(&self, event_loop: u16) {
+        self.pool.hurry(event_loop);
+    }
+
+    fn log_at(&self, level: LogLevel, text: &str) {
+        log::line(level, text);
+    }
+
+    fn fail(&self, why: &str) {
+        instance::fail(why);
+    }
+}
+
+impl host::Clock for Process {
+    #[inline]
+    fn ticks_ns(&self) -> u64 {
+        self.clock.ticks_ns()
+    }
+
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn boot_time(&self) -> BootTime {
+        BootTime::from_millis(self.clock.boot_ms())
+    }
+
+    fn sleep(&self, seconds: f64) {
+        thread::sleep(std::time::Duration::from_secs_f64(seconds));
+    }
+}
+
+impl Storage for Process {
+    fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
+        let old = match disk::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            other => other?,
+        };
+        text_file::replace(path, &rewrite(&old))
+    }
+
+    fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        text_file::read(path)
+    }
+
+    fn data_directory_error(&self, settings: &ochre_config::Settings) -> Option<String> {
+        self.directory_checks.error(settings)
     }
 
     fn save(&self, engine: &'static Engine, claim: Claim) -> io::Result<()> {
@@ -548,10 +574,6 @@ impl Host for Process {
         })
     }
 
-    fn send_snapshot(&self, engine: &'static Engine, request: SyncRequest) -> io::Result<()> {
-        self.syncs.add(engine, self.clock, request)
-    }
-
     fn write_log(&self, engine: &Engine, settings: &Settings) {
         self.aof.secure(engine, settings);
     }
@@ -573,12 +595,8 @@ impl Host for Process {
         })
     }
 
-    fn aof_facts(&self, engine: &Engine) -> ochre_engine::host::AofFacts {
+    fn aof_facts(&self, engine: &Engine) -> host::AofFacts {
         self.aof.facts(engine)
-    }
-
-    fn boot_time(&self) -> BootTime {
-        BootTime::from_millis(self.clock.boot_ms())
     }
 
     fn stored_offset(&self, engine: &Engine) -> Option<u64> {
@@ -614,6 +632,12 @@ impl Host for Process {
         undo::start(engine, self.entrance, deletion, guest, events::who(asker))
             .map_err(|error| ReplyError::new(format!("ERR {error}")))
     }
+}
+
+impl Links for Process {
+    fn send_snapshot(&self, engine: &'static Engine, request: SyncRequest) -> io::Result<()> {
+        self.syncs.add(engine, self.clock, request)
+    }
 
     fn migrate(&self, engine: &'static Engine, round: Box<Round>) {
         self.migrate_workers.send(engine, &self.listening.tls, round);
@@ -621,10 +645,6 @@ impl Host for Process {
 
     fn export_slots(&self, engine: &'static Engine, job: Arc<Move>) -> io::Result<()> {
         crate::link::export::start(engine, &self.listening.tls, self.clock, job)
-    }
-
-    fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        instance::spawn(name, work)
     }
 
     fn ask_node(
@@ -638,6 +658,12 @@ impl Host for Process {
 
     fn migrate_connections(&self) -> usize {
         self.migrate_workers.count()
+    }
+}
+
+impl Allocator for Process {
+    fn memory_facts(&self) -> MemoryFacts {
+        crate::process::allocator::stats()
     }
 
     fn purge_memory(&self) {
@@ -654,21 +680,5 @@ impl Host for Process {
             facts.allocator_resident,
             ochre_base::memory::used()
         )
-    }
-
-    fn takes_long(&self, event_loop: u16) {
-        self.pool.hurry(event_loop);
-    }
-
-    fn sleep(&self, seconds: f64) {
-        thread::sleep(std::time::Duration::from_secs_f64(seconds));
-    }
-
-    fn log_at(&self, level: LogLevel, text: &str) {
-        log::line(level, text);
-    }
-
-    fn fail(&self, why: &str) {
-        instance::fail(why);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Redis and Valkey block the server while they talk to the target. Here no lock is held during
 //! I/O, so MIGRATE works in *rounds*. A round serializes and watches keys under their locks. A host
-//! thread ([`crate::host::Host::migrate`]) sends them while the client is blocked. That thread
+//! thread ([`crate::host::Links::migrate`]) sends them while the client is blocked. That thread
 //! then locks the keys again and deletes those that the target acknowledged.
 //!
 //! **No write is lost.** A key is deleted only if its watch shows no change since it was
