@@ -20,7 +20,7 @@ use ochre_net::socket::{HangUpProbe, Socket};
 use ochre_resp::{Output, Parser};
 
 use crate::event_loop::ThreadResources;
-use crate::persist::aof::Durable;
+use crate::persist::aof::FlushAttempted;
 
 /// Slices per vectored write.
 const PARTS: usize = 16;
@@ -350,7 +350,7 @@ impl Connection {
 
     /// Writes pending output until it is gone or the socket is full. This is the one place where
     /// output leaves the process, and where it is held back.
-    pub(crate) fn flush(&mut self, _: &Durable, traffic: &mut Traffic) -> Next {
+    pub(crate) fn flush(&mut self, _: &FlushAttempted, traffic: &mut Traffic) -> Next {
         // An administrative command must not answer before it has taken effect everywhere (G5).
         if matches!(self.session.wait, Some(Wait::Barrier(_))) {
             return Next::Stay;

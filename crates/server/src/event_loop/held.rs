@@ -9,21 +9,21 @@ use ochre_engine::state::leader_term::Outcome;
 use ochre_engine::state::mailbox::Message;
 
 use super::EventLoop;
-use crate::persist::aof::Durable;
+use crate::persist::aof::FlushAttempted;
 use crate::process::log;
 
 impl EventLoop {
     /// Sends the held output that is committed now.
-    pub(super) fn release_output(&mut self, durable: &Durable) {
+    pub(super) fn release_output(&mut self, flushed: &FlushAttempted) {
         // The wake-up request comes before the tests, so that no rise of the commit offset is missed.
         self.engine.group.wake_on_commit(self.worker.index);
         let mut held = std::mem::take(&mut self.io.held);
-        held.retain(|index| self.release(*index, durable));
+        held.retain(|index| self.release(*index, flushed));
         self.io.held = held;
     }
 
     /// Returns whether the connection still has held output.
-    fn release(&mut self, index: usize, durable: &Durable) -> bool {
+    fn release(&mut self, index: usize, flushed: &FlushAttempted) -> bool {
         // A connection that is away is listed again when it returns.
         let Some(connection) = self.io.connections.here(index) else { return false };
         let session = &mut connection.session;
@@ -41,7 +41,7 @@ impl EventLoop {
             if matches!(session.wait, Some(Wait::Paused)) {
                 self.io.messages.push_back(Message::Resume { client: session.id() });
             }
-            self.flush_secured(index, durable);
+            self.flush_secured(index, flushed);
         }
         if outcome == Outcome::Unknown {
             self.close(index);

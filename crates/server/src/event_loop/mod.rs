@@ -59,7 +59,7 @@ use crate::event_loop::connection::{Connection, Next, Traffic};
 use crate::event_loop::maintenance::Maintenance;
 use crate::link::Services;
 use crate::link::group::GroupSwitch;
-use crate::persist::aof::{Aof, Durable};
+use crate::persist::aof::{Aof, FlushAttempted};
 use crate::persist::identity::IdentityFile;
 use crate::process::clock::Clock;
 use crate::process::instance;
@@ -445,7 +445,7 @@ impl EventLoop {
         &self.engine.mailboxes()[usize::from(self.worker.index)]
     }
 
-    fn secure_log(&self) -> Durable {
+    fn secure_log(&self) -> FlushAttempted {
         self.shared.aof.secure(self.engine, &self.worker.runtime.settings)
     }
 
@@ -579,10 +579,10 @@ impl EventLoop {
         self.flush_secured(index, &self.secure_log());
     }
 
-    fn flush_secured(&mut self, index: usize, durable: &Durable) {
+    fn flush_secured(&mut self, index: usize, flushed: &FlushAttempted) {
         let Some(connection) = self.io.connections.here(index) else { return };
         connection.dirty = false;
-        let next = connection.flush(durable, &mut self.traffic);
+        let next = connection.flush(flushed, &mut self.traffic);
         if connection.cannot_write && !connection.session.is_waiting() {
             self.io.unread.push(index);
         }
@@ -597,12 +597,12 @@ impl EventLoop {
     fn flush_all(&mut self) {
         let mut dirty = std::mem::take(&mut self.io.dirty);
         // One write of the AOF covers the replies of all connections.
-        let durable = self.secure_log();
+        let flushed = self.secure_log();
         if !self.io.held.is_empty() {
-            self.release_output(&durable);
+            self.release_output(&flushed);
         }
         for index in dirty.drain(..) {
-            self.flush_secured(index, &durable);
+            self.flush_secured(index, &flushed);
         }
         self.io.dirty = dirty;
     }

@@ -74,7 +74,7 @@ const COMPLAIN_EVERY_S: i64 = 30;
 /// Under the other policies nothing was synced, and the write may have failed. The gate then refuses
 /// later writes.
 #[derive(Debug)]
-pub(crate) struct Durable(());
+pub(crate) struct FlushAttempted(());
 
 /// The multi-part append-only file and its writer state.
 #[derive(Debug, Default)]
@@ -235,11 +235,11 @@ impl Aof {
 
     /// Writes new log data, and fsyncs under `always`. All output that exists now may then be sent.
     #[inline]
-    pub(crate) fn secure(&self, engine: &Engine, settings: &Settings) -> Durable {
+    pub(crate) fn secure(&self, engine: &Engine, settings: &Settings) -> FlushAttempted {
         if self.is_on() {
             self.write(engine, settings);
         }
-        Durable(())
+        FlushAttempted(())
     }
 
     fn write(&self, engine: &Engine, settings: &Settings) {
