@@ -6,7 +6,7 @@
 //! ```text
 //! CommandSpec::new("get", 2, Flags::READONLY.union(Flags::FAST), Group::String, get)
 //!     .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
-//!     .docs("1.0.0", "Gives the string value of a key.", "O(1)", "key")
+//!     .docs("1.0.0", "Returns the string stored at a key.", "O(1)", "key")
 //! ```
 //!
 //! Source of the vocabulary: COMMAND INFO and COMMAND DOCS of Redis 7.2.

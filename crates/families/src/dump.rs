@@ -46,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .extent(Extent::Whole).docs(
             "2.6.0",
-            "Gives the value under a key as bytes for RESTORE.",
+            "Serializes the value of a key, for use with RESTORE.",
             "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of \
              objects composing the value and M their average size.",
             "key",
@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("restore", -4, RESTORES, Group::Generic, restore)
         .keys(&[TARGET])
         .also(Categories::DANGEROUS)
-        .extent(Extent::Whole).docs("2.6.0", "Makes a key from bytes of DUMP.", RESTORE_COMPLEXITY, RESTORE_SYNTAX),
+        .extent(Extent::Whole).docs("2.6.0", "Creates a key from a DUMP payload.", RESTORE_COMPLEXITY, RESTORE_SYNTAX),
     CommandSpec::new(
         "restore-asking",
         -4,
@@ -66,7 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
     .extent(Extent::Whole).docs(
         "3.0.0",
-        "Makes a key of a slot that is coming in, for servers that move one.",
+        "Restores a key into an importing hash slot. MIGRATE uses it.",
         RESTORE_COMPLEXITY,
         RESTORE_SYNTAX,
     ),

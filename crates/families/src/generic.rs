@@ -52,7 +52,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Counts the keys that exist.",
+            "Returns how many of the given keys exist.",
             "O(N) where N is the number of keys.",
             "key [key ...]",
         ),
@@ -62,26 +62,26 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "3.2.1",
-            "Counts the keys that exist and notes them as accessed.",
+            "Updates the access time of keys, and returns how many of them exist.",
             "O(N) where N is the number of keys.",
             "key [key ...]",
         ),
     CommandSpec::new("type", 2, READ_FAST, Group::Generic, kind)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
-        .docs("1.0.0", "Names the type of the value under a key.", "O(1)", "key"),
+        .docs("1.0.0", "Returns the data type of a key's value.", "O(1)", "key"),
     CommandSpec::new("rename", 3, Flags::WRITE, Group::Generic, rename)
         .with(Flags::COMPANIONS)
         .keys(&[SOURCE, TARGET])
         .docs(
             "1.0.0",
-            "Gives a key another name, in place of a key that has it.",
+            "Renames a key, replacing any key that has the new name.",
             "O(1)",
             "key newkey",
         ),
     CommandSpec::new("renamenx", 3, WRITE_FAST, Group::Generic, renamenx)
         .with(Flags::COMPANIONS)
         .keys(&[SOURCE, KeySpec::one(2, KeyFlags::OW.union(KeyFlags::INSERT))])
-        .docs("1.0.0", "Gives a key another name if no key has it.", "O(1)", "key newkey"),
+        .docs("1.0.0", "Renames a key, unless the new name exists.", "O(1)", "key newkey"),
     CommandSpec::new("copy", -3, Flags::WRITE.union(Flags::DENYOOM), Group::Generic, copy)
         .databases(Databases::AlsoOption(3))
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS)), TARGET])

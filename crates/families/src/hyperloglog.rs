@@ -37,7 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .extent(Extent::Arguments)
     .docs(
         "2.8.9",
-        "Adds elements to a HyperLogLog; an absent key becomes an empty one.",
+        "Adds elements to a HyperLogLog, and creates it if needed.",
         "O(1) for each element.",
         "key [element [element ...]]",
     ),
@@ -46,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.8.9",
-            "Estimates how many different elements one or several HyperLogLogs have seen.",
+            "Estimates the number of distinct elements in the union of HyperLogLogs.",
             "O(1) for one key, whose count is kept; O(N) for N keys, with a large constant.",
             "key [key ...]",
         ),
@@ -64,7 +64,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .extent(Extent::Arguments)
     .docs(
         "2.8.9",
-        "Merges HyperLogLogs into one.",
+        "Stores the union of HyperLogLogs in a key.",
         "O(N) for N keys, with a large constant.",
         "destkey [sourcekey [sourcekey ...]]",
     ),
@@ -77,10 +77,15 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[KeySpec::one(2, KeyFlags::RW.union(KeyFlags::ACCESS))])
     .extent(Extent::Whole)
-    .docs("2.8.9", "Shows the inside of a HyperLogLog.", "N/A", "subcommand key"),
+    .docs(
+        "2.8.9",
+        "Inspects the registers and encoding of a HyperLogLog.",
+        "N/A",
+        "subcommand key",
+    ),
     CommandSpec::new("pfselftest", 1, Flags::ADMIN, Group::Hyperloglog, pfselftest)
         .extent(Extent::Whole)
-        .docs("2.8.9", "Checks the estimates of HyperLogLogs.", "N/A", ""),
+        .docs("2.8.9", "Tests the accuracy of the HyperLogLog implementation.", "N/A", ""),
 ];
 
 /// The error for a string that is not a HyperLogLog.

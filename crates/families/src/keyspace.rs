@@ -29,14 +29,14 @@ const FLUSH: Flags = Flags::WRITE.union(Flags::ALL_KEYS);
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("dbsize", 1, COUNT.union(Flags::FAST), Group::Server, dbsize)
         .also(Categories::KEYSPACE)
-        .docs("1.0.0", "Counts the keys of the database.", "O(1)", "")
+        .docs("1.0.0", "Counts the keys in the current database.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"]),
     CommandSpec::new("keys", 2, WALK, Group::Generic, keys)
         .also(Categories::DANGEROUS)
         .extent(Extent::Whole)
         .docs(
             "1.0.0",
-            "Lists all keys that match a pattern.",
+            "Lists all keys that match a glob pattern.",
             "O(N) with N the number of keys in the database",
             "pattern",
         )
@@ -45,19 +45,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "2.8.0",
-            "Walks over the keys of the database in steps.",
+            "Iterates over the keys of the current database with a cursor.",
             "O(1) for a step, O(N) for all with N the number of keys",
             "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         )
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
     CommandSpec::new("randomkey", 1, EXACT, Group::Generic, randomkey)
-        .docs("1.0.0", "Gives a random key.", "O(1)", "")
+        .docs("1.0.0", "Returns the name of a random key in the current database.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
     CommandSpec::new("flushdb", -1, FLUSH, Group::Server, flushdb)
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "1.0.0",
-            "Removes all keys of the database.",
+            "Deletes every key in the current database.",
             "O(N) with N the number of keys in the database",
             "[ASYNC | SYNC]",
         )
@@ -67,7 +67,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "1.0.0",
-            "Removes all keys of all databases.",
+            "Deletes every key in every database.",
             "O(N) with N the number of keys in all databases",
             "[ASYNC | SYNC]",
         )
@@ -78,7 +78,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "4.0.0",
-            "Exchanges two databases.",
+            "Swaps the contents of two databases.",
             "O(N) with N the number of clients that watch or wait for keys of the two",
             "index1 index2",
         ),

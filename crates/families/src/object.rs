@@ -27,7 +27,7 @@ pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("object", -2, Flags::empty(), Group::Generic, unknown)
         .docs(
             "2.2.3",
-            "Holds the commands that look at how a value is stored.",
+            "Inspects the internal representation of a value.",
             "Depends on subcommand.",
             "",
         )
@@ -35,21 +35,31 @@ pub const COMMANDS: &[CommandSpec] =
             CommandSpec::new("encoding", 3, Flags::READONLY, Group::Generic, encoding)
                 .keys(&[KEY])
                 .tips(VARIES)
-                .docs("2.2.3", "Names the encoding of a value.", "O(1)", "key"),
+                .docs("2.2.3", "Returns the name of a value's encoding.", "O(1)", "key"),
             CommandSpec::new("freq", 3, Flags::READONLY, Group::Generic, freq)
                 .keys(&[KEY])
                 .tips(VARIES)
-                .docs("4.0.0", "Gives the logarithmic access frequency of a key.", "O(1)", "key"),
+                .docs(
+                    "4.0.0",
+                    "Returns a key's LFU counter, a logarithmic measure of its access frequency.",
+                    "O(1)",
+                    "key",
+                ),
             CommandSpec::new("idletime", 3, Flags::READONLY, Group::Generic, idletime)
                 .keys(&[KEY])
                 .tips(VARIES)
-                .docs("2.2.3", "Gives the seconds since the last access to a key.", "O(1)", "key"),
+                .docs(
+                    "2.2.3",
+                    "Returns the number of seconds since a key was last accessed.",
+                    "O(1)",
+                    "key",
+                ),
             CommandSpec::new("refcount", 3, Flags::READONLY, Group::Generic, refcount)
                 .keys(&[KEY])
                 .tips(VARIES)
-                .docs("2.2.3", "Gives the reference count of a value.", "O(1)", "key"),
+                .docs("2.2.3", "Returns the reference count of a value.", "O(1)", "key"),
             CommandSpec::new("help", 2, Flags::LOADING.union(Flags::STALE), Group::Generic, help)
-                .docs("6.2.0", "Lists the subcommands.", "O(1)", ""),
+                .docs("6.2.0", "Lists the subcommands and their syntax.", "O(1)", ""),
         ])];
 
 fn unknown(ctx: &mut Ctx<'_>) -> Result {

@@ -45,7 +45,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec::new(
 .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))])
 .docs(
     "1.0.0",
-    "Takes tokens from a bucket that fills evenly, and says whether there were enough.",
+    "Applies a token-bucket rate limit, and returns whether the request is limited.",
     "O(1)",
     "key max-burst count-per-period period [quantity]",
 )];

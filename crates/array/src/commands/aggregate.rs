@@ -19,7 +19,7 @@ use crate::page::Element;
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[reader("arop", -5, arop).extent(Extent::Whole).docs(
     SINCE,
-    "Aggregates the elements in a range of an array.",
+    "Computes an aggregate over an index range of an array.",
     "O(log N + M) where M is the number of elements in the range",
     "key start end <SUM | MIN | MAX | AND | OR | XOR | MATCH value | USED>",
 )];

@@ -19,7 +19,7 @@ use crate::pattern;
 pub(super) const COMMANDS: &[CommandSpec] =
     &[reader("argrep", -6, argrep).extent(Extent::Whole).docs(
         SINCE,
-        "Searches the elements in a range of an array.",
+        "Searches an index range of an array for matching elements.",
         "O(M * C) where M is the number of elements in the range and C the cost of the predicates",
         "key from to <EXACT string | MATCH string | GLOB pattern | RE regex> \
      [<EXACT string | MATCH string | GLOB pattern | RE regex> ...] \

@@ -27,44 +27,44 @@ const fn writer(name: &'static str, arity: i32, flags: Flags, handler: Handler) 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     writer("arset", -4, GROWS_FAST, arset).keys(UPDATES).extent(Extent::Arguments).docs(
         SINCE,
-        "Stores values at consecutive indexes of an array.",
+        "Sets consecutive array elements, starting at an index.",
         "O(M log N) where M is the number of values",
         "key index value [value ...]",
     ),
     writer("armset", -4, GROWS_FAST, armset).keys(UPDATES).extent(Extent::Arguments).docs(
         SINCE,
-        "Stores values at several indexes of an array.",
+        "Sets multiple array elements by index.",
         "O(M log N) where M is the number of values",
         "key index value [index value ...]",
     ),
     writer("arinsert", -3, GROWS_FAST, arinsert).keys(UPDATES).extent(Extent::Arguments).docs(
         SINCE,
-        "Stores values at the cursor of an array, and advances it.",
+        "Writes values at an array's insertion cursor, and advances the cursor.",
         "O(M log N) where M is the number of values",
         "key value [value ...]",
     ),
     // A resize is rare, so it does not decide the extent.
     writer("arring", -4, Flags::DENYOOM, arring).keys(UPDATES).extent(Extent::Arguments).docs(
         SINCE,
-        "Stores values at the cursor of an array, which wraps at a size.",
+        "Appends values to an array that serves as a ring buffer of fixed size.",
         "O(M log N) where M is the number of values; O(N log N) if the size changes",
         "key size value [value ...]",
     ),
     writer("arseek", 3, Flags::FAST, arseek).keys(UPDATES).docs(
         SINCE,
-        "Moves the cursor of an array.",
+        "Sets the insertion cursor of an array.",
         "O(1)",
         "key index",
     ),
     writer("ardel", -3, Flags::FAST, ardel).keys(DELETES).extent(Extent::Arguments).docs(
         SINCE,
-        "Deletes the elements at indexes of an array.",
+        "Deletes array elements by index.",
         "O(M log N) where M is the number of indexes",
         "key index [index ...]",
     ),
     writer("ardelrange", -4, Flags::empty(), ardelrange).keys(DELETES).extent(Extent::Whole).docs(
         SINCE,
-        "Deletes the elements in ranges of an array.",
+        "Deletes the array elements in one or more index ranges.",
         "O(log N + M) for each range, where M is the number of elements deleted",
         "key start end [start end ...]",
     ),

@@ -8,54 +8,54 @@ pub(super) const ROWS: &[Directive] = &[
         "backup-url",
         Kind::Text,
         "",
-        "Folder or bucket that backups go to: `file:///dir`, `s3://bucket/prefix`, `az://` or `gs://`; empty \
-         for no backups. It is of this data set alone.",
+        "Destination of backups: `file:///dir`, `s3://bucket/prefix`, `az://` or `gs://`; empty \
+         disables backups. Use one destination for each data set.",
     )
     .protected(),
     row(
         "backup-schedule",
         Kind::Schedule,
         "daily",
-        "How often a backup is taken: at the first moment of each hour, day or week (UTC), or each time so \
-         many seconds are over.",
+        "Backup interval: the start of each hour, day or week (UTC), or a number of seconds.",
     ),
     row(
         "backup-keep-hourly",
         count(0, INT_MAX, "backups"),
         "24",
-        "Hours of which the newest backup is kept.",
+        "Number of hourly backups to retain.",
     ),
     row(
         "backup-keep-daily",
         count(0, INT_MAX, "backups"),
         "7",
-        "Days of which the newest backup is kept.",
+        "Number of daily backups to retain.",
     ),
     row(
         "backup-keep-weekly",
         count(0, INT_MAX, "backups"),
         "4",
-        "Weeks of which the newest backup is kept.",
+        "Number of weekly backups to retain.",
     ),
     row(
         "backup-verify",
         Kind::Bool,
         "yes",
-        "Read each backup back and check all of it before older ones are removed.",
+        "Read and verify each new backup before older ones are deleted.",
     ),
     row(
         "restore-url",
         Kind::Text,
         "",
-        "Backup, or folder of backups, that a start without any data file loads; see docs/backups.md.",
+        "Backup, or directory of backups, to load if the server starts without data files. See \
+         docs/backups.md.",
     )
     .protected(),
     row(
         "recovery-hold",
         count(0, INT_MAX, "seconds"),
         "3600",
-        "Time for which the data files from before a mass deletion are held, so that RECOVER can undo it; 0 \
-         for none.",
+        "Retention time of the data files that RECOVER needs to undo a mass deletion; 0 retains \
+         none.",
     ),
     row(
         "save-format",
@@ -67,9 +67,9 @@ pub(super) const ROWS: &[Directive] = &[
             ("valkey-9", 3),
         ]),
         "auto",
-        "Server that can load the snapshots, append-only files, backups and payloads of DUMP that are written; a \
-         save that holds what it could not load fails. `auto` writes what Redis 7.0 and all later servers load. Only \
-         when fields of hashes expire it writes what Redis 8 loads, or Valkey 9 with `compat valkey-9`. Replicas are \
-         given what they can load, whatever it says.",
+        "Server that must be able to load the snapshots, append-only files, backups and DUMP \
+         payloads. A save fails if the data does not fit that format. `auto` targets Redis 7.0 \
+         and later. If hash fields have a TTL, it targets Redis 8, or Valkey 9 with `compat \
+         valkey-9`. Replicas always get a format that they can load.",
     ),
 ];

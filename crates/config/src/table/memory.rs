@@ -26,50 +26,51 @@ pub(super) const ROWS: &[Directive] = &[
         "maxmemory",
         Kind::Memory { min: 0, max: u64::MAX },
         "0",
-        "Memory above which keys are evicted or writes refused; 0 for no limit.",
+        "Memory limit above which keys are evicted or writes are refused; 0 for no limit.",
     ),
     row(
         "maxmemory-policy",
         POLICIES,
         "noeviction",
-        "Which keys to evict: all or those with a time to live; by use, by change, at random, by end.",
+        "Eviction policy at `maxmemory`. `allkeys-*` may evict any key, and `volatile-*` only \
+         keys with a TTL.",
     ),
     row(
         "maxmemory-samples",
         count(1, 64, "keys"),
         "5",
-        "Keys compared to choose one for eviction.",
+        "Number of keys sampled for each eviction.",
     ),
     row(
         "maxmemory-eviction-tenacity",
         number(0, 100),
         "10",
-        "How long eviction may hold up clients: 10 is normal, 100 without end.",
+        "Time budget of eviction before a command proceeds: 10 is normal, and 100 is unlimited.",
     ),
     row(
         "maxmemory-clients",
         Kind::MemoryOrPercent,
         "0",
-        "Memory of all clients above which the largest are closed; percent of `maxmemory`; \
-0 for no limit.",
+        "Limit on the total memory of clients, in bytes or as a percentage of `maxmemory`. Above \
+         it, the largest clients are disconnected; 0 for no limit.",
     ),
     row(
         "lfu-log-factor",
         number(0, INT_MAX),
         "10",
-        "How many uses raise the frequency counter: larger takes more.",
+        "Logarithmic factor of the LFU counter. A larger value needs more accesses per increment.",
     ),
     row(
         "lfu-decay-time",
         count(0, INT_MAX, "minutes"),
         "1",
-        "Time after which the frequency counter is lowered by one.",
+        "Idle time after which the LFU counter is decremented.",
     ),
     row(
         "active-expire-effort",
         number(1, 10),
         "1",
-        "How much work the search for expired keys may do.",
+        "CPU effort of active expiry. A larger value removes expired keys sooner.",
     ),
     row("lazyfree-lazy-eviction", Kind::Bool, "no", "Free evicted values in the background.")
         .inert(ALWAYS_LAZY),
@@ -81,13 +82,13 @@ pub(super) const ROWS: &[Directive] = &[
         "lazyfree-lazy-user-del",
         Kind::Bool,
         "no",
-        "Let DEL free in the background, as UNLINK does.",
+        "Make DEL free values in the background, as UNLINK does.",
     )
     .inert(ALWAYS_LAZY),
     row(
         "lazyfree-lazy-user-flush",
         Kind::Bool,
         "no",
-        "Let FLUSHALL and FLUSHDB free in the background by default.",
+        "Make FLUSHALL and FLUSHDB asynchronous by default.",
     ),
 ];

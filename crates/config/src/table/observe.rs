@@ -24,102 +24,108 @@ const fn entries() -> Kind {
 }
 
 pub(super) const ROWS: &[Directive] = &[
-    row("loglevel", LEVELS, "notice", "Least important messages that are logged."),
-    row("logfile", Kind::Text, "", "File to log to; empty for the standard output.").immutable(),
+    row("loglevel", LEVELS, "notice", "Minimum severity of logged messages."),
+    row("logfile", Kind::Text, "", "Path of the log file; empty for standard output.").immutable(),
     row(
         "log-format",
         Kind::Choice(&[("legacy", 0), ("logfmt", 1), ("json", 2)]),
         "legacy",
-        "Form of a log line.",
+        "Format of log lines.",
     ),
     row(
         "log-timestamp-format",
         Kind::Choice(&[("legacy", 0), ("iso8601", 1), ("milliseconds", 2)]),
         "legacy",
-        "Form of the time in a log line.",
+        "Format of timestamps in the log.",
     ),
-    row("syslog-enabled", Kind::Bool, "no", "Log to the system's logger as well.").immutable(),
-    row("syslog-ident", Kind::Text, "redis", "Name in the system's log.").immutable(),
-    row("syslog-facility", FACILITIES, "local0", "Facility in the system's log.").immutable(),
+    row("syslog-enabled", Kind::Bool, "no", "Also log to syslog.").immutable(),
+    row("syslog-ident", Kind::Text, "redis", "Program name in syslog.").immutable(),
+    row("syslog-facility", FACILITIES, "local0", "Syslog facility.").immutable(),
     row(
         "hide-user-data-from-log",
         Kind::Bool,
         "no",
-        "Keep the names of keys out of the log. Values are never logged.",
+        "Omit key names from the log. Values are never logged.",
     ),
     row(
         "slowlog-log-slower-than",
         count(-1, i64::MAX, "us"),
         "10000",
-        "Time from which a command enters the slow log; 0 all, -1 none.",
+        "Execution time threshold of the slow log; 0 logs all commands, -1 none.",
     )
     .also(&["commandlog-execution-slower-than"]),
-    row("slowlog-max-len", entries(), "128", "Length of the slow log.")
+    row("slowlog-max-len", entries(), "128", "Maximum number of entries in the slow log.")
         .also(&["commandlog-slow-execution-max-len"]),
     row(
         "commandlog-request-larger-than",
         count(-1, i64::MAX, "bytes"),
         "1048576",
-        "Size from which a command enters the log of large requests; -1 none.",
+        "Size threshold of the large-request log; -1 disables it.",
     ),
     row(
         "commandlog-large-request-max-len",
         entries(),
         "128",
-        "Length of the log of large requests.",
+        "Maximum number of entries in the large-request log.",
     ),
     row(
         "commandlog-reply-larger-than",
         count(-1, i64::MAX, "bytes"),
         "1048576",
-        "Size from which a command enters the log of large replies; -1 none.",
+        "Size threshold of the large-reply log; -1 disables it.",
     ),
-    row("commandlog-large-reply-max-len", entries(), "128", "Length of the log of large replies."),
+    row(
+        "commandlog-large-reply-max-len",
+        entries(),
+        "128",
+        "Maximum number of entries in the large-reply log.",
+    ),
     row(
         "latency-monitor-threshold",
         count(0, i64::MAX, "ms"),
         "0",
-        "Time from which the latency monitor notes an event; 0 never.",
+        "Minimum duration of the events that the latency monitor records; 0 disables it.",
     ),
-    row("latency-tracking", Kind::Bool, "yes", "Keep a histogram of times for each command."),
+    row("latency-tracking", Kind::Bool, "yes", "Record a latency histogram for each command."),
     row(
         "latency-tracking-info-percentiles",
         Kind::Percentiles,
         "50 99 99.9",
-        "Percentiles that INFO shows of these histograms.",
+        "Latency percentiles that INFO reports.",
     ),
     row(
         "notify-keyspace-events",
         Kind::Events,
         "",
-        "Classes of keyspace events to publish; K, E and (for fields of hashes) S, T, I, V choose the \
-         channels.",
+        "Classes of keyspace events to publish. K and E select the channels, as do S, T, I and V \
+         for hash fields.",
     ),
     row(
         "slowlog-entry-max-argc",
         count(2, super::INT_MAX, "arguments"),
         "32",
-        "Arguments kept of a logged command.",
+        "Maximum number of arguments in a slow log entry.",
     ),
     row(
         "slowlog-entry-max-string-len",
         count(1, i64::MAX, "bytes"),
         "128",
-        "Bytes kept of a logged argument.",
+        "Maximum length of an argument in a slow log entry.",
     ),
-    row("key-memory-histograms", Kind::Bool, "no", "Keep histograms of the keys' memory.")
+    row("key-memory-histograms", Kind::Bool, "no", "Record histograms of memory usage per key.")
         .inert("INFO keysizes is computed when it is asked for"),
     row(
         "metrics-port",
         number(0, 65535),
         "0",
-        "Port for `/metrics`, `/livez` and `/readyz`; 0 for none. redis_exporter's is 9121.",
+        "HTTP port for `/metrics`, `/livez` and `/readyz`; 0 disables it. redis_exporter uses \
+         9121.",
     ),
     row(
         "metrics-bind",
         Kind::Bind,
         "127.0.0.1 -::1",
-        "Addresses of `metrics-port`, as for `bind`.",
+        "Listening addresses of `metrics-port`, in the syntax of `bind`.",
     ),
     row("metrics-latency", Kind::Bool, "yes", "Export a latency histogram for each command."),
     row(
@@ -132,21 +138,22 @@ pub(super) const ROWS: &[Directive] = &[
         "metrics-ready-max-lag",
         count(1, super::INT_MAX, "seconds"),
         "30",
-        "Silence of its primary after which a replica fails `/readyz`.",
+        "Time without contact to the primary after which a replica fails `/readyz`.",
     ),
-    row("console-port", number(0, 65535), "0", "Port of the web console; 0 for none."),
+    row("console-port", number(0, 65535), "0", "Port of the web console; 0 disables it."),
     row(
         "console-bind",
         Kind::Bind,
         "127.0.0.1 -::1",
-        "Addresses of the console. Any but loopback needs `console-tls` and a password.",
+        "Listening addresses of the console. A non-loopback address requires `console-tls` and a \
+         password.",
     ),
     row("console-tls", Kind::Bool, "no", "Serve the console with the TLS settings of `tls-port`."),
     row(
         "console-hosts",
         Kind::Text,
         "",
-        "Host names by which browsers may reach the console, beside `localhost` and IP addresses.",
+        "Host names that the console accepts, in addition to `localhost` and IP addresses.",
     ),
     row("console-label", Kind::Text, "", "Text in the console's header, such as `production`."),
 ];

@@ -10,7 +10,8 @@ pub(super) const ROWS: &[Directive] = &[
         "save",
         Kind::Save,
         "3600 1 300 100 60 10000",
-        "Pairs of seconds and changes: save a snapshot when so many changes are that old.",
+        "Snapshot schedule, as pairs of seconds and changes. A snapshot starts when both numbers \
+         of a pair are reached.",
     ),
     row(
         "dbfilename",
@@ -20,66 +21,78 @@ pub(super) const ROWS: &[Directive] = &[
     )
     .protected(),
     row("rdbcompression", Kind::Bool, "yes", "Compress strings in snapshots."),
-    row("rdbchecksum", Kind::Bool, "yes", "Write and check a checksum behind the snapshot.")
-        .immutable(),
+    row(
+        "rdbchecksum",
+        Kind::Bool,
+        "yes",
+        "Write a checksum at the end of snapshots, and verify it when loading.",
+    )
+    .immutable(),
     row(
         "restart-protection",
         Kind::Bool,
         "yes",
-        "Keep a primary that restarts with less data from wiping its replicas.",
+        "Prevent a primary that restarts with less data from overwriting its replicas.",
     ),
     row(
         "rdb-del-sync-files",
         Kind::Bool,
         "no",
-        "Remove a primary's snapshot once it is loaded, when nothing else is kept on disk.",
+        "Delete the snapshot of a full sync after loading it, if persistence is off.",
     ),
     row(
         "rdb-save-incremental-fsync",
         Kind::Bool,
         "yes",
-        "Sync a snapshot to disk while it is written.",
+        "Sync a snapshot to disk incrementally while writing it.",
     ),
     row(
         "rdb-version-check",
         Kind::Choice(&[("strict", 0), ("relaxed", 1)]),
         "relaxed",
-        "Whether a snapshot or payload of an unknown version is refused, or loaded if all its types are known.",
+        "Whether a snapshot or payload of an unknown version is refused, or loaded if all its \
+         types are known.",
     ),
     row(
         "unknown-module-data",
         Kind::Choice(&[("refuse", 0), ("skip", 1)]),
         "refuse",
-        "Whether a snapshot with keys of unknown module types, or with indexes that cannot be loaded, is refused, or loaded without them.",
+        "Whether to refuse a snapshot that has unknown module types or unsupported indexes, or to \
+         load it without them.",
     ),
     row(
         "aof-load-corrupt-tail-max-size",
         bytes(0),
         "0",
-        "Largest corrupt end of an append-only file to cut off.",
+        "Maximum size of a corrupt AOF tail that is truncated at startup.",
     )
     .inert("a corrupt file is refused; ochre-check-aof --fix repairs it"),
-    row("stop-writes-on-bgsave-error", Kind::Bool, "yes", "Refuse writes while snapshots fail."),
+    row(
+        "stop-writes-on-bgsave-error",
+        Kind::Bool,
+        "yes",
+        "Refuse writes after a failed snapshot, until one succeeds.",
+    ),
     row("appendonly", Kind::Bool, "no", "Log every write to the append-only file.")
         .denied_while_loading(),
     row(
         "appendfsync",
         Kind::Choice(&[("everysec", 1), ("always", 2), ("no", 0)]),
         "everysec",
-        "When the append-only file is synced to disk.",
+        "Policy for syncing the append-only file to disk.",
     ),
     row(
         "appendfilename",
         Kind::FileName("appendfilename can't be a path, just a filename"),
         "appendonly.aof",
-        "First part of the append-only files' names.",
+        "Base name of the append-only files.",
     )
     .immutable(),
     row(
         "appenddirname",
         Kind::FileName("appenddirname can't be a path, just a dirname"),
         "appendonlydir",
-        "Folder of the append-only files.",
+        "Directory of the append-only files.",
     )
     .immutable(),
     row(
@@ -93,34 +106,44 @@ pub(super) const ROWS: &[Directive] = &[
         "auto-aof-rewrite-percentage",
         count(0, INT_MAX, "percent"),
         "100",
-        "Growth that starts a rewrite; 0 never.",
+        "Growth of the AOF that triggers a rewrite; 0 disables automatic rewrites.",
     ),
     row(
         "auto-aof-rewrite-min-size",
         bytes(0),
         "64mb",
-        "Size below which growth starts no rewrite.",
+        "Minimum size of the AOF for an automatic rewrite.",
     ),
-    row("aof-load-truncated", Kind::Bool, "yes", "Load an append-only file whose end is cut off."),
+    row(
+        "aof-load-truncated",
+        Kind::Bool,
+        "yes",
+        "Load an append-only file whose last command is incomplete.",
+    ),
     row(
         "aof-use-rdb-preamble",
         Kind::Bool,
         "yes",
-        "Begin a rewritten append-only file with a snapshot.",
+        "Write the base of a rewritten AOF in the RDB format.",
     ),
-    row("aof-timestamp-enabled", Kind::Bool, "no", "Write the time into the append-only file."),
+    row(
+        "aof-timestamp-enabled",
+        Kind::Bool,
+        "no",
+        "Write timestamp annotations to the append-only file.",
+    ),
     row(
         "aof-rewrite-incremental-fsync",
         Kind::Bool,
         "yes",
-        "Sync a rewritten file to disk while it is written.",
+        "Sync the AOF to disk incrementally during a rewrite.",
     )
     .inert(NO_AOF),
     row(
         "aof-disable-auto-gc",
         Kind::Bool,
         "no",
-        "Keep append-only files that are no longer needed.",
+        "Keep obsolete append-only files after a rewrite.",
     )
     .hidden(),
 ];

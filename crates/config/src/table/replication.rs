@@ -8,41 +8,52 @@ const ONE_CHANNEL: &str =
 const UNBUFFERED: &str = "what a full synchronisation brings is buffered by the primary only";
 
 pub(super) const ROWS: &[Directive] = &[
-    row("replicaof", Kind::HostPort, "", "Primary to follow, as host and port.")
+    row("replicaof", Kind::HostPort, "", "Host and port of the primary to replicate.")
         .immutable()
         .also(&["slaveof"]),
-    row("masterauth", Kind::Text, "", "Password for the primary.")
+    row("masterauth", Kind::Text, "", "Password for authenticating to the primary.")
         .sensitive()
         .also(&["primaryauth"]),
-    row("masteruser", Kind::Text, "", "User name for the primary.")
+    row("masteruser", Kind::Text, "", "User name for authenticating to the primary.")
         .sensitive()
         .also(&["primaryuser"]),
     row(
         "replica-serve-stale-data",
         Kind::Bool,
         "yes",
-        "Answer from old data while the primary is out of reach.",
+        "Serve possibly stale data while the link to the primary is down.",
     )
     .also(&["slave-serve-stale-data"]),
     row("replica-read-only", Kind::Bool, "yes", "Refuse writes on a replica.")
         .also(&["slave-read-only"]),
-    row("replica-ignore-maxmemory", Kind::Bool, "yes", "Leave eviction to the primary.")
-        .also(&["slave-ignore-maxmemory"]),
+    row(
+        "replica-ignore-maxmemory",
+        Kind::Bool,
+        "yes",
+        "Ignore `maxmemory` on a replica, so that only the primary evicts keys.",
+    )
+    .also(&["slave-ignore-maxmemory"]),
     row(
         "replica-lazy-flush",
         Kind::Bool,
         "no",
-        "Drop the old data in the background before a full sync.",
+        "Free the old data set in the background during a full sync.",
     )
     .also(&["slave-lazy-flush"]),
     row(
         "replica-priority",
         number(0, INT_MAX),
         "100",
-        "Preference of this replica in a failover, smallest first; 0 never.",
+        "Priority of this replica for promotion. Lower values are preferred, and 0 prevents \
+         promotion.",
     )
     .also(&["slave-priority"]),
-    row("replica-announced", Kind::Bool, "yes", "Let sentinels show this replica to clients."),
+    row(
+        "replica-announced",
+        Kind::Bool,
+        "yes",
+        "Include this replica in the sentinels' replies to clients.",
+    ),
     row(
         "replica-announce-ip",
         Kind::Text,
@@ -61,81 +72,99 @@ pub(super) const ROWS: &[Directive] = &[
         "replica-ignore-disk-write-errors",
         Kind::Bool,
         "no",
-        "Go on when a replica cannot write to its disk.",
+        "Continue replicating when the replica cannot write to its disk.",
     )
     .inert("a replica always goes on, and says so in its log"),
     row(
         "replica-full-sync-buffer-limit",
         bytes(0),
         "0",
-        "Most bytes buffered on a replica during a full sync; 0 takes the output limit.",
+        "Maximum replication stream that a replica buffers during a full sync; 0 for the output \
+         buffer limit.",
     )
     .inert(UNBUFFERED),
     row(
         "min-sync-replicas",
         count(0, 2, "replicas"),
         "0",
-        "Reply only when this many of twice as many replicas have the data.",
+        "Number of replicas that must acknowledge a write before its reply. The group needs twice \
+         as many replicas; 0 for asynchronous replication.",
     )
     .denied_while_loading(),
     row(
         "sync-timeout",
         count(100, INT_MAX, "milliseconds"),
         "5000",
-        "The time that a client waits for min-sync-replicas.",
+        "Maximum time that a client waits for `min-sync-replicas`.",
     )
     .denied_while_loading(),
     row(
         "min-replicas-to-write",
         count(0, INT_MAX, "replicas"),
         "0",
-        "Refuse writes with fewer replicas in touch.",
+        "Refuse writes while fewer replicas than this are within `min-replicas-max-lag`.",
     )
     .also(&["min-slaves-to-write"]),
     row(
         "min-replicas-max-lag",
         count(0, INT_MAX, "seconds"),
         "10",
-        "Silence after which a replica counts as out of touch.",
+        "Maximum time since a replica's last acknowledgement, for `min-replicas-to-write`.",
     )
     .also(&["min-slaves-max-lag"]),
     row(
         "repl-timeout",
         count(1, INT_MAX, "seconds"),
         "60",
-        "Silence after which a replication link is dropped.",
+        "Idle time after which a replication link is closed.",
     ),
     row(
         "repl-ping-replica-period",
         count(1, INT_MAX, "seconds"),
         "10",
-        "Period of the pings to replicas.",
+        "Interval between pings to replicas.",
     )
     .also(&["repl-ping-slave-period"]),
-    row("repl-backlog-size", bytes(1), "1mb", "Bytes of the log kept for partial syncs."),
+    row(
+        "repl-backlog-size",
+        bytes(1),
+        "1mb",
+        "Size of the replication backlog, for partial resynchronization.",
+    ),
     row(
         "repl-backlog-ttl",
         count(0, i64::MAX, "seconds"),
         "3600",
-        "How long the backlog is kept without replicas; 0 for ever.",
+        "Time without replicas after which the backlog is freed; 0 keeps it.",
     ),
-    row("repl-disable-tcp-nodelay", Kind::Bool, "no", "Gather small packets on replication links."),
+    row(
+        "repl-disable-tcp-nodelay",
+        Kind::Bool,
+        "no",
+        "Disable TCP_NODELAY on replication links, for fewer packets and more latency.",
+    ),
     row("repl-mptcp", Kind::Bool, "no", "Use multipath TCP for replication links.")
         .immutable()
         .later("multipath TCP"),
-    row("repl-diskless-sync", Kind::Bool, "yes", "Send snapshots to replicas without a file.")
-        .denied_while_loading(),
+    row(
+        "repl-diskless-sync",
+        Kind::Bool,
+        "yes",
+        "Stream snapshots to replicas without writing a file.",
+    )
+    .denied_while_loading(),
     row(
         "repl-diskless-sync-delay",
         count(0, INT_MAX, "seconds"),
         "5",
-        "How long to wait for further replicas before a snapshot is sent.",
+        "Time to wait for more replicas before a diskless sync starts.",
     ),
     row(
         "repl-diskless-sync-max-replicas",
         count(0, INT_MAX, "replicas"),
         "0",
-        "Replicas for which not to wait any longer; 0 for no such number.",
+        "Number of waiting replicas that starts a diskless sync at once; 0 always waits for the \
+         delay.",
     ),
     row(
         "repl-diskless-load",
@@ -146,14 +175,14 @@ pub(super) const ROWS: &[Directive] = &[
             ("flush-before-load", 3),
         ]),
         "disabled",
-        "How a replica loads a snapshot that arrives: from a file, or straight from the primary.",
+        "Whether a replica loads a snapshot from a file, or directly from the socket.",
     )
     .denied_while_loading(),
     row(
         "repl-rdb-channel",
         Kind::Bool,
         "no",
-        "Send the snapshot on a connection of its own, as Redis 8 does.",
+        "Transfer the snapshot on a separate connection, as Redis 8 does.",
     )
     .hidden()
     .inert(ONE_CHANNEL),
@@ -161,7 +190,7 @@ pub(super) const ROWS: &[Directive] = &[
         "dual-channel-replication-enabled",
         Kind::Bool,
         "no",
-        "Send the snapshot on a connection of its own, as Valkey does.",
+        "Transfer the snapshot on a separate connection, as Valkey does.",
     )
     .inert(ONE_CHANNEL),
 ];

@@ -17,80 +17,71 @@ const NO_PINNING: &str = "threads are not pinned to cores";
 const DEVELOPMENT: &str = "it serves the peers' own tests only";
 
 pub(super) const ROWS: &[Directive] = &[
-    row("daemonize", Kind::Bool, "no", "Run in the background.").immutable(),
-    row("pidfile", Kind::Text, "", "File that holds the process number while the server runs.")
+    row("daemonize", Kind::Bool, "no", "Run as a background daemon.").immutable(),
+    row("pidfile", Kind::Text, "", "File that holds the process ID while the server runs.")
         .immutable(),
     row(
         "supervised",
         Kind::Choice(&[("upstart", 1), ("systemd", 2), ("auto", 3), ("no", 0)]),
         "no",
-        "Tell a service manager that the server is ready.",
+        "Service manager to notify when the server is ready.",
     )
     .immutable(),
-    row("dir", Kind::Text, "./", "Working folder: data files are written here.")
+    row("dir", Kind::Text, "./", "Working directory, which holds the data files.")
         .protected()
         .denied_while_loading(),
-    row("databases", count(1, INT_MAX, "databases"), "16", "Databases that SELECT chooses from.")
-        .immutable(),
+    row("databases", count(1, INT_MAX, "databases"), "16", "Number of databases.").immutable(),
     row(
         "compat",
         Kind::Choice(&[("redis-7.0", 0), ("redis-7.2", 1), ("redis-8", 2), ("valkey-9", 3)]),
         "redis-8",
-        "Server whose version to report, and whose behaviour to follow where they differ. Commands \
-         that came later can be called whatever it says.",
+        "Server to emulate: its version is reported, and its behaviour applies where servers \
+         differ. Newer commands remain available.",
     ),
     row(
         "hz",
         Kind::Clamped { min: 1, max: 500, unit: "times a second" },
         "10",
-        "How often background work runs.",
+        "Frequency of periodic background tasks.",
     ),
     row("dynamic-hz", Kind::Bool, "yes", "Raise `hz` with the number of clients.")
         .inert("each loop adapts its own background work"),
-    row("activerehashing", Kind::Bool, "yes", "Spend idle time on resizing tables.")
+    row("activerehashing", Kind::Bool, "yes", "Use idle time to rehash tables.")
         .inert("tables grow and shrink segment by segment"),
     row(
         "shutdown-timeout",
         count(0, INT_MAX, "seconds"),
         "10",
-        "How long a shutdown waits for replicas that lag.",
+        "Maximum time that a shutdown waits for lagging replicas.",
     ),
-    row(
-        "shutdown-on-sigint",
-        SHUTDOWN,
-        "default",
-        "What SIGINT does about data that is not saved.",
-    ),
-    row(
-        "shutdown-on-sigterm",
-        SHUTDOWN,
-        "default",
-        "What SIGTERM does about data that is not saved.",
-    ),
+    row("shutdown-on-sigint", SHUTDOWN, "default", "SHUTDOWN options that apply on SIGINT."),
+    row("shutdown-on-sigterm", SHUTDOWN, "default", "SHUTDOWN options that apply on SIGTERM."),
     row(
         "busy-reply-threshold",
         count(0, i64::MAX, "ms"),
         "5000",
-        "After how long a running script makes others be answered BUSY; 0 never.",
+        "Run time of a script after which other clients get BUSY errors; 0 disables them.",
     )
     .also(&["lua-time-limit"]),
     row(
         "command-memory-limit",
         bytes(0),
         "0",
-        "Memory that one command, script or transaction may allocate before its first write; 0 for all that is free.",
+        "Maximum memory of one command, script or transaction before its first write; 0 for all \
+         free memory.",
     ),
     row(
         "script-memory-limit",
         bytes(0),
         "0",
-        "A lower limit for one script, and for the interpreter of one thread; 0 for none.",
+        "Maximum memory of one script before its first write, and of an idle interpreter; 0 for \
+         `command-memory-limit`.",
     ),
     row(
         "script-instruction-limit",
         count(0, i64::MAX, "instructions"),
         "0",
-        "Instructions of the interpreter that one script may take; 0 for no limit.",
+        "Maximum number of interpreter instructions per script; 0 for no limit.",
     ),
     row(
         "enable-protected-configs",
@@ -121,74 +112,82 @@ pub(super) const ROWS: &[Directive] = &[
         "proc-title-template",
         Kind::TitleTemplate,
         "{title} {listen-addr} {server-mode}",
-        "Process title, with names in braces. It is that of the start: changes are for the next one.",
+        "Template of the process title, with variables in braces. A change applies at the next \
+         start.",
     ),
     row(
         "always-show-logo",
         Kind::Bool,
         "no",
-        "Log version, mode, port and process at the start, a line each, where the peers show a logo.",
+        "Log the startup banner: version, mode, port and process ID.",
     )
     .immutable(),
-    row("ignore-warnings", Kind::Text, "", "Start-up warnings to leave out, by name.")
+    row("ignore-warnings", Kind::Text, "", "Names of the startup warnings to suppress.")
         .inert("the named warnings are never raised"),
-    row("locale-collate", Kind::Text, "", "Locale in which SORT compares texts.")
+    row("locale-collate", Kind::Text, "", "Locale for string comparison in SORT.")
         .inert("texts are compared byte by byte"),
-    row("disable-thp", Kind::Bool, "yes", "Switch transparent huge pages off for the process.")
+    row("disable-thp", Kind::Bool, "yes", "Disable transparent huge pages for the process.")
         .immutable()
         .inert("nothing forks, so huge pages do no harm"),
     row(
         "oom-score-adj",
         Kind::Choice(&[("no", 0), ("yes", 1), ("relative", 1), ("absolute", 2)]),
         "no",
-        "Let the server set its score for the kernel's out-of-memory killer.",
+        "Whether to adjust the process's score for the kernel's OOM killer.",
     ),
     row(
         "oom-score-adj-values",
         Kind::OomScores,
         "0 200 800",
-        "Scores of primary, replica and background processes; nothing forks, so the third is not used.",
+        "OOM scores of a primary, a replica and a child process. The third is unused, because the \
+         server does not fork.",
     ),
-    row("server-cpulist", Kind::Text, "", "Cores for the main threads.")
+    row("server-cpulist", Kind::Text, "", "CPU affinity of the event loop threads.")
         .also(&["server_cpulist"])
         .inert(NO_PINNING),
-    row("bio-cpulist", Kind::Text, "", "Cores for the background threads.")
+    row("bio-cpulist", Kind::Text, "", "CPU affinity of the background threads.")
         .also(&["bio_cpulist"])
         .inert(NO_PINNING),
-    row("aof-rewrite-cpulist", Kind::Text, "", "Cores for rewriting the append-only file.")
+    row("aof-rewrite-cpulist", Kind::Text, "", "CPU affinity of AOF rewrites.")
         .also(&["aof_rewrite_cpulist"])
         .inert(NO_PINNING),
-    row("bgsave-cpulist", Kind::Text, "", "Cores for saving snapshots.")
+    row("bgsave-cpulist", Kind::Text, "", "CPU affinity of background snapshots.")
         .also(&["bgsave_cpulist"])
         .inert(NO_PINNING),
     row(
         "import-mode",
         Kind::Bool,
         "no",
-        "Neither expire nor evict while another server's data is being imported.",
+        "Suspend expiry and eviction while importing data from another server.",
     ),
     row(
         "extended-redis-compatibility",
         Kind::Bool,
         "no",
-        "Report Redis' name and version to clients that insist on them.",
+        "Report the name and version of Redis, for clients that require them.",
     )
     .inert("the texts are those of Redis anyway"),
-    row("hash-seed", Kind::Text, "", "Seed of the hash function; random if empty. Servers with the same seed and `io-threads` take each other's SCAN cursors.")
-        .immutable(),
+    row(
+        "hash-seed",
+        Kind::Text,
+        "",
+        "Seed of the hash function; random if empty. SCAN cursors are portable between servers \
+         with the same seed and `io-threads`.",
+    )
+    .immutable(),
     row(
         "lua-enable-insecure-api",
         Kind::Bool,
         "no",
-        "Offer scripts the functions that could break out.",
+        "Expose the Lua functions that can escape the sandbox.",
     )
     .also(&["lua-enable-deprecated-api"])
     .hidden()
     .inert("scripts never get `getfenv`, `setfenv` or `newproxy`"),
-    row("debug-context", Kind::Text, "", "Text that crash reports carry.")
+    row("debug-context", Kind::Text, "", "Text to include in crash reports.")
         .hidden()
         .inert(DEVELOPMENT),
-    row("enable-debug-assert", Kind::Bool, "no", "Check more invariants.")
+    row("enable-debug-assert", Kind::Bool, "no", "Enable additional assertions.")
         .immutable()
         .hidden()
         .inert(DEVELOPMENT),
@@ -196,11 +195,11 @@ pub(super) const ROWS: &[Directive] = &[
         "watchdog-period",
         count(0, INT_MAX, "ms"),
         "0",
-        "Log where the server is when a turn takes longer than this.",
+        "Duration of an event loop iteration above which a stack trace is logged.",
     )
     .hidden()
     .inert(DEVELOPMENT),
-    row("req-res-logfile", Kind::Text, "", "File that every request and reply is written to.")
+    row("req-res-logfile", Kind::Text, "", "File that logs every request and reply.")
         .immutable()
         .hidden()
         .inert(DEVELOPMENT),
@@ -208,21 +207,23 @@ pub(super) const ROWS: &[Directive] = &[
         "key-load-delay",
         count(-INT_MAX - 1, INT_MAX, "us"),
         "0",
-        "Pause after each key loaded; below 0: of one microsecond after so many keys. For tests.",
+        "Delay after loading each key, for tests. A value of -N delays every Nth key by one \
+         microsecond.",
     )
     .hidden(),
     row(
         "rdb-key-save-delay",
         count(-INT_MAX - 1, INT_MAX, "us"),
         "0",
-        "Pause after each key saved; below 0: of one microsecond after so many keys. For tests.",
+        "Delay after saving each key, for tests. A value of -N delays every Nth key by one \
+         microsecond.",
     )
     .hidden(),
     row(
         "loading-process-events-interval-bytes",
         count(1024, INT_MAX, "bytes"),
         "2097152",
-        "Bytes loaded between two looks at the clients.",
+        "Number of bytes to load between two polls of the clients.",
     )
     .hidden()
     .inert("loading never stops the loops"),
@@ -230,13 +231,13 @@ pub(super) const ROWS: &[Directive] = &[
         "propagation-error-behavior",
         Kind::Choice(&[("ignore", 0), ("panic", 1), ("panic-on-replicas", 2)]),
         "ignore",
-        "What to do when a replicated command fails.",
+        "Action to take when a replicated command fails.",
     ),
     row(
         "sanitize-dump-payload",
         Kind::Choice(&[("no", 0), ("yes", 1), ("clients", 2)]),
         "no",
-        "Check the inside of RESTORE payloads.",
+        "Validate the internal structure of RESTORE payloads.",
     )
     .denied_while_loading()
     .inert("payloads are always checked"),
@@ -244,59 +245,57 @@ pub(super) const ROWS: &[Directive] = &[
         "jemalloc-bg-thread",
         Kind::Bool,
         "yes",
-        "Let the allocator give memory back in the background.",
+        "Let jemalloc release unused memory in a background thread.",
     ),
     row(
         "huge-pages",
         Kind::Bool,
         "no",
-        "Let the kernel back the data with huge pages while that costs no memory: less processor time, \
-         and pauses of a page's zeroing (0.2 ms and more) while the data grows.",
+        "Use transparent huge pages while they waste no memory. This saves CPU time, but zeroing \
+         a new page pauses a thread for 0.2 ms or more.",
     ),
-    row("activedefrag", Kind::Bool, "yes", "Move values together when memory is fragmented.")
-        ,
+    row("activedefrag", Kind::Bool, "yes", "Defragment memory while the server runs."),
     row(
         "active-defrag-cycle-min",
         count(1, 99, "percent"),
         "1",
-        "Least share of time for defragmentation.",
-    )
-    ,
+        "Minimum percentage of CPU time for defragmentation.",
+    ),
     row(
         "active-defrag-cycle-max",
         count(1, 99, "percent"),
         "25",
-        "Largest share of time for defragmentation.",
-    )
-    ,
+        "Maximum percentage of CPU time for defragmentation.",
+    ),
     row(
         "active-defrag-cycle-us",
         count(0, 100_000, "us"),
         "500",
-        "Longest run of defragmentation steps; clients are served between any two steps.",
-    )
-    ,
+        "Maximum duration of a defragmentation cycle. Clients are served between its steps.",
+    ),
     row(
         "active-defrag-threshold-lower",
         count(0, 1000, "percent"),
         "10",
-        "Fragmentation that starts defragmentation.",
-    )
-    ,
+        "Fragmentation percentage at which defragmentation starts.",
+    ),
     row(
         "active-defrag-threshold-upper",
         count(0, 1000, "percent"),
         "100",
-        "Fragmentation that calls for the largest effort.",
-    )
-    ,
-    row("active-defrag-ignore-bytes", bytes(1), "2mb", "Least waste that starts defragmentation.")
-        ,
+        "Fragmentation percentage at which defragmentation uses the most CPU time.",
+    ),
+    row(
+        "active-defrag-ignore-bytes",
+        bytes(1),
+        "2mb",
+        "Minimum amount of fragmented memory before defragmentation starts.",
+    ),
     row(
         "active-defrag-max-scan-fields",
         number(1, i64::MAX),
         "1000",
-        "Elements above which a value is defragmented in steps.",
+        "Number of elements above which a value is defragmented incrementally.",
     )
     .inert("every value is defragmented in steps"),
 ];

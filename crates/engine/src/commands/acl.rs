@@ -33,15 +33,20 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "acl",
     Group::Server,
     "6.0.0",
-    "Commands on users and their rights.",
+    "Manages users and their permissions.",
     &[
         sub("cat", -2, BASIC, cat)
-            .docs("6.0.0", "Lists categories, or a category's commands.", "O(1)", "[category]")
+            .docs(
+                "6.0.0",
+                "Lists the command categories, or the commands in one category.",
+                "O(1)",
+                "[category]",
+            )
             .with(Flags::INSPECTS),
         sub("deluser", -3, CHANGES, deluser)
             .docs(
                 "6.0.0",
-                "Removes users and closes their connections.",
+                "Deletes users, and disconnects their clients.",
                 "O(N) with N the number of connections",
                 "username [username ...]",
             )
@@ -50,51 +55,66 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub("dryrun", -4, ADMIN, dryrun)
             .docs(
                 "7.0.0",
-                "Says whether a user may run a command, without running it.",
+                "Tests whether a user may run a command, without running it.",
                 "O(1)",
                 "username command [arg [arg ...]]",
             )
             .with(Flags::INSPECTS),
         sub("genpass", -2, BASIC, genpass).docs(
             "6.0.0",
-            "Makes a random password.",
+            "Generates a random password.",
             "O(1)",
             "[bits]",
         ),
         sub("getuser", 3, ADMIN, getuser)
-            .docs("6.0.0", "Gives a user's rules.", "O(N) with N the number of rules", "username")
+            .docs(
+                "6.0.0",
+                "Returns a user's flags, password hashes and permissions.",
+                "O(N) with N the number of rules",
+                "username",
+            )
             .with(Flags::INSPECTS)
             .redact(|args| args[2..].fill(REDACTED)),
         help::row("6.0.0", Group::Server),
         sub("list", 2, ADMIN, list)
-            .docs("6.0.0", "Gives all users as lines of rules.", USERS, "")
+            .docs(
+                "6.0.0",
+                "Lists all users and their rules, in the format of the ACL file.",
+                USERS,
+                "",
+            )
             .with(Flags::INSPECTS),
-        sub("load", 2, CHANGES, load).docs("6.0.0", "Reads the file of users again.", USERS, ""),
+        sub("load", 2, CHANGES, load).docs(
+            "6.0.0",
+            "Replaces all users with those in the ACL file.",
+            USERS,
+            "",
+        ),
         sub("log", -2, ADMIN, log)
             .docs(
                 "6.0.0",
-                "Gives the latest refused accesses, or forgets them.",
+                "Returns or clears the log of denied commands and failed logins.",
                 "O(N) with N the number of entries shown",
                 "[count | RESET]",
             )
             .with(Flags::INSPECTS),
         sub("save", 2, ADMIN, save)
-            .docs("6.0.0", "Writes the file of users.", USERS, "")
+            .docs("6.0.0", "Writes all users to the ACL file.", USERS, "")
             .tips(ALL_NODES),
         sub("setuser", -3, CHANGES, setuser)
             .docs(
                 "6.0.0",
-                "Makes a user, or changes one's rules.",
+                "Creates a user, or applies rules to an existing one.",
                 "O(N) with N the number of rules",
                 "username [rule [rule ...]]",
             )
             .redact(|args| args[2..].fill(REDACTED))
             .tips(ALL_NODES),
         sub("users", 2, ADMIN, users)
-            .docs("6.0.0", "Gives the names of all users.", USERS, "")
+            .docs("6.0.0", "Returns the names of all users.", USERS, "")
             .with(Flags::INSPECTS),
         sub("whoami", 2, BASIC, whoami)
-            .docs("6.0.0", "Gives the connection's user.", "O(1)", "")
+            .docs("6.0.0", "Returns the name of this connection's user.", "O(1)", "")
             .with(Flags::INSPECTS),
     ],
 )];

@@ -46,7 +46,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "client",
     Group::Connection,
     "2.4.0",
-    "Commands on client connections.",
+    "Inspects and manages client connections.",
     SUBCOMMANDS,
 )];
 
@@ -69,7 +69,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS,
         capa,
         "8.0.0",
-        "Says what the client can do.",
+        "Declares the optional features that the client supports.",
         "capability [capability ...]",
     ),
     sub(
@@ -78,7 +78,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS,
         super::tracking::caching,
         "6.0.0",
-        "Says whether the next command's keys are tracked.",
+        "Enables or disables key tracking for the next command.",
         "YES | NO",
     )
     .with(Flags::SETS_CACHING),
@@ -88,36 +88,68 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS,
         super::tracking::getredir,
         "6.0.0",
-        "Gives the client that invalidations go to.",
+        "Returns the ID of the client that receives this connection's invalidations.",
         "",
     ),
-    sub("getname", 2, ALWAYS, getname, "2.6.9", "Gives the connection's name.", ""),
+    sub(
+        "getname",
+        2,
+        ALWAYS,
+        getname,
+        "2.6.9",
+        "Returns the name that CLIENT SETNAME has set.",
+        "",
+    ),
     help::row("5.0.0", Group::Connection),
-    sub("id", 2, ALWAYS, id, "5.0.0", "Gives the connection's id.", ""),
+    sub("id", 2, ALWAYS, id, "5.0.0", "Returns this connection's client ID.", ""),
     sub(
         "import-source",
         3,
         BASIC,
         import_source,
         "8.1.0",
-        "Shows the connection what is past its time, in import mode.",
+        "Lets the connection access expired keys while the server is in import mode.",
         "ON | OFF",
     ),
-    sub("info", 2, BASIC, info, "6.2.0", "Describes the connection.", "")
-        .with(Flags::INSPECTS)
-        .tips(VARIES),
-    sub("kill", -3, ADMIN.union(Flags::BARRIER), kill, "2.4.0", "Closes connections.", KILL_SYNTAX)
-        .also(Categories::CONNECTION),
-    sub("list", -2, ADMIN, list, "2.4.0", "Describes all connections.", LIST_SYNTAX)
-        .with(Flags::INSPECTS)
-        .tips(VARIES),
+    sub(
+        "info",
+        2,
+        BASIC,
+        info,
+        "6.2.0",
+        "Returns the properties and statistics of this connection.",
+        "",
+    )
+    .with(Flags::INSPECTS)
+    .tips(VARIES),
+    sub(
+        "kill",
+        -3,
+        ADMIN.union(Flags::BARRIER),
+        kill,
+        "2.4.0",
+        "Disconnects the clients that match a filter.",
+        KILL_SYNTAX,
+    )
+    .also(Categories::CONNECTION),
+    sub(
+        "list",
+        -2,
+        ADMIN,
+        list,
+        "2.4.0",
+        "Returns the properties and statistics of the client connections.",
+        LIST_SYNTAX,
+    )
+    .with(Flags::INSPECTS)
+    .tips(VARIES),
     sub(
         "no-evict",
         3,
         ADMIN,
         no_evict,
         "7.0.0",
-        "Exempts the connection from eviction.",
+        "Sets whether the connection is exempt from client eviction.",
         "ON | OFF",
     ),
     sub(
@@ -126,7 +158,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS,
         no_touch,
         "7.2.0",
-        "Keeps reads from counting as accesses.",
+        "Sets whether this connection's commands leave the LRU and LFU data of keys unchanged.",
         "ON | OFF",
     ),
     sub(
@@ -135,7 +167,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ADMIN.union(Flags::BARRIER),
         pause,
         "3.0.0",
-        "Holds commands back for a time.",
+        "Delays all commands, or only writes, until a timeout.",
         "timeout [WRITE | ALL]",
     ),
     sub(
@@ -144,7 +176,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS.union(Flags::SETS_REPLY_MODE),
         reply,
         "3.2.0",
-        "Chooses whether replies are sent.",
+        "Turns the connection's replies on or off, or skips the next one.",
         "ON | OFF | SKIP",
     ),
     sub(
@@ -153,19 +185,27 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS,
         setinfo,
         "7.2.0",
-        "Names the client's library.",
+        "Records the name or version of the client library.",
         "LIB-NAME libname | LIB-VER libver",
     )
     .tips(ALL_NODES),
-    sub("setname", 3, ALWAYS, setname, "2.6.9", "Names the connection.", "connection-name")
-        .tips(ALL_NODES),
+    sub(
+        "setname",
+        3,
+        ALWAYS,
+        setname,
+        "2.6.9",
+        "Assigns a name to this connection.",
+        "connection-name",
+    )
+    .tips(ALL_NODES),
     sub(
         "tracking",
         -3,
         BASIC,
         super::tracking::tracking,
         "6.0.0",
-        "Has the client told when keys change that it may have cached.",
+        "Enables or disables invalidation messages for client-side caching.",
         TRACKING_SYNTAX,
     ),
     sub(
@@ -174,7 +214,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         BASIC,
         super::tracking::trackinginfo,
         "6.2.0",
-        "Describes how the connection tracks keys.",
+        "Returns this connection's settings for client-side caching.",
         "",
     ),
     sub(
@@ -183,10 +223,19 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ADMIN,
         unblock,
         "5.0.0",
-        "Ends another client's wait.",
+        "Ends the blocking command of another client, with a timeout or an error.",
         "client-id [TIMEOUT | ERROR]",
     ),
-    sub("unpause", 2, ADMIN, unpause, "6.2.0", "Ends CLIENT PAUSE.", "").with(Flags::ALLOW_PAUSED),
+    sub(
+        "unpause",
+        2,
+        ADMIN,
+        unpause,
+        "6.2.0",
+        "Resumes the commands that CLIENT PAUSE has delayed.",
+        "",
+    )
+    .with(Flags::ALLOW_PAUSED),
 ];
 
 fn capa(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {

@@ -83,12 +83,18 @@ const fn session(
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    SessionRow::container("cluster", Group::Cluster, "3.0.0", "Commands on clusters.", SUBCOMMANDS),
+    SessionRow::container(
+        "cluster",
+        Group::Cluster,
+        "3.0.0",
+        "Inspects and manages the cluster.",
+        SUBCOMMANDS,
+    ),
     session(
         "asking",
         Flags::empty(),
         asking,
-        "Lets the next command reach a slot that is being imported.",
+        "Allows the next command to access an importing slot, after an ASK redirection.",
     )
     .with(Flags::SETS_ASKING),
     SessionRow::new(
@@ -108,18 +114,29 @@ pub const COMMANDS: &[SessionRow] = &[
         "O(N) with N the number of keys that are looked at.",
         "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
     ),
-    session("readonly", ANY_TIME, readonly, "Allows reads from a replica.").with(Flags::INSPECTS),
-    session("readwrite", ANY_TIME, readwrite, "Ends what READONLY allowed."),
+    session(
+        "readonly",
+        ANY_TIME,
+        readonly,
+        "Allows this connection to read from a cluster replica.",
+    )
+    .with(Flags::INSPECTS),
+    session(
+        "readwrite",
+        ANY_TIME,
+        readwrite,
+        "Cancels READONLY, so that a cluster replica redirects reads to its primary.",
+    ),
 ];
 
 const SUBCOMMANDS: &[SessionRow] = &[
-    sub("addslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Gives slots to this node.", "slot [slot ...]"),
+    sub("addslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Assigns hash slots to this node.", "slot [slot ...]"),
     sub(
         "addslotsrange",
         -4,
         MANAGES.union(Flags::RECORDED),
         "7.0.0",
-        "Gives ranges of slots to this node.",
+        "Assigns ranges of hash slots to this node.",
         "start-slot end-slot [start-slot end-slot ...]",
     ),
     sub(
@@ -127,27 +144,27 @@ const SUBCOMMANDS: &[SessionRow] = &[
         2,
         MOVES.union(Flags::RECORDED),
         "9.0.0",
-        "Cancels all atomic migrations from this node.",
+        "Cancels all outgoing atomic slot migrations.",
         "",
     ).databases(Databases::All),
-    sub("bumpepoch", 2, MANAGES, "3.0.0", "Raises the configuration epoch.", "").tips(CHANGES),
+    sub("bumpepoch", 2, MANAGES, "3.0.0", "Increases this node's configuration epoch, unless it is already the highest.", "").tips(CHANGES),
     sub(
         "count-failure-reports",
         3,
         Flags::ADMIN.union(ANY_TIME),
         "3.0.0",
-        "Counts the nodes that report another as failing.",
+        "Returns the number of nodes that report a given node as failing.",
         "node-id",
     )
     .tips(CHANGES),
-    sub("countkeysinslot", 3, COUNTS, "3.0.0", "Counts the keys of a slot.", "slot").with(Flags::INSPECTS),
-    sub("delslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Takes slots from this node.", "slot [slot ...]"),
+    sub("countkeysinslot", 3, COUNTS, "3.0.0", "Counts the keys that this node stores in a hash slot.", "slot").with(Flags::INSPECTS),
+    sub("delslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Marks hash slots as unassigned on this node.", "slot [slot ...]"),
     sub(
         "delslotsrange",
         -4,
         MANAGES.union(Flags::RECORDED),
         "7.0.0",
-        "Takes ranges of slots from this node.",
+        "Marks ranges of hash slots as unassigned on this node.",
         "start-slot end-slot [start-slot end-slot ...]",
     ),
     sub(
@@ -155,7 +172,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -2,
         MANAGES.union(Flags::RECORDED),
         "3.0.0",
-        "Makes this replica take its primary's place.",
+        "Starts a manual failover that promotes this replica.",
         "[FORCE | TAKEOVER]",
     ).with(Flags::IN_STREAM),
     sub(
@@ -163,32 +180,32 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -3,
         MANAGES.union(Flags::RECORDED).union(Flags::WRITE),
         "9.0.0",
-        "Deletes all keys of a slot, in all databases.",
+        "Deletes the keys of a hash slot from all databases.",
         "slot [ASYNC | SYNC]",
     ).databases(Databases::All).with(Flags::IN_STREAM),
-    sub("flushslots", 2, MANAGES.union(Flags::RECORDED), "3.0.0", "Takes all slots from this node.", ""),
-    sub("forget", 3, MANAGES.union(Flags::RECORDED), "3.0.0", "Strikes a node off the list.", "node-id"),
-    sub("getkeysinslot", 4, COUNTS, "3.0.0", "Names some keys of a slot.", "slot count")
+    sub("flushslots", 2, MANAGES.union(Flags::RECORDED), "3.0.0", "Unassigns all hash slots of this node.", ""),
+    sub("forget", 3, MANAGES.union(Flags::RECORDED), "3.0.0", "Removes a node from this node's view of the cluster.", "node-id"),
+    sub("getkeysinslot", 4, COUNTS, "3.0.0", "Returns up to a given number of key names from a hash slot.", "slot count")
         .tips(CHANGES),
     sub(
         "getslotmigrations",
         2,
         MOVES,
         "9.0.0",
-        "Lists atomic migrations, running and past ones.",
+        "Lists the active and the recently finished atomic slot migrations.",
         "",
     ).with(Flags::INSPECTS),
     // Unlike other HELP subcommands, this one is refused outside cluster mode.
-    sub("help", 2, ANY_TIME, "5.0.0", "Explains the subcommands.", ""),
-    sub("info", 2, ANY_TIME, "3.0.0", "Tells the cluster's state.", "").with(Flags::INSPECTS).tips(CHANGES),
-    sub("keyslot", 3, ANY_TIME, "3.0.0", "Tells the slot of a key.", "key").with(Flags::INSPECTS),
-    sub("links", 2, ANY_TIME, "7.0.0", "Lists the connections to other nodes.", "").with(Flags::INSPECTS).tips(CHANGES),
+    sub("help", 2, ANY_TIME, "5.0.0", "Lists the subcommands and their syntax.", ""),
+    sub("info", 2, ANY_TIME, "3.0.0", "Returns the state and statistics of the cluster, as this node sees them.", "").with(Flags::INSPECTS).tips(CHANGES),
+    sub("keyslot", 3, ANY_TIME, "3.0.0", "Computes the hash slot of a key name.", "key").with(Flags::INSPECTS),
+    sub("links", 2, ANY_TIME, "7.0.0", "Lists this node's cluster bus connections.", "").with(Flags::INSPECTS).tips(CHANGES),
     sub(
         "meet",
         -4,
         MANAGES.union(Flags::RECORDED),
         "3.0.0",
-        "Makes two nodes know each other.",
+        "Connects this node to another node, so that both join one cluster.",
         "ip port [cluster-bus-port]",
     ),
     sub(
@@ -196,18 +213,18 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -4,
         MANAGES.union(Flags::RECORDED),
         "9.0.0",
-        "Moves slots to other nodes with all of their keys at once.",
+        "Migrates hash slots and their keys to other nodes atomically.",
         "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [SLOTSRANGE ...]",
     ).databases(Databases::All),
-    sub("myid", 2, ANY_TIME, "3.0.0", "Tells this node's id.", "").with(Flags::INSPECTS),
-    sub("myshardid", 2, ANY_TIME, "7.2.0", "Tells the id of this node's shard.", "").tips(CHANGES),
-    sub("nodes", 2, ANY_TIME, "3.0.0", "Lists all nodes, as their files have them.", "").with(Flags::INSPECTS).tips(CHANGES),
+    sub("myid", 2, ANY_TIME, "3.0.0", "Returns this node's ID.", "").with(Flags::INSPECTS),
+    sub("myshardid", 2, ANY_TIME, "7.2.0", "Returns the ID of this node's shard.", "").tips(CHANGES),
+    sub("nodes", 2, ANY_TIME, "3.0.0", "Lists all known nodes, in the format of nodes.conf.", "").with(Flags::INSPECTS).tips(CHANGES),
     sub(
         "rebalance",
         -2,
         MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
         "",
-        "Shows which slots have to move for equal shares of all primaries, and moves them with RUN.",
+        "Plans an even distribution of slots among the primaries. RUN executes the plan.",
         "[BY <SLOTS | KEY-COUNT | MEMORY-BYTES | CPU-USEC | NETWORK-BYTES-IN | NETWORK-BYTES-OUT>] [WEIGHT node-id weight [WEIGHT node-id weight ...]] [TOLERANCE percent] [RUN]",
     ).databases(Databases::All)
     .tips(CHANGES),
@@ -216,7 +233,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         3,
         Flags::ADMIN.union(ANY_TIME),
         "5.0.0",
-        "Lists the replicas of a node.",
+        "Lists the replicas of a primary node.",
         "node-id",
     )
     .tips(CHANGES),
@@ -225,7 +242,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -3,
         MANAGES.union(Flags::RECORDED),
         "3.0.0",
-        "Makes this node a replica of another, or an empty primary.",
+        "Makes this node a replica of a primary node, or an empty primary.",
         "node-id | NO ONE",
     ),
     sub(
@@ -233,10 +250,10 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -2,
         Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::ALL_KEYS).union(Flags::RECORDED),
         "3.0.0",
-        "Makes this node forget the cluster.",
+        "Removes all other nodes and all slot assignments from this node.",
         "[HARD | SOFT]",
     ),
-    sub("saveconfig", 2, MANAGES, "3.0.0", "Writes the nodes' file.", ""),
+    sub("saveconfig", 2, MANAGES, "3.0.0", "Saves the cluster state to the cluster configuration file.", ""),
     sub(
         "set-config-epoch",
         3,
@@ -250,7 +267,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -4,
         MANAGES.union(Flags::MAY_REPLICATE),
         "3.0.0",
-        "Sets a slot's state or owner.",
+        "Assigns a hash slot to a node, or sets its migration state.",
         "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT milliseconds]",
     ).with(Flags::IN_STREAM),
     sub("shards", 2, ANY_TIME, "7.0.0", "Lists the shards with their slots and nodes.", "").with(Flags::INSPECTS)
@@ -260,7 +277,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         3,
         Flags::ADMIN.union(ANY_TIME),
         "3.0.0",
-        "Lists the replicas of a node.",
+        "Lists the replicas of a primary node.",
         "node-id",
     )
     .tips(CHANGES)
@@ -270,7 +287,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -4,
         COUNTS,
         "8.0.0",
-        "Tells what the slots of this shard hold and take.",
+        "Returns the key count, CPU time and network traffic of this shard's slots.",
         "SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]",
     ).with(Flags::INSPECTS)
     .tips(CHANGES),
@@ -279,10 +296,10 @@ const SUBCOMMANDS: &[SessionRow] = &[
         -3,
         MOVES,
         "9.0.0",
-        "What nodes tell each other in an atomic migration.",
+        "Coordinates an atomic slot migration between nodes. For internal use.",
         "subcommand [argument ...]",
     ).databases(Databases::All).with(Flags::IN_STREAM.union(Flags::SPEAKS_TO_SOURCE)),
-    sub("slots", 2, ANY_TIME, "3.0.0", "Lists ranges of slots with their nodes.", "").with(Flags::INSPECTS)
+    sub("slots", 2, ANY_TIME, "3.0.0", "Lists the slot ranges, and the nodes that serve each.", "").with(Flags::INSPECTS)
         .tips(CHANGES)
         .deprecated("7.0.0", "`CLUSTER SHARDS`"),
 ];

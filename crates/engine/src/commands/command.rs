@@ -31,31 +31,55 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
     )
     .with(Flags::INSPECTS)
     .also(Categories::CONNECTION)
-    .docs("2.8.13", "Describes all commands.", "O(N) with N the number of commands", "")
+    .docs(
+        "2.8.13",
+        "Returns the metadata of all commands.",
+        "O(N) with N the number of commands",
+        "",
+    )
     .tips(UNORDERED),
     run: Handler::Plain(all),
     subcommands: &[
-        sub("count", 2, count, "Counts the commands.", "").with(Flags::INSPECTS),
-        sub("docs", -2, command_docs, "Documents commands.", "[command-name [command-name ...]]")
-            .with(Flags::INSPECTS)
-            .tips(UNORDERED),
-        sub("getkeys", -3, getkeys, "Finds the keys in a command.", "command [arg [arg ...]]"),
+        sub("count", 2, count, "Returns the number of commands that the server supports.", "")
+            .with(Flags::INSPECTS),
+        sub(
+            "docs",
+            -2,
+            command_docs,
+            "Returns the summary and the argument syntax of commands.",
+            "[command-name [command-name ...]]",
+        )
+        .with(Flags::INSPECTS)
+        .tips(UNORDERED),
+        sub(
+            "getkeys",
+            -3,
+            getkeys,
+            "Returns the key names in a given command line.",
+            "command [arg [arg ...]]",
+        ),
         sub(
             "getkeysandflags",
             -3,
             getkeysandflags,
-            "Finds the keys in a command, and what it does with them.",
+            "Returns the key names in a given command line, with their access flags.",
             "command [arg [arg ...]]",
         ),
         help::row("5.0.0", Group::Server).also(Categories::CONNECTION),
-        sub("info", -2, info, "Describes commands.", "[command-name [command-name ...]]")
-            .with(Flags::INSPECTS)
-            .tips(UNORDERED),
+        sub(
+            "info",
+            -2,
+            info,
+            "Returns the arity, flags and key specifications of commands.",
+            "[command-name [command-name ...]]",
+        )
+        .with(Flags::INSPECTS)
+        .tips(UNORDERED),
         sub(
             "list",
             -2,
             list,
-            "Names commands.",
+            "Lists command names, with an optional filter.",
             "[FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]",
         )
         .with(Flags::INSPECTS)

@@ -30,26 +30,26 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "config",
     Group::Server,
     "2.0.0",
-    "Commands on the configuration.",
+    "Reads and changes the server configuration.",
     &[
         SessionRow::new("get", -3, FLAGS, Group::Server, get).with(Flags::INSPECTS).docs(
             "2.0.0",
-            "Gives the values of directives by pattern.",
+            "Returns the directives that match glob patterns, with their values.",
             "O(N) with N the number of directives",
             "parameter [parameter ...]",
         ),
         help::row("5.0.0", Group::Server),
         SessionRow::new("resetstat", 2, FLAGS.union(Flags::RECORDED), Group::Server, resetstat)
-            .docs("2.0.0", "Sets the statistics back to zero.", "O(1)", "")
+            .docs("2.0.0", "Resets the counters that INFO reports.", "O(1)", "")
             .tips(ALL_NODES),
         SessionRow::new("rewrite", 2, FLAGS.union(Flags::RECORDED), Group::Server, rewrite)
-            .docs("2.8.0", "Writes the values in force to the configuration file.", "O(1)", "")
+            .docs("2.8.0", "Writes the current settings to the configuration file.", "O(1)", "")
             .tips(ALL_NODES),
         SessionRow::new("set", -4, FLAGS.union(Flags::BARRIER), Group::Server, set)
             .redact(redact_values)
             .docs(
                 "2.0.0",
-                "Changes directives, all of them or none.",
+                "Sets one or more directives atomically.",
                 "O(N) with N the number of directives given",
                 "parameter value [parameter value ...]",
             )

@@ -31,18 +31,23 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: SessionFn) -> Se
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     row("ping", -1, Flags::FAST, ping)
-        .docs("1.0.0", "Answers, so that a client knows the server lives.", "O(1)", "[message]")
+        .docs(
+            "1.0.0",
+            "Tests the connection. Returns PONG, or the given message.",
+            "O(1)",
+            "[message]",
+        )
         .with(Flags::INSPECTS)
         .with(Flags::IN_STREAM.union(Flags::ALLOW_SUBSCRIBED).union(Flags::HEALTH_CHECK))
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     row("echo", 2, ANYWHERE, echo)
-        .docs("1.0.0", "Gives its argument back.", "O(1)", "message")
+        .docs("1.0.0", "Returns its argument.", "O(1)", "message")
         .with(Flags::INSPECTS)
         .with(Flags::IN_STREAM),
     row("auth", -2, BEFORE_AUTH.union(Flags::SKIP_SLOWLOG), auth)
         .docs(
             "1.0.0",
-            "Authenticates the connection.",
+            "Logs the connection in with a password, and optionally a user name.",
             "O(N) with N the number of passwords of the user",
             "[username] password",
         )
@@ -52,7 +57,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("hello", -1, BEFORE_AUTH.union(Flags::SKIP_SLOWLOG), hello)
         .docs(
             "6.0.0",
-            "Agrees on the protocol, and may authenticate and name the connection.",
+            "Selects the protocol version, and optionally logs in and names the connection.",
             "O(1)",
             "[protover [AUTH username password] [SETNAME clientname]]",
         )
@@ -64,16 +69,16 @@ pub const COMMANDS: &[SessionRow] = &[
             );
         }),
     row("select", 2, ANYWHERE.union(Flags::ALLOW_BUSY), select)
-        .docs("1.0.0", "Changes the database.", "O(1)", "index")
+        .docs("1.0.0", "Switches the connection to another database.", "O(1)", "index")
         .with(Flags::INSPECTS)
         .with(Flags::SELECTS.union(Flags::IN_STREAM))
         .databases(Databases::Arguments)
         .cluster_error("ERR SELECT is not allowed in cluster mode"),
     row("quit", -1, BEFORE_AUTH, quit)
-        .docs("1.0.0", "Closes the connection once its replies are written.", "O(1)", "")
+        .docs("1.0.0", "Closes the connection after its pending replies are sent.", "O(1)", "")
         .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED).union(Flags::ALLOW_PAUSED)),
     row("reset", 1, BEFORE_AUTH, reset)
-        .docs("6.2.0", "Brings the connection back to its first state.", "O(1)", "")
+        .docs("6.2.0", "Restores the connection's initial state.", "O(1)", "")
         .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED)),
 ];
 

@@ -36,7 +36,7 @@ pub const COMMANDS: &[SessionRow] = &[
         .keys(ANY_KEYS)
         .docs(
             "7.0.0",
-            "Calls a function.",
+            "Calls a function of a loaded library.",
             COST,
             "function numkeys [key [key ...]] [arg [arg ...]]",
         ),
@@ -45,7 +45,7 @@ pub const COMMANDS: &[SessionRow] = &[
         .keys(ANY_KEYS_RO)
         .docs(
             "7.0.0",
-            "Calls a function that only reads.",
+            "Calls a read-only function of a loaded library.",
             COST,
             "function numkeys [key [key ...]] [arg [arg ...]]",
         ),
@@ -53,7 +53,7 @@ pub const COMMANDS: &[SessionRow] = &[
         "function",
         Group::Scripting,
         "7.0.0",
-        "Container of commands about functions.",
+        "Manages function libraries.",
         FUNCTION,
     )
     .with(Flags::IN_STREAM),
@@ -100,7 +100,7 @@ const FUNCTION: &[SessionRow] = &[
         2,
         Flags::empty(),
         dump_all,
-        "Gives all libraries as one payload.",
+        "Serializes all libraries, for use with FUNCTION RESTORE.",
         "O(N) where N is the number of functions",
         "",
     ),
@@ -116,14 +116,14 @@ const FUNCTION: &[SessionRow] = &[
     .tips(ALL),
     help::row("7.0.0", Group::Scripting),
     while_busy("kill", kill)
-        .docs("7.0.0", "Ends the function that runs too long.", "O(1)", "")
+        .docs("7.0.0", "Stops a running function that has not written yet.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     sub(
         "list",
         -2,
         Flags::empty(),
         list,
-        "Lists the libraries.",
+        "Lists the libraries and their functions.",
         "O(N) where N is the number of functions",
         "[LIBRARYNAME library-name-pattern] [WITHCODE]",
     )
@@ -134,7 +134,7 @@ const FUNCTION: &[SessionRow] = &[
         -3,
         CHANGES.union(Flags::DENYOOM),
         load,
-        "Makes a library.",
+        "Loads a library from Lua source code.",
         "O(1) (considering compilation time is redundant)",
         "[REPLACE] function-code",
     )
@@ -144,13 +144,18 @@ const FUNCTION: &[SessionRow] = &[
         -3,
         CHANGES.union(Flags::DENYOOM),
         restore,
-        "Makes the libraries of a payload.",
+        "Loads the libraries in a FUNCTION DUMP payload.",
         "O(N) where N is the number of functions on the payload",
         "serialized-value [FLUSH | APPEND | REPLACE]",
     )
     .tips(ALL),
     while_busy("stats", stats)
-        .docs("7.0.0", "Describes the function that runs, and counts the libraries.", "O(1)", "")
+        .docs(
+            "7.0.0",
+            "Returns the running function, and the number of libraries and functions.",
+            "O(1)",
+            "",
+        )
         .with(Flags::INSPECTS)
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
 ];

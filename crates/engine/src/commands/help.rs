@@ -11,7 +11,7 @@ use crate::state::registry::Row;
 pub(crate) const fn row(since: &'static str, group: Group) -> SessionRow {
     SessionRow::new("help", 2, Flags::LOADING.union(Flags::STALE), group, run).docs(
         since,
-        "Explains the subcommands.",
+        "Lists the subcommands and their syntax.",
         "O(1)",
         "",
     )

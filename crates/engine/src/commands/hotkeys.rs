@@ -61,22 +61,29 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "hotkeys",
     Group::Server,
     "8.6.0",
-    "Commands on the keys that take the most.",
+    "Finds the keys that use the most CPU time or network traffic.",
     &[
-        sub("get", 2, get, "Shows the hottest keys.", "O(N) with N the number of keys shown.", "")
-            .tips(TIPS),
+        sub(
+            "get",
+            2,
+            get,
+            "Returns the results of hot key tracking.",
+            "O(N) with N the number of keys shown.",
+            "",
+        )
+        .tips(TIPS),
         help::row("8.6.1", Group::Server),
-        sub("reset", 2, reset, "Forgets what was tracked.", "O(1)", ""),
+        sub("reset", 2, reset, "Discards the results of hot key tracking.", "O(1)", ""),
         sub(
             "start",
             -2,
             start,
-            "Begins to track keys.",
+            "Starts hot key tracking.",
             "O(1)",
             "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] \
              [SLOTS count slot [slot ...]]",
         ),
-        sub("stop", 2, stop, "Ends tracking; what was found stays.", "O(1)", ""),
+        sub("stop", 2, stop, "Stops hot key tracking, and keeps its results.", "O(1)", ""),
     ],
 )];
 

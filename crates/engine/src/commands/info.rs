@@ -24,7 +24,12 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::retryable(
 )
 .with(Flags::INSPECTS)
 .also(Categories::DANGEROUS)
-.docs("1.0.0", "Describes the server and its numbers.", "O(1)", "[section [section ...]]")
+.docs(
+    "1.0.0",
+    "Returns the server's status and statistics, by section.",
+    "O(1)",
+    "[section [section ...]]",
+)
 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])];
 
 /// Maximum time that INFO waits for busy shards, in milliseconds. Most scripts end much sooner.

@@ -30,27 +30,55 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "latency",
     Group::Server,
     "2.8.13",
-    "Commands on latency.",
+    "Inspects latency statistics.",
     &[
-        sub("doctor", 2, doctor, "2.8.13", "Explains what is slow, in words.", "")
+        sub("doctor", 2, doctor, "2.8.13", "Returns a plain-text analysis of latency events.", "")
             .with(Flags::INSPECTS),
-        sub("graph", 3, latency_graph, "2.8.13", "Draws an event's latency.", "event"),
+        sub(
+            "graph",
+            3,
+            latency_graph,
+            "2.8.13",
+            "Returns an ASCII graph of an event's latency.",
+            "event",
+        ),
         help::row("2.8.13", Group::Server),
         sub(
             "histogram",
             -2,
             histogram,
             "7.0.0",
-            "Gives the distribution of commands' latencies.",
+            "Returns a latency histogram for each command.",
             "[command [command ...]]",
         )
         .with(Flags::INSPECTS),
-        sub("history", 3, history, "2.8.13", "Gives an event's samples.", "event")
-            .with(Flags::INSPECTS),
-        sub("latest", 2, latest, "2.8.13", "Gives the latest sample of every event.", "")
-            .with(Flags::INSPECTS),
-        sub("reset", -2, reset, "2.8.13", "Forgets samples.", "[event [event ...]]")
-            .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
+        sub(
+            "history",
+            3,
+            history,
+            "2.8.13",
+            "Returns the recorded latency samples of an event.",
+            "event",
+        )
+        .with(Flags::INSPECTS),
+        sub(
+            "latest",
+            2,
+            latest,
+            "2.8.13",
+            "Returns the latest and the highest latency of each event.",
+            "",
+        )
+        .with(Flags::INSPECTS),
+        sub(
+            "reset",
+            -2,
+            reset,
+            "2.8.13",
+            "Clears the latency samples of the given events, or of all events.",
+            "[event [event ...]]",
+        )
+        .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
     ],
 )];
 

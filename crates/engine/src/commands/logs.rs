@@ -38,30 +38,44 @@ pub const COMMANDS: &[SessionRow] = &[
         "slowlog",
         Group::Server,
         "2.2.12",
-        "Commands on the log of slow commands.",
+        "Inspects the slow log.",
         &[
-            sub("get", -2, slow_get, "2.2.12", "Gives the latest slow commands.", "[count]")
-                .with(Flags::INSPECTS),
+            sub(
+                "get",
+                -2,
+                slow_get,
+                "2.2.12",
+                "Returns the latest entries of the slow log.",
+                "[count]",
+            )
+            .with(Flags::INSPECTS),
             help::row("6.2.0", Group::Server),
-            sub("len", 2, slow_len, "2.2.12", "Counts the entries.", "")
+            sub("len", 2, slow_len, "2.2.12", "Counts the entries of the slow log.", "")
                 .with(Flags::INSPECTS)
                 .tips(SUM),
-            sub("reset", 2, slow_reset, "2.2.12", "Empties the log.", "").tips(ALL),
+            sub("reset", 2, slow_reset, "2.2.12", "Clears the slow log.", "").tips(ALL),
         ],
     ),
     SessionRow::container(
         "commandlog",
         Group::Server,
         "8.1.0",
-        "Commands on the logs of slow commands, large requests and large replies.",
+        "Inspects the logs of slow commands, large requests and large replies.",
         &[
-            sub("get", 4, get, "8.1.0", "Gives the latest entries of a log.", "count type")
-                .with(Flags::INSPECTS),
+            sub(
+                "get",
+                4,
+                get,
+                "8.1.0",
+                "Returns the latest entries of a command log.",
+                "count type",
+            )
+            .with(Flags::INSPECTS),
             help::row("8.1.0", Group::Server),
-            sub("len", 3, len, "8.1.0", "Counts the entries of a log.", "type")
+            sub("len", 3, len, "8.1.0", "Counts the entries of a command log.", "type")
                 .with(Flags::INSPECTS)
                 .tips(SUM),
-            sub("reset", 3, reset, "8.1.0", "Empties a log.", "type").tips(ALL),
+            sub("reset", 3, reset, "8.1.0", "Clears a command log.", "type").tips(ALL),
         ],
     ),
 ];

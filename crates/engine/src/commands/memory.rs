@@ -19,15 +19,15 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "memory",
     Group::Server,
     "4.0.0",
-    "Commands on memory.",
+    "Inspects memory usage.",
     &[
         SessionRow::new("doctor", 2, Flags::empty(), Group::Server, doctor)
             .with(Flags::INSPECTS)
-            .docs("4.0.0", "Explains the use of memory, in words.", "O(1)", "")
+            .docs("4.0.0", "Returns a plain-text analysis of memory usage.", "O(1)", "")
             .tips(TIPS),
         help::row("4.0.0", Group::Server),
         SessionRow::new("malloc-stats", 2, Flags::LOADING, Group::Server, malloc_stats)
-            .docs("4.0.0", "Gives the allocator's report.", "O(1)", "")
+            .docs("4.0.0", "Returns the internal statistics of the allocator.", "O(1)", "")
             .tips(TIPS),
         SessionRow::new(
             "prefixes",
@@ -40,21 +40,31 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "",
-            "Gives the memory of the database by key prefix.",
+            "Returns the memory usage of the current database, by key prefix.",
             "O(1); a walk over all keys follows in the background",
             "",
         )
         .tips(TIPS),
         SessionRow::new("purge", 2, Flags::LOADING, Group::Server, purge)
-            .docs("4.0.0", "Gives unused memory back to the system.", "O(1)", "")
+            .docs(
+                "4.0.0",
+                "Releases the allocator's unused pages to the operating system.",
+                "O(1)",
+                "",
+            )
             .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
         SessionRow::new("stats", 2, Flags::WALKS_SHARDS, Group::Server, stats)
             .with(Flags::INSPECTS)
-            .docs("4.0.0", "Gives the use of memory in numbers.", "O(1)", "")
+            .docs("4.0.0", "Returns a breakdown of the server's memory usage.", "O(1)", "")
             .tips(TIPS),
         SessionRow::retryable("usage", -3, Flags::READONLY, Group::Server, usage)
             .keys(&[KeySpec::one(2, KeyFlags::RO)])
-            .docs("4.0.0", "Gives the bytes that a key takes.", "O(1)", "key [SAMPLES count]"),
+            .docs(
+                "4.0.0",
+                "Returns the memory usage of a key and its value, in bytes.",
+                "O(1)",
+                "key [SAMPLES count]",
+            ),
     ],
 )];
 

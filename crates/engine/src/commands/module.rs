@@ -35,23 +35,39 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "module",
     Group::Server,
     "4.0.0",
-    "Commands on modules.",
+    "Inspects the built-in modules.",
     &[
         help::row("5.0.0", Group::Server),
-        sub("list", 2, LISTS, list, "4.0.0", "Lists the modules whose commands are built in.", "")
+        sub("list", 2, LISTS, list, "4.0.0", "Lists the built-in modules.", "")
             .with(Flags::INSPECTS)
             .tips(&["nondeterministic_output_order"]),
-        sub("load", -3, LOADS, load, "4.0.0", "Fails: none can be loaded.", "path [arg [arg ...]]"),
+        sub(
+            "load",
+            -3,
+            LOADS,
+            load,
+            "4.0.0",
+            "Returns an error, because external modules are not supported.",
+            "path [arg [arg ...]]",
+        ),
         sub(
             "loadex",
             -3,
             LOADS,
             load,
             "7.0.0",
-            "Fails: none can be loaded.",
+            "Returns an error, because external modules are not supported.",
             "path [CONFIG name value [CONFIG name value ...]] [ARGS arg [arg ...]]",
         ),
-        sub("unload", 3, LOADS, unload, "4.0.0", "Fails: none is loaded.", "name"),
+        sub(
+            "unload",
+            3,
+            LOADS,
+            unload,
+            "4.0.0",
+            "Returns an error, because built-in modules cannot be unloaded.",
+            "name",
+        ),
     ],
 )];
 

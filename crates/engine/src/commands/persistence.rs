@@ -18,13 +18,13 @@ const CUTS: Flags = ADMIN.union(Flags::ALL_KEYS);
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("save", 1, CUTS.union(Flags::NO_MULTI), Group::Server, save).docs(
         "1.0.0",
-        "Writes a snapshot, and answers when it is on disk.",
+        "Saves a snapshot, and replies when it is on disk.",
         "O(N) with N the number of keys",
         "",
     ),
     SessionRow::new("bgsave", -1, CUTS, Group::Server, bgsave).docs(
         "1.0.0",
-        "Writes a snapshot in the background, or gives up the one under way.",
+        "Starts a background snapshot, or cancels the running one.",
         "O(1)",
         "[SCHEDULE | CANCEL]",
     ),
@@ -43,7 +43,7 @@ pub const COMMANDS: &[SessionRow] = &[
     )
     .with(Flags::INSPECTS)
     .also(ochre_command::spec::Categories::ADMIN.union(ochre_command::spec::Categories::DANGEROUS))
-    .docs("1.0.0", "Gives the time of the last good snapshot.", "O(1)", "")
+    .docs("1.0.0", "Returns the Unix time of the last successful snapshot.", "O(1)", "")
     .tips(&["nondeterministic_output"]),
 ];
 

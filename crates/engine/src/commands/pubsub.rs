@@ -35,7 +35,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("subscribe", -2, LISTEN, subscribe)
         .docs(
             "2.0.0",
-            "Listens to channels.",
+            "Subscribes to channels.",
             "O(N) with N the number of channels",
             "channel [channel ...]",
         )
@@ -45,7 +45,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("unsubscribe", -1, LISTEN, unsubscribe)
         .docs(
             "2.0.0",
-            "Stops listening to channels, or to all.",
+            "Unsubscribes from the given channels, or from all channels.",
             "O(N) with N the number of channels",
             "[channel [channel ...]]",
         )
@@ -53,7 +53,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("psubscribe", -2, LISTEN, psubscribe)
         .docs(
             "2.0.0",
-            "Listens to all channels that match patterns.",
+            "Subscribes to all channels that match glob patterns.",
             "O(N) with N the number of patterns",
             "pattern [pattern ...]",
         )
@@ -63,7 +63,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("punsubscribe", -1, LISTEN, punsubscribe)
         .docs(
             "2.0.0",
-            "Stops listening to patterns, or to all.",
+            "Unsubscribes from the given patterns, or from all patterns.",
             "O(N) with N the number of patterns",
             "[pattern [pattern ...]]",
         )
@@ -71,7 +71,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("ssubscribe", -2, LISTEN, ssubscribe)
         .docs(
             "7.0.0",
-            "Listens to shard channels.",
+            "Subscribes to shard channels.",
             "O(N) with N the number of channels",
             "shardchannel [shardchannel ...]",
         )
@@ -82,7 +82,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("sunsubscribe", -1, LISTEN, sunsubscribe)
         .docs(
             "7.0.0",
-            "Stops listening to shard channels, or to all.",
+            "Unsubscribes from the given shard channels, or from all shard channels.",
             "O(N) with N the number of channels",
             "[shardchannel [shardchannel ...]]",
         )
@@ -91,7 +91,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row("publish", 3, PUBLISH, publish)
         .docs(
             "2.0.0",
-            "Sends a message to all who listen to a channel.",
+            "Sends a message to the subscribers of a channel.",
             "O(N+M) with N the subscribers of the channel and M the patterns of all clients",
             "channel message",
         )
@@ -100,33 +100,39 @@ pub const COMMANDS: &[SessionRow] = &[
     row("spublish", 3, PUBLISH, spublish)
         .docs(
             "7.0.0",
-            "Sends a message to all who listen to a shard channel.",
+            "Sends a message to the subscribers of a shard channel.",
             "O(N) with N the subscribers of the channel",
             "shardchannel message",
         )
         .with(Flags::IN_STREAM)
         .channels(Channels::First)
         .keys(SHARD_CHANNEL),
-    SessionRow::container("pubsub", Group::Pubsub, "2.8.0", "Tells of channels.", SUBCOMMANDS),
+    SessionRow::container(
+        "pubsub",
+        Group::Pubsub,
+        "2.8.0",
+        "Inspects channels and subscriptions.",
+        SUBCOMMANDS,
+    ),
 ];
 
 const SUBCOMMANDS: &[SessionRow] = &[
     row("channels", -2, ASK, channels)
         .docs(
             "2.8.0",
-            "Lists the channels that somebody listens to.",
+            "Lists the channels that have subscribers.",
             "O(N) with N the number of such channels",
             "[pattern]",
         )
         .with(Flags::INSPECTS),
     help::row("6.2.0", Group::Pubsub),
     row("numpat", 2, ASK, numpat)
-        .docs("2.8.0", "Counts the patterns that somebody listens to.", "O(1)", "")
+        .docs("2.8.0", "Counts the distinct patterns that have subscribers.", "O(1)", "")
         .with(Flags::INSPECTS),
     row("numsub", -2, ASK, numsub)
         .docs(
             "2.8.0",
-            "Counts the listeners of channels.",
+            "Counts the subscribers of each given channel.",
             "O(N) with N the number of channels asked for",
             "[channel [channel ...]]",
         )
@@ -134,7 +140,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     row("shardchannels", -2, ASK, shardchannels)
         .docs(
             "7.0.0",
-            "Lists the shard channels that somebody listens to.",
+            "Lists the shard channels that have subscribers.",
             "O(N) with N the number of such channels",
             "[pattern]",
         )
@@ -142,7 +148,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     row("shardnumsub", -2, ASK, shardnumsub)
         .docs(
             "7.0.0",
-            "Counts the listeners of shard channels.",
+            "Counts the subscribers of each given shard channel.",
             "O(N) with N the number of channels asked for",
             "[shardchannel [shardchannel ...]]",
         )

@@ -49,26 +49,34 @@ pub const COMMANDS: &[SessionRow] = &[
         "recorder",
         Group::Server,
         SINCE,
-        "Commands on the server's history.",
+        "Inspects the server's recorded metrics and events.",
         &[
             sub(
                 "events",
                 3,
                 LOOKS,
                 events,
-                "Gives the latest events: who changed what, saves, failovers.",
+                "Returns recent events, such as configuration changes, snapshots and failovers.",
                 "count",
             )
             .with(Flags::INSPECTS),
-            sub("findings", 2, LOOKS, findings, "Says what needs attention.", "")
-                .with(Flags::INSPECTS),
+            sub(
+                "findings",
+                2,
+                LOOKS,
+                findings,
+                "Returns the problems that the doctor currently detects.",
+                "",
+            )
+            .with(Flags::INSPECTS),
             help::row(SINCE, Group::Server),
             sub(
                 "samples",
                 4,
                 LOOKS,
                 samples,
-                "Gives the samples after a time, in steps of 1, 10 or 60 seconds.",
+                "Returns metric samples since a given time, at a resolution of 1, 10 or 60 \
+                 seconds.",
                 "step unix-time-seconds",
             )
             .with(Flags::INSPECTS),
@@ -77,7 +85,7 @@ pub const COMMANDS: &[SessionRow] = &[
                 3,
                 LOOKS,
                 slow,
-                "Gives the slow log with users, waits and reply sizes.",
+                "Returns the slow log, with the user, wait time and reply size of each entry.",
                 "count",
             )
             .with(Flags::INSPECTS),
@@ -87,16 +95,23 @@ pub const COMMANDS: &[SessionRow] = &[
         "recover",
         Group::Server,
         SINCE,
-        "Commands that undo a mass deletion.",
+        "Restores keys after a flush or a mass deletion.",
         &[
-            sub("forget", 3, ACTS, forget, "Removes the files that are held for a deletion.", "id"),
+            sub(
+                "forget",
+                3,
+                ACTS,
+                forget,
+                "Deletes the files that were retained to undo a deletion.",
+                "id",
+            ),
             help::row(SINCE, Group::Server),
             sub(
                 "list",
                 2,
                 LOOKS,
                 list,
-                "Gives the latest mass deletions, and the progress of their jobs.",
+                "Lists recent mass deletions, and the progress of their recovery.",
                 "",
             )
             .with(Flags::INSPECTS),
@@ -105,7 +120,7 @@ pub const COMMANDS: &[SessionRow] = &[
                 3,
                 ACTS,
                 preview,
-                "Begins to count the keys that a restore would bring back.",
+                "Starts a dry run that counts the recoverable keys.",
                 "id",
             )
             .with(Flags::INSPECTS),
@@ -114,7 +129,7 @@ pub const COMMANDS: &[SessionRow] = &[
                 3,
                 ACTS,
                 start,
-                "Begins to restore the keys of a deletion. Later writes are kept.",
+                "Starts restoring the keys of a deletion. Later writes are preserved.",
                 "id",
             ),
         ],

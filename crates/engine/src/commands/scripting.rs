@@ -78,7 +78,7 @@ pub const COMMANDS: &[SessionRow] = &[
         evalsha,
         false,
         "2.6.0",
-        "Runs a Lua script that is known by its SHA1.",
+        "Runs a cached Lua script by its SHA1 digest.",
         "sha1 numkeys [key [key ...]] [arg [arg ...]]",
     )
     .script(ScriptArgument::Sha)
@@ -88,7 +88,7 @@ pub const COMMANDS: &[SessionRow] = &[
         eval,
         true,
         "7.0.0",
-        "Runs a Lua script that only reads.",
+        "Runs a read-only Lua script.",
         "script numkeys [key [key ...]] [arg [arg ...]]",
     )
     .script(ScriptArgument::Source),
@@ -97,7 +97,7 @@ pub const COMMANDS: &[SessionRow] = &[
         evalsha,
         true,
         "7.0.0",
-        "Runs a Lua script that only reads and is known by its SHA1.",
+        "Runs a cached read-only Lua script by its SHA1 digest.",
         "sha1 numkeys [key [key ...]] [arg [arg ...]]",
     )
     .script(ScriptArgument::Sha),
@@ -105,7 +105,7 @@ pub const COMMANDS: &[SessionRow] = &[
         "script",
         Group::Scripting,
         "2.6.0",
-        "Container of commands about scripts.",
+        "Manages the script cache and running scripts.",
         SCRIPT,
     )
     .with(Flags::IN_STREAM),
@@ -125,14 +125,14 @@ const SCRIPT: &[SessionRow] = &[
     )
     .docs(
         "3.2.0",
-        "Sets the debugging of scripts, of which there is none.",
+        "Sets the script debugging mode. The debugger is not supported.",
         "O(1)",
         "<YES | SYNC | NO> [engine]",
     ),
     sub("exists", -3, ASK, exists)
         .docs(
             "2.6.0",
-            "Says which scripts are known.",
+            "Tests whether scripts are cached, by their SHA1 digests.",
             "O(N) with N being the number of scripts to check (so checking a single script is an \
              O(1) operation).",
             "sha1 [sha1 ...]",
@@ -149,7 +149,7 @@ const SCRIPT: &[SessionRow] = &[
     sub("flush", -2, ASK.union(Flags::RECORDED), flush)
         .docs(
             "2.6.0",
-            "Forgets all scripts.",
+            "Empties the script cache.",
             "O(N) with N being the number of scripts in cache",
             "[ASYNC | SYNC]",
         )
@@ -157,19 +157,19 @@ const SCRIPT: &[SessionRow] = &[
     help::row("5.0.0", Group::Scripting),
     SessionRow::retryable("kill", 2, ASK.union(Flags::ALLOW_BUSY), Group::Scripting, kill)
         .also(Categories::SCRIPTING)
-        .docs("2.6.0", "Ends the script that runs too long.", "O(1)", "")
+        .docs("2.6.0", "Stops a running script that has not written yet.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     sub("load", 3, ASK.union(Flags::STALE), load)
         .docs(
             "2.6.0",
-            "Makes a script known.",
+            "Caches a script without running it, and returns its SHA1 digest.",
             "O(N) with N being the length in bytes of the script body.",
             "script",
         )
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     sub("show", 3, ASK.union(Flags::STALE), show).docs(
         "8.0.0",
-        "Gives the text of a script.",
+        "Returns the source code of a cached script.",
         "O(1).",
         "sha1",
     ),

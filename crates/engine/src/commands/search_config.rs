@@ -18,7 +18,7 @@ const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 pub(super) const COMMANDS: &[SessionRow] =
     &[SessionRow::new("ft.config", -3, FLAGS, Group::Module, run).docs(
         "8.0.0",
-        "Shows or changes the settings of queries.",
+        "Returns or changes search settings.",
         "O(1)",
         "<GET | SET | HELP> option [value]",
     )];

@@ -19,36 +19,39 @@ const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
 /// Specs of the commands in this file.
-pub const COMMANDS: &[SessionRow] =
-    &[
-        SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
-            .with(Flags::INSPECTS)
-            .with(Flags::SHOWS_TIME)
-            .docs("2.6.0", "Gives the server's time.", "O(1)", "")
-            .tips(&["nondeterministic_output"]),
-        SessionRow::new("lolwut", -1, Flags::READONLY.union(Flags::FAST), Group::Server, lolwut)
-            .docs("5.0.0", "Draws something, and names the version.", "O(1)", "[VERSION version]"),
-        SessionRow::new("monitor", 1, ADMIN, Group::Server, monitor).with(Flags::INSPECTS).docs(
-            "1.0.0",
-            "Shows every command as it is run.",
-            "O(1)",
-            "",
-        ),
-        SessionRow::new(
-            "shutdown",
-            -1,
-            ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY),
-            Group::Server,
-            shutdown,
-        )
-        .with(Flags::ALLOW_PAUSED)
-        .docs(
-            "1.0.0",
-            "Stops the server.",
-            "O(N) when saving, with N the number of keys",
-            "[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",
-        ),
-    ];
+pub const COMMANDS: &[SessionRow] = &[
+    SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
+        .with(Flags::INSPECTS)
+        .with(Flags::SHOWS_TIME)
+        .docs("2.6.0", "Returns the server's Unix time, as seconds and microseconds.", "O(1)", "")
+        .tips(&["nondeterministic_output"]),
+    SessionRow::new("lolwut", -1, Flags::READONLY.union(Flags::FAST), Group::Server, lolwut).docs(
+        "5.0.0",
+        "Returns a text picture and the server version.",
+        "O(1)",
+        "[VERSION version]",
+    ),
+    SessionRow::new("monitor", 1, ADMIN, Group::Server, monitor).with(Flags::INSPECTS).docs(
+        "1.0.0",
+        "Streams every command that the server runs to this connection.",
+        "O(1)",
+        "",
+    ),
+    SessionRow::new(
+        "shutdown",
+        -1,
+        ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY),
+        Group::Server,
+        shutdown,
+    )
+    .with(Flags::ALLOW_PAUSED)
+    .docs(
+        "1.0.0",
+        "Stops the server, after saving the data if that is configured or requested.",
+        "O(N) when saving, with N the number of keys",
+        "[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",
+    ),
+];
 
 fn time(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     // In a script or transaction, time stands still.

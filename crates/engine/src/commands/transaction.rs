@@ -42,12 +42,12 @@ const FAST: Flags = FLAGS.union(Flags::FAST);
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("multi", 1, FAST, Group::Transactions, multi)
         .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
-        .docs("1.2.0", "Begins a transaction: commands are queued until EXEC.", "O(1)", ""),
+        .docs("1.2.0", "Starts a transaction. Commands are queued until EXEC.", "O(1)", ""),
     SessionRow::retryable("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec)
         .with(Flags::RUNS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))
         .docs(
             "1.2.0",
-            "Runs all commands of a transaction as one.",
+            "Runs the queued commands of the transaction atomically.",
             "Depends on the commands in the transaction.",
             "",
         ),
@@ -55,7 +55,7 @@ pub const COMMANDS: &[SessionRow] = &[
         .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
         .docs(
             "2.0.0",
-            "Drops a transaction and its watches.",
+            "Cancels the transaction, and unwatches all keys.",
             "O(N) with N the number of queued commands",
             "",
         ),
@@ -64,13 +64,13 @@ pub const COMMANDS: &[SessionRow] = &[
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO)])
         .docs(
             "2.2.0",
-            "Makes the next EXEC depend on keys staying as they are.",
+            "Watches keys, so that the next EXEC aborts if any of them changes.",
             "O(1) for each key",
             "key [key ...]",
         ),
     SessionRow::new("unwatch", 1, FAST, Group::Transactions, unwatch).docs(
         "2.2.0",
-        "Forgets all watched keys.",
+        "Stops watching all keys.",
         "O(1)",
         "",
     ),

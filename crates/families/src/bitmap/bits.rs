@@ -25,19 +25,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[WRITES])
         .docs(
             "2.2.0",
-            "Sets or clears a bit of a string, which grows as far as needed.",
+            "Sets the bit at an offset in a string, and extends the string if needed.",
             "O(1)",
             "key offset value",
         ),
     CommandSpec::new("getbit", 3, Flags::READONLY.union(Flags::FAST), Group::Bitmap, getbit)
         .keys(&[READS])
-        .docs("2.2.0", "Gives a bit of a string.", "O(1)", "key offset"),
+        .docs("2.2.0", "Returns the bit at an offset in a string.", "O(1)", "key offset"),
     CommandSpec::new("bitcount", -2, Flags::READONLY, Group::Bitmap, bitcount)
         .keys(&[READS])
         .extent(Extent::Whole)
         .docs(
             "2.6.0",
-            "Counts the bits that are set in a string or a part of it.",
+            "Counts the 1 bits in a string, or in a range of it.",
             "O(N)",
             "key [start [end [BYTE | BIT]]]",
         ),
@@ -46,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "2.8.7",
-            "Finds the first bit that is set, or clear, in a string or a part of it.",
+            "Returns the offset of the first 1 or 0 bit in a string, or in a range of it.",
             "O(N)",
             "key bit [start [end [BYTE | BIT]]]",
         ),

@@ -26,7 +26,7 @@ pub const COMMANDS: &[CommandSpec] =
         .extent(Extent::Whole)
         .docs(
             "2.6.0",
-            "Combines strings bit by bit and stores the result.",
+            "Applies a bitwise operation to strings, and stores the result in a key.",
             "O(N)",
             "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
         )];

@@ -30,7 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "3.2.0",
-            "Reads, sets and increments integers of any width within a string.",
+            "Reads, sets or increments integer bit fields in a string.",
             COST,
             "key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] \
              <SET encoding offset value | INCRBY encoding offset increment> \
@@ -48,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .extent(Extent::Arguments)
     .docs(
         "6.0.0",
-        "Reads integers of any width within a string.",
+        "Reads integer bit fields from a string.",
         COST,
         "key [GET encoding offset [GET encoding offset ...]]",
     ),

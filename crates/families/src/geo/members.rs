@@ -26,13 +26,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "3.2.0",
-            "Adds members with their places to a geospatial index, or moves them.",
+            "Adds members to a geospatial index, or updates their coordinates.",
             "O(log(N)) for each member, where N is the number of members of the set.",
             "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
         ),
     CommandSpec::new("geodist", -4, Flags::READONLY, Group::Geo, geodist).keys(&[READS]).docs(
         "3.2.0",
-        "Gives the distance between two members of a geospatial index.",
+        "Computes the distance between two members of a geospatial index.",
         "O(1)",
         "key member1 member2 [M | KM | FT | MI]",
     ),
@@ -41,7 +41,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "3.2.0",
-            "Gives the places of members as geohash texts.",
+            "Returns the positions of members as geohash strings.",
             "O(1) for each member.",
             "key [member [member ...]]",
         ),
@@ -50,7 +50,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "3.2.0",
-            "Gives the longitudes and latitudes of members.",
+            "Returns the coordinates of members, as longitude and latitude.",
             "O(1) for each member.",
             "key [member [member ...]]",
         ),

@@ -65,7 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| tested(call, Form::Radius(true)))
         .docs(
             "3.2.0",
-            "Gives the members within a distance from a place, or stores them.",
+            "Returns or stores the members within a radius of a coordinate.",
             COST,
             "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
              [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
@@ -86,7 +86,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .estimate(|call| tested(call, Form::ByMember(true)))
     .docs(
         "3.2.0",
-        "Gives the members within a distance from a member, or stores them.",
+        "Returns or stores the members within a radius of a member.",
         COST,
         "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
          [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
@@ -97,7 +97,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| tested(call, Form::Radius(false)))
         .docs(
             "3.2.10",
-            "Gives the members within a distance from a place.",
+            "Returns the members within a radius of a coordinate.",
             COST,
             "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
              [COUNT count [ANY]] [ASC | DESC]",
@@ -108,7 +108,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| tested(call, Form::ByMember(false)))
         .docs(
             "3.2.10",
-            "Gives the members within a distance from a member.",
+            "Returns the members within a radius of a member.",
             COST,
             "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
              [COUNT count [ANY]] [ASC | DESC]",
@@ -118,7 +118,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| tested(call, Form::Search))
         .docs(
             "6.2.0",
-            "Gives the members within a circle, a box or a polygon.",
+            "Returns the members within a circle, a box or a polygon.",
             COST,
             "key [FROMMEMBER member | FROMLONLAT longitude latitude] \
              <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI> | \

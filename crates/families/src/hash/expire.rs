@@ -48,49 +48,49 @@ const fn getter(name: &'static str, handler: Handler) -> CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     setter("hexpire", hexpire).docs(
         "7.4.0",
-        "Lets fields of a hash expire after some seconds.",
+        "Sets the time to live of hash fields, in seconds.",
         PER_FIELD,
         "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
     ),
     setter("hpexpire", hpexpire).docs(
         "7.4.0",
-        "Lets fields of a hash expire after some milliseconds.",
+        "Sets the time to live of hash fields, in milliseconds.",
         PER_FIELD,
         "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
     ),
     setter("hexpireat", hexpireat).docs(
         "7.4.0",
-        "Lets fields of a hash expire at a Unix time in seconds.",
+        "Sets hash fields to expire at a Unix time in seconds.",
         PER_FIELD,
         "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
     ),
     setter("hpexpireat", hpexpireat).docs(
         "7.4.0",
-        "Lets fields of a hash expire at a Unix time in milliseconds.",
+        "Sets hash fields to expire at a Unix time in milliseconds.",
         PER_FIELD,
         "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
     ),
     getter("httl", httl).docs(
         "7.4.0",
-        "Returns in how many seconds fields of a hash expire.",
+        "Returns the remaining time to live of hash fields, in seconds.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
     getter("hpttl", hpttl).docs(
         "7.4.0",
-        "Returns in how many milliseconds fields of a hash expire.",
+        "Returns the remaining time to live of hash fields, in milliseconds.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
     getter("hexpiretime", hexpiretime).docs(
         "7.4.0",
-        "Returns the Unix times in seconds at which fields of a hash expire.",
+        "Returns the Unix time in seconds at which each given hash field expires.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
     getter("hpexpiretime", hpexpiretime).docs(
         "7.4.0",
-        "Returns the Unix times in milliseconds at which fields of a hash expire.",
+        "Returns the Unix time in milliseconds at which each given hash field expires.",
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
@@ -99,7 +99,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "7.4.0",
-            "Lets fields of a hash no longer expire.",
+            "Removes the time to live of hash fields.",
             PER_FIELD,
             "key FIELDS numfields field [field ...]",
         ),

@@ -33,7 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "8.0.0",
-            "Returns the values of fields of a hash and sets or removes the fields' expiries.",
+            "Returns the values of hash fields, and optionally changes their time to live.",
             "O(N) for N fields",
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | PERSIST] FIELDS numfields field [field ...]",
@@ -43,7 +43,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "8.0.0",
-            "Gives fields of a hash their values and sets or removes the fields' expiries.",
+            "Sets hash fields, and optionally their time to live.",
             "O(N) for N fields",
             "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value \
@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "8.0.0",
-            "Removes fields from a hash and returns their values.",
+            "Deletes hash fields, and returns their values.",
             "O(N) for N fields",
             "key FIELDS numfields field [field ...]",
         ),

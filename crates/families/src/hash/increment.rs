@@ -22,7 +22,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, UPDATES_READS)])
         .docs(
             "2.0.0",
-            "Adds an integer to the value of a field, which counts as 0 when it is absent.",
+            "Increments a hash field by an integer. A missing field starts at 0.",
             "O(1)",
             "key field increment",
         ),
@@ -31,7 +31,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, UPDATES_READS)])
         .docs(
             "2.6.0",
-            "Adds a number to the value of a field, which counts as 0 when it is absent.",
+            "Increments a hash field by a floating-point number. A missing field starts at 0.",
             "O(1)",
             "key field increment",
         ),

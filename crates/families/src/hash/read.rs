@@ -19,27 +19,27 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hget", 3, READ_FAST, Group::Hash, hget)
         .element(2)
         .keys(&[KeySpec::one(1, READS)])
-        .docs("2.0.0", "Returns the value of a field of a hash.", "O(1)", "key field"),
+        .docs("2.0.0", "Returns the value of a hash field.", "O(1)", "key field"),
     CommandSpec::new("hmget", -3, READ_FAST, Group::Hash, hmget)
         .element(2)
         .keys(&[KeySpec::one(1, READS)])
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Returns the values of fields of a hash.",
+            "Returns the values of multiple hash fields.",
             "O(N) for N fields",
             "key field [field ...]",
         ),
     CommandSpec::new("hexists", 3, READ_FAST, Group::Hash, hexists)
         .element(2)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
-        .docs("2.0.0", "Says whether a field of a hash is there.", "O(1)", "key field"),
+        .docs("2.0.0", "Tests whether a hash field exists.", "O(1)", "key field"),
     CommandSpec::new("hstrlen", 3, READ_FAST, Group::Hash, hstrlen)
         .element(2)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
         .docs(
             "3.2.0",
-            "Returns the length of the value of a field of a hash.",
+            "Returns the length of a hash field's value, in bytes.",
             "O(1)",
             "key field",
         ),
@@ -49,12 +49,12 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hkeys", 2, Flags::READONLY, Group::Hash, hkeys)
         .keys(&[KeySpec::one(1, READS)])
         .extent(Extent::Whole)
-        .docs("2.0.0", "Returns the names of all fields of a hash.", "O(N) for N fields", "key")
+        .docs("2.0.0", "Returns all field names of a hash.", "O(N) for N fields", "key")
         .tips(ANY_ORDER),
     CommandSpec::new("hvals", 2, Flags::READONLY, Group::Hash, hvals)
         .keys(&[KeySpec::one(1, READS)])
         .extent(Extent::Whole)
-        .docs("2.0.0", "Returns the values of all fields of a hash.", "O(N) for N fields", "key")
+        .docs("2.0.0", "Returns all field values of a hash.", "O(N) for N fields", "key")
         .tips(ANY_ORDER),
     CommandSpec::new("hgetall", 2, Flags::READONLY, Group::Hash, hgetall)
         .keys(&[KeySpec::one(1, READS)])
@@ -81,7 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "2.8.0",
-            "Walks over the fields of a hash, some with each call.",
+            "Iterates over the fields of a hash with a cursor.",
             "O(1) for each call, O(N) for a whole walk over N fields",
             "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
         )

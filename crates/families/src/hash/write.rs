@@ -19,7 +19,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Gives fields of a hash their values; the hash is made when it is absent.",
+            "Sets hash fields, and creates the hash if needed.",
             "O(N) for N fields",
             "key field value [field value ...]",
         ),
@@ -28,7 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Gives fields of a hash their values.",
+            "Sets multiple hash fields.",
             "O(N) for N fields",
             "key field value [field value ...]",
         )
@@ -36,19 +36,14 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hsetnx", 4, GROW_FAST, Group::Hash, hsetnx)
         .element(2)
         .keys(&[KeySpec::one(1, INSERTS)])
-        .docs(
-            "2.0.0",
-            "Gives a field of a hash its value if the field is absent.",
-            "O(1)",
-            "key field value",
-        ),
+        .docs("2.0.0", "Sets a hash field, unless it exists.", "O(1)", "key field value"),
     CommandSpec::new("hdel", -3, WRITE_FAST, Group::Hash, hdel)
         .element(2)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))])
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Removes fields from a hash, and the hash with the last one.",
+            "Deletes hash fields, and the key if no field remains.",
             "O(N) for N fields",
             "key field [field ...]",
         ),

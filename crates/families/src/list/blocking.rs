@@ -27,7 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Removes the first element of the first list that has one, waiting for it if need be.",
+            "Pops the head of the first non-empty list. Blocks while all are empty.",
             "O(N) for N keys",
             "key [key ...] timeout",
         ),
@@ -36,7 +36,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Removes the last element of the first list that has one, waiting for it if need be.",
+            "Pops the tail of the first non-empty list. Blocks while all are empty.",
             "O(N) for N keys",
             "key [key ...] timeout",
         ),
@@ -45,7 +45,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "7.0.0",
-            "Removes elements from the first of several lists that has any, waiting if need be.",
+            "Pops elements from the first non-empty list. Blocks while all are empty.",
             "O(N+M) for N keys and M returned elements",
             "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         ),
@@ -53,7 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, TAKES), KeySpec::one(2, INSERTS)])
         .docs(
             "6.2.0",
-            "Moves an element from one list to another and returns it, waiting for it if need be.",
+            "Moves an element between lists, and returns it. Blocks while the source is empty.",
             "O(1)",
             "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
         ),
@@ -62,8 +62,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "8.10.0",
-            "Moves several elements from one list to another and returns them, waiting for them if \
-             need be.",
+            "Moves multiple elements between lists, and returns them. Blocks until they are \
+             available.",
             "O(N) where N is the number of elements moved.",
             "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout \
              [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
@@ -72,7 +72,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, TAKES), KeySpec::one(2, INSERTS)])
         .docs(
             "2.2.0",
-            "Moves the last element of one list to the head of another, waiting for it if need be.",
+            "Moves the tail of a list to the head of another. Blocks while the source is empty.",
             "O(1)",
             "source destination timeout",
         )

@@ -22,7 +22,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Puts elements at the head of a list, which is made when it is absent.",
+            "Inserts elements at the head of a list, and creates the list if needed.",
             "O(N) for N elements",
             "key element [element ...]",
         ),
@@ -31,7 +31,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Puts elements at the tail of a list, which is made when it is absent.",
+            "Inserts elements at the tail of a list, and creates the list if needed.",
             "O(N) for N elements",
             "key element [element ...]",
         ),
@@ -40,7 +40,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.2.0",
-            "Puts elements at the head of a list that exists.",
+            "Inserts elements at the head of an existing list.",
             "O(N) for N elements",
             "key element [element ...]",
         ),
@@ -49,7 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.2.0",
-            "Puts elements at the tail of a list that exists.",
+            "Inserts elements at the tail of an existing list.",
             "O(N) for N elements",
             "key element [element ...]",
         ),
@@ -58,7 +58,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Count(2))
         .docs(
             "1.0.0",
-            "Removes the first elements of a list and returns them.",
+            "Removes and returns elements from the head of a list.",
             "O(N) for N returned elements",
             "key [count]",
         ),
@@ -67,7 +67,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Count(2))
         .docs(
             "1.0.0",
-            "Removes the last elements of a list and returns them.",
+            "Removes and returns elements from the tail of a list.",
             "O(N) for N returned elements",
             "key [count]",
         ),
@@ -76,7 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "7.0.0",
-            "Removes elements from the first of several lists that is not empty, and returns them.",
+            "Pops elements from the first non-empty list.",
             "O(N+M) for N keys and M returned elements",
             "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         ),

@@ -32,7 +32,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, TAKES), KeySpec::one(2, INSERTS)])
         .docs(
             "6.2.0",
-            "Moves an element from an end of one list to an end of another and returns it.",
+            "Pops an element from one list, pushes it to another, and returns it.",
             "O(1)",
             "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
         ),
@@ -50,7 +50,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "8.10.0",
-            "Moves several elements from an end of one list to an end of another and returns them.",
+            "Pops multiple elements from one list, pushes them to another, and returns them.",
             "O(N) where N is the number of elements moved.",
             "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> \
              <OBO | BULK>]",

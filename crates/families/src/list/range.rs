@@ -21,7 +21,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Returns the element at a position of a list.",
+            "Returns the list element at an index.",
             "O(N) for N elements between the position and the nearer end",
             "key index",
         ),
@@ -30,7 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Ranks)
         .docs(
             "1.0.0",
-            "Returns neighbouring elements of a list.",
+            "Returns the list elements in an index range.",
             "O(S+N) for S elements between the start and the nearer end, and N returned ones",
             "key start stop",
         ),
@@ -39,7 +39,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "6.0.6",
-            "Returns the positions of elements that equal a value.",
+            "Returns the indexes at which a value occurs in a list.",
             "O(N) for N elements that are looked at, which MAXLEN bounds",
             "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
         ),
@@ -48,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Replaces the element at a position of a list.",
+            "Replaces the list element at an index.",
             "O(N) for N elements between the position and the nearer end",
             "key index element",
         ),
@@ -57,7 +57,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "2.2.0",
-            "Puts an element before or after the first one that equals a value.",
+            "Inserts a list element before or after the first occurrence of a pivot.",
             "O(N) for N elements up to that one",
             "key <BEFORE | AFTER> pivot element",
         ),
@@ -66,7 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "1.0.0",
-            "Removes elements that equal a value.",
+            "Removes occurrences of a value from a list.",
             "O(N) for N elements of the list",
             "key count element",
         ),
@@ -75,7 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(trimmed)
         .docs(
             "1.0.0",
-            "Removes all elements of a list but some neighbouring ones.",
+            "Trims a list to an index range.",
             "O(N) for N removed elements",
             "key start stop",
         ),

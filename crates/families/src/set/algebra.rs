@@ -48,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(estimate::intersection)
         .docs(
             "1.0.0",
-            "Returns the members that all of several sets have.",
+            "Returns the intersection of the given sets.",
             "O(N*M) at worst for N members of the smallest of M sets",
             "key [key ...]",
         )
@@ -58,7 +58,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "1.0.0",
-            "Returns the members that any of several sets has.",
+            "Returns the union of the given sets.",
             "O(N) for N members of all sets",
             "key [key ...]",
         )
@@ -68,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(estimate::difference)
         .docs(
             "1.0.0",
-            "Returns the members of the first set that no other set has.",
+            "Returns the difference between the first set and the others.",
             "O(N) for N members of all sets",
             "key [key ...]",
         )
@@ -78,7 +78,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(estimate::stored_intersection)
         .docs(
             "1.0.0",
-            "Stores the members that all of several sets have.",
+            "Stores the intersection of the given sets in a key.",
             "O(N*M) at worst for N members of the smallest of M sets",
             "destination key [key ...]",
         ),
@@ -87,7 +87,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "1.0.0",
-            "Stores the members that any of several sets has.",
+            "Stores the union of the given sets in a key.",
             "O(N) for N members of all sets",
             "destination key [key ...]",
         ),
@@ -96,7 +96,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(estimate::stored_difference)
         .docs(
             "1.0.0",
-            "Stores the members of the first set that no other set has.",
+            "Stores the difference between the first set and the others in a key.",
             "O(N) for N members of all sets",
             "destination key [key ...]",
         ),
@@ -105,7 +105,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(estimate::intersection)
         .docs(
             "7.0.0",
-            "Counts the members that all of several sets have.",
+            "Counts the members of the intersection of the given sets.",
             "O(N*M) at worst for N members of the smallest of M sets",
             "numkeys key [key ...] [LIMIT limit]",
         ),
@@ -114,7 +114,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "8.10.0",
-            "Counts the members that any of several sets has.",
+            "Counts the members of the union of the given sets.",
             "O(N) where N is the total number of elements in all given sets.",
             "numkeys key [key ...] [APPROX] [LIMIT limit]",
         ),
@@ -123,7 +123,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(estimate::difference)
         .docs(
             "8.10.0",
-            "Counts the members of the first set that no other set has.",
+            "Counts the members of the difference between the first set and the others.",
             "O(N) where N is the total number of elements in all given sets.",
             "numkeys key [key ...] [LIMIT limit]",
         ),

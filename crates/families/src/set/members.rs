@@ -20,7 +20,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Adds members to a set, which is made when it is absent.",
+            "Adds members to a set, and creates the set if needed.",
             "O(N) for N members",
             "key member [member ...]",
         ),
@@ -48,13 +48,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("sismember", 3, READ_FAST, Group::Set, sismember)
         .element(2)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
-        .docs("1.0.0", "Says whether a value is a member of a set.", "O(1)", "key member"),
+        .docs("1.0.0", "Tests whether a set contains a member.", "O(1)", "key member"),
     CommandSpec::new("smismember", -3, READ_FAST, Group::Set, smismember)
         .keys(&[KeySpec::one(1, READS)])
         .extent(Extent::Arguments)
         .docs(
             "6.2.0",
-            "Says of each of several values whether it is a member of a set.",
+            "Tests whether a set contains each of the given members.",
             "O(N) for N values",
             "key member [member ...]",
         ),
@@ -68,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "2.8.0",
-            "Walks over the members of a set, some with each call.",
+            "Iterates over the members of a set with a cursor.",
             "O(1) for each call, O(N) for a whole walk over N members",
             "key cursor [MATCH pattern] [COUNT count]",
         )

@@ -24,37 +24,37 @@ use super::{
 pub const COMMANDS: &[CommandSpec] = &[
     row("cms.initbydim", 4, GROWS_FAST, init_by_dim).keys(KEY_INSERT).docs(
         "2.0.0",
-        "Makes a count-min sketch of a width and depth.",
+        "Creates a count-min sketch with a given width and depth.",
         "O(1)",
         "key width depth",
     ),
     row("cms.initbyprob", 4, GROWS_FAST, init_by_prob).keys(KEY_INSERT).docs(
         "2.0.0",
-        "Makes a count-min sketch for an error and the probability of a larger one.",
+        "Creates a count-min sketch from an error bound and the probability of exceeding it.",
         "O(1)",
         "key error probability",
     ),
     row("cms.incrby", -4, GROWS, incrby).keys(KEY_EXCHANGE).extent(Extent::Arguments).docs(
         "2.0.0",
-        "Adds to the counts of items.",
+        "Increments the counts of items in a count-min sketch.",
         "O(n) where n is the number of items",
         "key item increment [item increment ...]",
     ),
     row("cms.query", -3, READS_FAST, query).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.0.0",
-        "Estimates the counts of items.",
+        "Returns the estimated counts of items in a sketch.",
         "O(n) where n is the number of items",
         "key item [item ...]",
     ),
     row("cms.merge", -4, GROWS, merge).keys(KEYS_MERGE).extent(Extent::Whole).docs(
         "2.0.0",
-        "Stores the weighted sum of count-min sketches in one that is there.",
+        "Stores the weighted sum of count-min sketches in an existing sketch.",
         "O(n) where n is the number of sketches",
         "destination numkeys source [source ...] [WEIGHTS weight [weight ...]]",
     ),
     row("cms.info", 2, READS_FAST, info).keys(KEY_READ).docs(
         "2.0.0",
-        "Describes a count-min sketch.",
+        "Returns the width, depth and total count of a count-min sketch.",
         "O(1)",
         "key",
     ),

@@ -24,25 +24,25 @@ use super::{
 pub const COMMANDS: &[CommandSpec] = &[
     row("topk.reserve", -3, GROWS_FAST, reserve).keys(KEY_INSERT).docs(
         "2.0.0",
-        "Makes a sketch of the k most frequent items.",
+        "Creates a top-k sketch, which tracks the k most frequent items.",
         "O(1)",
         "key topk [width depth decay]",
     ),
     row("topk.add", -3, GROWS, add).keys(KEY_EXCHANGE).extent(Extent::Arguments).docs(
         "2.0.0",
-        "Counts items once each, and tells which left the list for them.",
+        "Adds items to a top-k sketch, and returns the items that they displace.",
         "O(n * k) where n is the number of items and k is the depth",
         "key item [item ...]",
     ),
     row("topk.incrby", -4, GROWS, incrby).keys(KEY_EXCHANGE).extent(Extent::Arguments).docs(
         "2.0.0",
-        "Adds to the counts of items, and tells which left the list for them.",
+        "Increments counts in a top-k sketch, and returns the displaced items.",
         "O(n * k * incr) where n is the number of items, k is the depth and incr is the increment",
         "key item increment [item increment ...]",
     ),
     row("topk.query", -3, READS_FAST, query).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.0.0",
-        "Says of each item whether it is one of the k.",
+        "Tests whether each item is among the k most frequent.",
         "O(n) where n is the number of items",
         "key item [item ...]",
     ),
@@ -51,7 +51,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.0.0",
-            "Estimates the counts of items.",
+            "Returns the estimated counts of items in a sketch.",
             "O(n) where n is the number of items",
             "key item [item ...]",
         )
@@ -64,7 +64,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     row("topk.info", 2, READS_FAST, info).keys(KEY_READ).docs(
         "2.0.0",
-        "Describes a sketch of the most frequent items.",
+        "Returns the parameters of a top-k sketch.",
         "O(1)",
         "key",
     ),

@@ -78,7 +78,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .estimate(visited)
     .docs(
         "1.0.0",
-        "Sorts the elements of a list, a set or a sorted set, and answers or stores them.",
+        "Sorts the elements of a list, set or sorted set, and returns or stores them.",
         COST,
         "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] \
          [ALPHA] [STORE destination]",

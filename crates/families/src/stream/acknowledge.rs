@@ -21,7 +21,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "5.0.0",
-            "Acknowledges entries: they are pending no more.",
+            "Acknowledges entries, which removes them from a consumer group's pending list.",
             "O(1) for each message ID processed.",
             "key group id [id ...]",
         ),
@@ -39,7 +39,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "8.8.0",
-            "Gives pending entries back to the group, for anybody to claim.",
+            "Releases pending entries, so that any consumer of the group can claim them.",
             "O(1) for each message ID processed.",
             "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
         ),

@@ -24,7 +24,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "5.0.0",
-            "Appends an entry to a stream, which it makes if need be.",
+            "Appends an entry to a stream, and creates the stream if needed.",
             "O(1) when adding a new entry, O(N) when trimming where N being the number of entries \
              evicted.",
             "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] \
@@ -36,13 +36,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[UPDATE])
         .docs(
             "8.6.0",
-            "Sets how long and how many of producers' messages a stream remembers.",
+            "Sets the duration and size of a stream's deduplication history.",
             "O(1)",
             "key [IDMP-DURATION idmp-duration] [IDMP-MAXSIZE idmp-maxsize]",
         ),
     CommandSpec::new("xidmprecord", 5, ADDS, Group::Stream, xidmprecord).keys(&[UPDATE]).docs(
         "8.8.0",
-        "Notes which message of a producer an entry is; for the log.",
+        "Records the producer and idempotency ID of an entry. For internal use.",
         "O(1)",
         "key pid iid stream-id",
     ),

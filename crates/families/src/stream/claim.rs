@@ -30,7 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(VARIES)
         .docs(
             "5.0.0",
-            "Takes over pending entries of a group for a consumer.",
+            "Transfers pending entries to a consumer of the same group.",
             "O(log N) with N being the number of messages in the PEL of the consumer group.",
             "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] \
              [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
@@ -42,7 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "6.2.0",
-            "Takes over those entries of a group that have been pending for long.",
+            "Scans a consumer group for idle pending entries, and transfers them to a consumer.",
             "O(1) if COUNT is small.",
             "key group consumer min-idle-time start [COUNT count] [JUSTID]",
         ),

@@ -19,7 +19,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "5.0.0",
-            "Removes entries of a stream by their ids.",
+            "Deletes stream entries by ID.",
             "O(1) for each single item to delete in the stream, regardless of the stream size.",
             "key id [id ...]",
         ),
@@ -28,7 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "8.2.0",
-            "Removes entries of a stream, and says what becomes of groups' references to them.",
+            "Deletes stream entries, with a policy for their references in consumer groups.",
             "O(1) for each single item to delete in the stream, regardless of the stream size.",
             "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
         ),
@@ -38,7 +38,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(trimmed)
         .docs(
             "5.0.0",
-            "Removes the oldest entries of a stream.",
+            "Trims a stream to a maximum length or a minimum ID.",
             "O(N), with N being the number of evicted entries. Constant times are very small \
              however, since entries are organized in macro nodes containing multiple entries that \
              can be released with a single deallocation.",
@@ -48,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[UPDATE])
         .docs(
             "5.0.0",
-            "Sets the last id and the counters of a stream; for replication.",
+            "Sets the last ID and the counters of a stream. Replication uses it.",
             "O(1)",
             "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
         ),

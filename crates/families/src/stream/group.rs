@@ -20,16 +20,11 @@ const DELETE: KeySpec = KeySpec::one(2, DELETES);
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("xgroup", -2, Flags::empty(), Family::Stream, unknown)
-        .docs(
-            "5.0.0",
-            "Holds the commands that manage consumer groups.",
-            "Depends on subcommand.",
-            "",
-        )
+        .docs("5.0.0", "Manages consumer groups.", "Depends on subcommand.", "")
         .subcommands(&[
             CommandSpec::new("create", -5, MAKES, Family::Stream, create).keys(&[INSERT]).docs(
                 "5.0.0",
-                "Makes a consumer group.",
+                "Creates a consumer group on a stream.",
                 "O(1)",
                 "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
             ),
@@ -37,7 +32,7 @@ pub const COMMANDS: &[CommandSpec] =
                 .keys(&[KeySpec::one(2, UPDATES)])
                 .docs(
                     "5.0.0",
-                    "Sets how far a consumer group has read.",
+                    "Sets the ID after which a consumer group reads next.",
                     "O(1)",
                     "key group <id | $> [ENTRIESREAD entries-read]",
                 ),
@@ -46,25 +41,25 @@ pub const COMMANDS: &[CommandSpec] =
                 .extent(Extent::Whole)
                 .docs(
                     "5.0.0",
-                    "Removes a consumer group.",
+                    "Deletes a consumer group.",
                     "O(N) where N is the number of entries in the group's pending entries list \
                      (PEL).",
                     "key group",
                 ),
             CommandSpec::new("createconsumer", 5, MAKES, Family::Stream, create_consumer)
                 .keys(&[INSERT])
-                .docs("6.2.0", "Makes a consumer of a group.", "O(1)", "key group consumer"),
+                .docs("6.2.0", "Adds a consumer to a group.", "O(1)", "key group consumer"),
             CommandSpec::new("delconsumer", 5, Flags::WRITE, Family::Stream, delete_consumer)
                 .keys(&[DELETE])
                 .docs(
                     "5.0.0",
-                    "Removes a consumer of a group with what it has not acknowledged.",
+                    "Removes a consumer and its pending entries from a group.",
                     "O(1)",
                     "key group consumer",
                 ),
             CommandSpec::new("help", 2, HELP, Family::Stream, help).docs(
                 "5.0.0",
-                "Explains the subcommands.",
+                "Lists the subcommands and their syntax.",
                 "O(1)",
                 "",
             ),

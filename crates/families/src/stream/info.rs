@@ -24,11 +24,16 @@ const SHOWN: usize = 10;
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("xinfo", -2, Flags::empty(), Family::Stream, unknown)
-        .docs("5.0.0", "Holds the commands that look at streams.", "Depends on subcommand.", "")
+        .docs("5.0.0", "Inspects streams and consumer groups.", "Depends on subcommand.", "")
         .subcommands(&[
             CommandSpec::new("stream", -3, Flags::READONLY, Family::Stream, stream)
                 .keys(&[KEY])
-                .docs("5.0.0", "Describes a stream.", "O(1)", "key [FULL [COUNT count]]"),
+                .docs(
+                    "5.0.0",
+                    "Returns the length, IDs and other metadata of a stream.",
+                    "O(1)",
+                    "key [FULL [COUNT count]]",
+                ),
             CommandSpec::new("groups", 3, Flags::READONLY, Family::Stream, groups)
                 .keys(&[KEY])
                 .docs("5.0.0", "Lists the consumer groups of a stream.", "O(1)", "key"),
@@ -38,7 +43,7 @@ pub const COMMANDS: &[CommandSpec] =
                 .docs("5.0.0", "Lists the consumers of a group.", "O(1)", "key group"),
             CommandSpec::new("help", 2, HELP, Family::Stream, help).docs(
                 "5.0.0",
-                "Explains the subcommands.",
+                "Lists the subcommands and their syntax.",
                 "O(1)",
                 "",
             ),

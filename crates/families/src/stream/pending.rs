@@ -15,7 +15,7 @@ pub const COMMANDS: &[CommandSpec] =
         .tips(&["nondeterministic_output"])
         .extent(Extent::Count(5)).docs(
             "5.0.0",
-            "Lists what consumers of a group were given and have not acknowledged, or sums it up.",
+            "Lists or summarizes the unacknowledged entries of a consumer group.",
             "O(N) with N being the number of elements returned, so asking for a small fixed number \
              of entries per call is O(1). O(M), where M is the total number of entries scanned when \
              used with the IDLE filter. When the command returns just the summary and the list of \

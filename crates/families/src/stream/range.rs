@@ -23,7 +23,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, call.args[2], call.args[3]))
         .docs(
             "5.0.0",
-            "Gives the entries of a stream whose ids lie in a range.",
+            "Returns the stream entries in an ID range.",
             RANGE_COST,
             "key start end [COUNT count]",
         ),
@@ -33,7 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, call.args[3], call.args[2]))
         .docs(
             "5.0.0",
-            "Gives the entries of a stream whose ids lie in a range, from the highest on.",
+            "Returns the stream entries in an ID range, newest first.",
             RANGE_COST,
             "key end start [COUNT count]",
         ),

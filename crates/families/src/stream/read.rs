@@ -40,7 +40,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "5.0.0",
-            "Gives the entries of streams behind given ids, waiting for some if need be.",
+            "Returns the entries after the given IDs from streams. Optionally blocks until one \
+             arrives.",
             "O(N) with N the number of elements returned; XADD pays O(M) for M waiting clients",
             "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
         ),
@@ -49,7 +50,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "5.0.0",
-            "Gives a consumer of a group new entries or its pending ones, waiting if need be.",
+            "Returns new or pending entries to a consumer of a group. Optionally blocks until one \
+             arrives.",
             "O(M) with M the number of elements returned; XADD pays O(N) for N waiting clients",
             "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] \
              STREAMS key [key ...] id [id ...]",

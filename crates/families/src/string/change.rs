@@ -37,7 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .extent(Extent::Arguments)
     .docs(
         "2.0.0",
-        "Appends to the string under a key; an absent key counts as empty.",
+        "Appends bytes to a string, and creates the key if needed.",
         "O(1), amortised, for short additions.",
         "key value",
     ),
@@ -46,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.2.0",
-            "Overwrites a part of a string from an offset on, padding it with zero bytes.",
+            "Overwrites a string from an offset, and pads it with zero bytes if needed.",
             "O(M) where M is the length of the value.",
             "key offset value",
         ),

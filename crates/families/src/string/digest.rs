@@ -25,7 +25,7 @@ pub const COMMANDS: &[CommandSpec] =
         .extent(Extent::Whole)
         .docs(
             "8.4.0",
-            "Gives the hash digest of a string as a hexadecimal number.",
+            "Returns the hash digest of a string, in hexadecimal.",
             "O(N) where N is the length of the string value.",
             "key",
         )];

@@ -41,7 +41,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec::new(
 .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))])
 .docs(
     "8.8.0",
-    "Adds to a number within bounds and sets its expiry; an absent key counts as 0.",
+    "Increments a number, with optional bounds and time to live. A missing key starts at 0.",
     "O(1)",
     "key [BYFLOAT float | BYINT integer] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] \
      [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \

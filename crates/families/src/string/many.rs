@@ -24,7 +24,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Gives the string values of several keys, null for those that hold none.",
+            "Returns the strings stored at multiple keys, with nil where there is none.",
             "O(N) where N is the number of keys.",
             "key [key ...]",
         ),
@@ -34,7 +34,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.1",
-            "Sets the string values of several keys.",
+            "Stores strings at multiple keys atomically.",
             "O(N) where N is the number of keys.",
             "key value [key value ...]",
         ),
@@ -43,7 +43,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.1",
-            "Sets the string values of several keys if none of them exists.",
+            "Stores strings at multiple keys, unless any of the keys exists.",
             "O(N) where N is the number of keys.",
             "key value [key value ...]",
         ),
@@ -57,7 +57,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "9.1.0",
-            "Sets the string values of several keys with one expiry, if all or none of them exist.",
+            "Stores strings at multiple keys atomically, with an optional condition and time to \
+             live.",
             "O(N) where N is the number of keys.",
             "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | \
          EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",

@@ -20,25 +20,25 @@ const COUNTS: KeySpec =
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("incr", 2, WRITE_FAST, Group::String, incr).keys(&[COUNTS]).docs(
         "1.0.0",
-        "Adds one to an integer; an absent key counts as 0.",
+        "Increments an integer by 1. A missing key starts at 0.",
         "O(1)",
         "key",
     ),
     CommandSpec::new("decr", 2, WRITE_FAST, Group::String, decr).keys(&[COUNTS]).docs(
         "1.0.0",
-        "Takes one from an integer; an absent key counts as 0.",
+        "Decrements an integer by 1. A missing key starts at 0.",
         "O(1)",
         "key",
     ),
     CommandSpec::new("incrby", 3, WRITE_FAST, Group::String, incrby).keys(&[COUNTS]).docs(
         "1.0.0",
-        "Adds to an integer; an absent key counts as 0.",
+        "Increments an integer by a given amount. A missing key starts at 0.",
         "O(1)",
         "key increment",
     ),
     CommandSpec::new("decrby", 3, WRITE_FAST, Group::String, decrby).keys(&[COUNTS]).docs(
         "1.0.0",
-        "Takes from an integer; an absent key counts as 0.",
+        "Decrements an integer by a given amount. A missing key starts at 0.",
         "O(1)",
         "key decrement",
     ),
@@ -47,7 +47,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[COUNTS])
         .docs(
             "2.6.0",
-            "Adds to a decimal number; an absent key counts as 0.",
+            "Increments a number by a floating-point amount. A missing key starts at 0.",
             "O(1)",
             "key increment",
         ),

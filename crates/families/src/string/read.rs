@@ -23,7 +23,7 @@ const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("get", 2, READ_FAST, Group::String, get).keys(&[READS]).docs(
         "1.0.0",
-        "Gives the string value of a key.",
+        "Returns the string stored at a key.",
         "O(1)",
         "key",
     ),
@@ -32,7 +32,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "2.4.0",
-            "Gives a part of the string under a key.",
+            "Returns a byte range of a string.",
             "O(N) where N is the length of the returned part.",
             "key start end",
         ),
@@ -42,25 +42,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Gives a part of the string under a key.",
+            "Returns a byte range of a string.",
             "O(N) where N is the length of the returned part.",
             "key start end",
         ),
     CommandSpec::new("strlen", 2, READ_FAST, Group::String, strlen)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
-        .docs("2.2.0", "Gives the length of a string in bytes.", "O(1)", "key"),
+        .docs("2.2.0", "Returns the length of a string in bytes.", "O(1)", "key"),
     CommandSpec::new("getex", -2, WRITE_FAST, Group::String, getex)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE).union(KeyFlags::ACCESS))])
         .docs(
             "6.2.0",
-            "Gives the string value of a key and sets or removes its expiry.",
+            "Returns the string stored at a key, and optionally changes its time to live.",
             "O(1)",
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | PERSIST]",
         ),
     CommandSpec::new("getdel", 2, WRITE_FAST, Group::String, getdel)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE))])
-        .docs("6.2.0", "Gives the string value of a key and deletes the key.", "O(1)", "key"),
+        .docs("6.2.0", "Returns the string stored at a key, and deletes the key.", "O(1)", "key"),
 ];
 
 // HOT PATH: one lookup, one copy into the reply.

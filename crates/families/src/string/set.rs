@@ -30,7 +30,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, EXCHANGES.union(KeyFlags::VARIABLE_FLAGS))])
         .docs(
             "1.0.0",
-            "Sets the string value of a key, whatever it held, on conditions and with an expiry.",
+            "Stores a string at a key, replacing any value. Options add a condition or a time to \
+             live.",
             "O(1)",
             "key value [NX | XX | IFEQ comparison-value | IFNE ifne-value | IFDEQ ifdeq-digest | \
              IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
@@ -39,24 +40,34 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("setnx", 3, WRITE_FAST, Group::String, setnx)
         .keys(&[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::INSERT))])
         .deprecated("2.6.12", "`SET` with the `NX` argument")
-        .docs("1.0.0", "Sets a string if the key does not exist.", "O(1)", "key value"),
+        .docs("1.0.0", "Stores a string at a key, unless the key exists.", "O(1)", "key value"),
     CommandSpec::new("setex", 4, WRITE, Group::String, setex)
         .keys(&[OVERWRITES])
         .deprecated("2.6.12", "`SET` with the `EX` argument")
-        .docs("2.0.0", "Sets a string with an expiry in seconds.", "O(1)", "key seconds value"),
+        .docs(
+            "2.0.0",
+            "Stores a string at a key, with a time to live in seconds.",
+            "O(1)",
+            "key seconds value",
+        ),
     CommandSpec::new("psetex", 4, WRITE, Group::String, psetex)
         .keys(&[OVERWRITES])
         .deprecated("2.6.12", "`SET` with the `PX` argument")
         .docs(
             "2.6.0",
-            "Sets a string with an expiry in milliseconds.",
+            "Stores a string at a key, with a time to live in milliseconds.",
             "O(1)",
             "key milliseconds value",
         ),
     CommandSpec::new("getset", 3, WRITE_FAST, Group::String, getset)
         .keys(&[KeySpec::one(1, EXCHANGES)])
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
-        .docs("1.0.0", "Sets a string and gives the one before.", "O(1)", "key value"),
+        .docs(
+            "1.0.0",
+            "Stores a string at a key, and returns the previous value.",
+            "O(1)",
+            "key value",
+        ),
     CommandSpec::new("delifeq", 3, Flags::WRITE.union(Flags::FAST), Group::String, delifeq)
         .keys(&[KeySpec::one(1, KeyFlags::RM.union(KeyFlags::DELETE))])
         .docs("9.0.0", "Deletes a key if it holds the given string.", "O(1)", "key value"),
@@ -68,7 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "8.4.0",
-            "Deletes a key, if need be only when the string it holds compares as asked.",
+            "Deletes a key, optionally only if its value or digest meets a condition.",
             "O(1) for IFEQ/IFNE, O(N) for IFDEQ/IFDNE where N is the length of the string value.",
             "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
         ),

@@ -36,7 +36,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))])
         .docs(
             "1.2.0",
-            "Adds to the score of a member of a sorted set.",
+            "Increments a member's score in a sorted set. A missing member starts at 0.",
             "O(log(N)) where N is the number of members of the set.",
             "key increment member",
         ),

@@ -47,41 +47,41 @@ const DIFF_COST: &str = "O((N+L)*log(N)) at worst, where N is the number of memb
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zunion", -3, READ, Group::SortedSet, zunion).keys(INPUTS).extent(Extent::Whole).docs(
         "6.2.0",
-        "Gives the union of sorted sets.",
+        "Returns the union of sorted sets.",
         UNION_COST,
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] \
          [WITHSCORES]",
     ),
     CommandSpec::new("zinter", -3, READ, Group::SortedSet, zinter).keys(INPUTS).estimate(estimate::intersection).docs(
         "6.2.0",
-        "Gives the intersection of sorted sets.",
+        "Returns the intersection of sorted sets.",
         INTER_COST,
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] \
          [WITHSCORES]",
     ),
     CommandSpec::new("zdiff", -3, READ, Group::SortedSet, zdiff).keys(INPUTS).estimate(estimate::difference).docs(
         "6.2.0",
-        "Gives the members of a sorted set that are in none of the others.",
+        "Returns the difference between the first sorted set and the others.",
         DIFF_COST,
         "numkeys key [key ...] [WITHSCORES]",
     ),
     CommandSpec::new("zunionstore", -4, WRITE, Group::SortedSet, zunionstore).keys(STORES).extent(Extent::Whole).docs(
         "2.0.0",
-        "Stores the union of sorted sets under a key.",
+        "Stores the union of sorted sets in a key.",
         UNION_COST,
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
          [AGGREGATE <SUM | MIN | MAX | COUNT>]",
     ),
     CommandSpec::new("zinterstore", -4, WRITE, Group::SortedSet, zinterstore).keys(STORES).estimate(estimate::stored_intersection).docs(
         "2.0.0",
-        "Stores the intersection of sorted sets under a key.",
+        "Stores the intersection of sorted sets in a key.",
         INTER_COST,
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
          [AGGREGATE <SUM | MIN | MAX | COUNT>]",
     ),
     CommandSpec::new("zdiffstore", -4, WRITE, Group::SortedSet, zdiffstore).keys(STORES).estimate(estimate::stored_difference).docs(
         "6.2.0",
-        "Stores the members of a sorted set that are in none of the others under a key.",
+        "Stores the difference between the first sorted set and the others in a key.",
         DIFF_COST,
         "destination numkeys key [key ...]",
     ),

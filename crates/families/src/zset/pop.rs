@@ -27,7 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, POPS)])
         .extent(Extent::Count(2)).docs(
             "5.0.0",
-            "Removes the members with the lowest scores and gives them.",
+            "Removes and returns the members with the lowest scores.",
             COST,
             "key [count]",
         ),
@@ -35,7 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, POPS)])
         .extent(Extent::Count(2)).docs(
             "5.0.0",
-            "Removes the members with the highest scores and gives them.",
+            "Removes and returns the members with the highest scores.",
             COST,
             "key [count]",
         ),
@@ -49,7 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .keys(&[KeySpec::range(1, -2, 1, POPS)])
     .docs(
         "5.0.0",
-        "Takes the lowest member of the first of several sets that has any, or waits for one.",
+        "Pops the lowest member of the first non-empty sorted set. Blocks while all are empty.",
         "O(log(N)) where N is the number of members of the set.",
         "key [key ...] timeout",
     ),
@@ -63,7 +63,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .keys(&[KeySpec::range(1, -2, 1, POPS)])
     .docs(
         "5.0.0",
-        "Takes the highest member of the first of several sets that has any, or waits for one.",
+        "Pops the highest member of the first non-empty sorted set. Blocks while all are empty.",
         "O(log(N)) where N is the number of members of the set.",
         "key [key ...] timeout",
     ),
@@ -77,7 +77,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .keys(&[KeySpec::counted(1, POPS)])
     .extent(Extent::CountOption).docs(
         "7.0.0",
-        "Takes the lowest or highest members of the first of several sets that has any.",
+        "Pops the lowest or highest members of the first non-empty sorted set.",
         "O(K) + O(M*log(N)) where K is the number of keys, N the number of members of the set and \
          M that of those taken.",
         "numkeys key [key ...] <MIN | MAX> [COUNT count]",
@@ -92,8 +92,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     .keys(&[KeySpec::counted(2, POPS)])
     .extent(Extent::CountOption).docs(
         "7.0.0",
-        "Takes the lowest or highest members of the first of several sets that has any, or waits \
-         for some.",
+        "Pops the lowest or highest members of the first non-empty sorted set. Blocks while all \
+         are empty.",
         "O(K) + O(M*log(N)) where K is the number of keys, N the number of members of the set and \
          M that of those taken.",
         "timeout numkeys key [key ...] <MIN | MAX> [COUNT count]",

@@ -21,7 +21,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Count(2))
         .docs(
             "6.2.0",
-            "Gives random members of a sorted set, different ones unless the count is negative.",
+            "Returns random members of a sorted set. A negative count allows repeats.",
             "O(N) where N is the number of members asked for.",
             "key [count [WITHSCORES]]",
         ),
@@ -31,7 +31,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::CountOption)
         .docs(
             "2.8.0",
-            "Walks over the members and scores of a sorted set in steps.",
+            "Iterates over the members and scores of a sorted set with a cursor.",
             "O(1) for each call; O(N) for a whole walk, where N is the number of members.",
             "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         ),

@@ -26,7 +26,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, None, None))
         .docs(
             "1.2.0",
-            "Gives the members in a range of ranks, scores or names.",
+            "Returns a range of a sorted set, by rank, score or lexicographic order.",
             COST,
             "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
         ),
@@ -37,7 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, Some(By::Rank), Some(Order::Descending)))
         .docs(
             "1.2.0",
-            "Gives the members in a range of ranks, counted from the highest score.",
+            "Returns the members of a sorted set in a rank range, in descending order.",
             COST,
             "key start stop [WITHSCORES]",
         ),
@@ -49,7 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, Some(By::Score), Some(Order::Ascending)))
         .docs(
             "1.0.5",
-            "Gives the members in a range of scores.",
+            "Returns the members of a sorted set in a score range.",
             COST,
             "key min max [WITHSCORES] [LIMIT offset count]",
         ),
@@ -61,7 +61,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, Some(By::Score), Some(Order::Descending)))
         .docs(
             "2.2.0",
-            "Gives the members in a range of scores, the highest first.",
+            "Returns the members of a sorted set in a score range, in descending order.",
             COST,
             "key max min [WITHSCORES] [LIMIT offset count]",
         ),
@@ -72,7 +72,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, Some(By::Lex), Some(Order::Ascending)))
         .docs(
             "2.8.9",
-            "Gives the members in a range of names, all scores being equal.",
+            "Returns the members of a sorted set in a lexicographic range.",
             COST,
             "key min max [LIMIT offset count]",
         ),
@@ -83,7 +83,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .estimate(|call| count(call, Some(By::Lex), Some(Order::Descending)))
         .docs(
             "2.8.9",
-            "Gives the members in a range of names, the last first, all scores being equal.",
+            "Returns the members of a sorted set in a lexicographic range, in descending order.",
             COST,
             "key max min [LIMIT offset count]",
         ),
@@ -101,7 +101,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     .estimate(count_stored)
     .docs(
         "6.2.0",
-        "Stores the members in a range of ranks, scores or names under another key.",
+        "Stores a range of a sorted set in a key, by rank, score or lexicographic order.",
         COST,
         "dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
     ),

@@ -20,13 +20,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zscore", 3, READ_FAST, Group::SortedSet, zscore)
         .element(2)
         .keys(&[READS])
-        .docs("1.2.0", "Gives the score of a member.", "O(1)", "key member"),
+        .docs("1.2.0", "Returns a member's score in a sorted set.", "O(1)", "key member"),
     CommandSpec::new("zmscore", -3, READ_FAST, Group::SortedSet, zmscore)
         .keys(&[READS])
         .extent(Extent::Arguments)
         .docs(
             "6.2.0",
-            "Gives the scores of several members.",
+            "Returns the scores of multiple members of a sorted set.",
             "O(N) where N is the number of members asked for.",
             "key member [member ...]",
         ),
@@ -35,7 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .docs(
             "2.0.0",
-            "Gives the place of a member, counted from the lowest score.",
+            "Returns a member's rank, counted from the lowest score.",
             "O(log(N)) where N is the number of members of the set.",
             "key member [WITHSCORE]",
         ),
@@ -44,7 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .docs(
             "2.0.0",
-            "Gives the place of a member, counted from the highest score.",
+            "Returns a member's rank, counted from the highest score.",
             "O(log(N)) where N is the number of members of the set.",
             "key member [WITHSCORE]",
         ),
@@ -53,13 +53,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[READS])
         .docs(
             "2.0.0",
-            "Counts the members with scores in a range.",
+            "Counts the members of a sorted set in a score range.",
             "O(log(N)) where N is the number of members of the set.",
             "key min max",
         ),
     CommandSpec::new("zlexcount", 4, READ_FAST, Group::SortedSet, zlexcount).keys(&[READS]).docs(
         "2.8.9",
-        "Counts the members in a range of names, all scores being equal.",
+        "Counts the members of a sorted set in a lexicographic range.",
         "O(log(N)) where N is the number of members of the set.",
         "key min max",
     ),

@@ -30,15 +30,15 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     CommandSpec::new("zremrangebyrank", 4, Flags::WRITE, Group::SortedSet, by_rank)
         .keys(&[REMOVES])
-        .estimate(|call| count(call, ranks(call.args))).docs("2.0.0", "Removes the members in a range of ranks.", COST, "key start stop"),
+        .estimate(|call| count(call, ranks(call.args))).docs("2.0.0", "Removes the members of a sorted set in a rank range.", COST, "key start stop"),
     CommandSpec::new("zremrangebyscore", 4, Flags::WRITE, Group::SortedSet, by_score).types(&[("min", "double"), ("max", "double")])
         .keys(&[REMOVES])
-        .estimate(|call| count(call, scores(call.args))).docs("1.2.0", "Removes the members in a range of scores.", COST, "key min max"),
+        .estimate(|call| count(call, scores(call.args))).docs("1.2.0", "Removes the members of a sorted set in a score range.", COST, "key min max"),
     CommandSpec::new("zremrangebylex", 4, Flags::WRITE, Group::SortedSet, by_lex)
         .keys(&[REMOVES])
         .estimate(|call| count(call, members(call.args))).docs(
             "2.8.9",
-            "Removes the members in a range of names, all scores being equal.",
+            "Removes the members of a sorted set in a lexicographic range.",
             COST,
             "key min max",
         ),

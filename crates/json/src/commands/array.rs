@@ -36,13 +36,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     ),
     changes("json.arrtrim", -5, trim).docs(
         SINCE,
-        "Keeps only a range of the arrays at a path.",
+        "Trims the arrays at a path to an index range.",
         LINEAR,
         "key path start stop",
     ),
     reads("json.arrindex", -4, index).docs(
         SINCE,
-        "Finds a value in the arrays at a path.",
+        "Returns the first index of a value in the arrays at a path.",
         LINEAR,
         "key path value [start [stop]]",
     ),

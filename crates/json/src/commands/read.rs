@@ -27,41 +27,51 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         LINEAR,
         "key [key ...] path",
     ),
-    reads("json.type", -2, kind).docs(SINCE, "Names the type of a value.", LINEAR, "key [path]"),
+    reads("json.type", -2, kind).docs(
+        SINCE,
+        "Returns the JSON type of the values at a path.",
+        LINEAR,
+        "key [path]",
+    ),
     reads("json.strlen", -2, strlen).docs(
         SINCE,
-        "Counts the bytes of a string.",
+        "Returns the length of the strings at a path, in bytes.",
         LINEAR,
         "key [path]",
     ),
     reads("json.arrlen", -2, arrlen).docs(
         SINCE,
-        "Counts the elements of an array.",
+        "Returns the length of the arrays at a path.",
         LINEAR,
         "key [path]",
     ),
     reads("json.objlen", -2, objlen).docs(
         SINCE,
-        "Counts the members of an object.",
+        "Counts the members of the objects at a path.",
         LINEAR,
         "key [path]",
     ),
     reads("json.objkeys", -2, objkeys).docs(
         SINCE,
-        "Lists the names in an object.",
+        "Returns the member names of the objects at a path.",
         LINEAR,
         "key [path]",
     ),
     reads("json.resp", -2, resp).docs(
         SINCE,
-        "Returns a value as nested replies.",
+        "Returns the values at a path as nested RESP replies.",
         LINEAR,
         "key [path]",
     ),
     reads("json.debug", -2, debug)
         .keys(&[KeySpec::one(2, READ)])
         .find_keys(|args| FoundKeys::new(2..args.len().min(3), READ))
-        .docs(SINCE, "Returns the size of a value in bytes.", LINEAR, "subcommand [key [path]]"),
+        .docs(
+            SINCE,
+            "Returns the memory usage of a JSON value, in bytes.",
+            LINEAR,
+            "subcommand [key [path]]",
+        ),
 ];
 
 fn get(ctx: &mut Ctx<'_>) -> Result {

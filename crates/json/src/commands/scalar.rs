@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     changes("json.numincrby", -4, |ctx| {
         calculate(ctx, "json.numincrby", i64::checked_add, |a, b| a + b)
     })
-    .docs(SINCE, "Adds to the numbers at a path.", LINEAR, "key path value"),
+    .docs(SINCE, "Increments the numbers at a path.", LINEAR, "key path value"),
     changes("json.nummultby", -4, |ctx| {
         calculate(ctx, "json.nummultby", i64::checked_mul, |a, b| a * b)
     })

@@ -25,13 +25,13 @@ use crate::print;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     grows("json.set", -4, set).docs(
         SINCE,
-        "Stores a JSON value at a path.",
+        "Sets the JSON value at a path.",
         LINEAR,
         "key path value [NX | XX] [FPHA <FP16 | BF16 | FP32 | FP64>]",
     ),
     grows("json.mset", -4, mset).keys(&[KeySpec::range(1, -1, 3, UPDATE)]).docs(
         SINCE,
-        "Stores several JSON values, or none.",
+        "Sets JSON values in multiple documents atomically.",
         LINEAR,
         "key path value [key path value ...]",
     ),
@@ -42,7 +42,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         "key path value",
     ),
     changes("json.del", -2, del).docs(SINCE, "Deletes the values at a path.", LINEAR, "key [path]"),
-    changes("json.forget", -2, del).docs(SINCE, "Does what JSON.DEL does.", LINEAR, "key [path]"),
+    changes("json.forget", -2, del).docs(
+        SINCE,
+        "Deletes the values at a path. An alias of JSON.DEL.",
+        LINEAR,
+        "key [path]",
+    ),
     changes("json.clear", -2, clear).docs(
         SINCE,
         "Empties arrays and objects, and sets numbers to 0.",

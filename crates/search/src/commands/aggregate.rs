@@ -20,7 +20,7 @@ use crate::words::{Words, error, keyword};
 pub(super) const COMMANDS: &[CommandSpec] = &[
     query_spec("ft.aggregate", -3, aggregate).docs(
         SINCE,
-        "Groups, computes and sorts the results of a query.",
+        "Runs a query, then groups, transforms and sorts its results.",
         "O(N) in the number of matches",
         "index query [LOAD count field [field ...]] [APPLY expression AS name] [FILTER expression] \
          [GROUPBY count property [property ...] [REDUCE function count arg [arg ...] [AS name]]] \
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     index_read_spec("ft.cursor", -4, cursor).docs(
         SINCE,
-        "Reads the next rows of an aggregation, or ends it.",
+        "Reads the next rows from an aggregation cursor, or deletes the cursor.",
         "O(N) in the number of rows",
         "<READ | DEL> index cursor [COUNT count]",
     ),

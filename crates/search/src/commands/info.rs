@@ -21,7 +21,7 @@ use crate::schema::{Field, Kind, Schema, Vector};
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[index_read_spec("ft.info", 2, info).docs(
     SINCE,
-    "Describes an index, and reports its size and progress.",
+    "Returns the schema, size and indexing progress of an index.",
     "O(N) in the number of fields",
     "index",
 )];

@@ -22,7 +22,7 @@ use crate::words::{error, keyword};
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[query_spec("ft.profile", -5, profile).docs(
     SINCE,
-    "Runs a query, and reports the time and work of its parts.",
+    "Runs a query, and reports the time spent in each stage.",
     "O(N) in the number of matches",
     "index <SEARCH | AGGREGATE> [LIMITED] QUERY query",
 )];

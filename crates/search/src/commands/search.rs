@@ -26,7 +26,7 @@ use crate::words::{Words, bare, error, keyword, shown};
 pub(super) const COMMANDS: &[CommandSpec] = &[
     query_spec("ft.search", -3, |ctx| search(ctx, 2, &mut None)).docs(
         SINCE,
-        "Finds the documents that match a query.",
+        "Returns the documents that match a query.",
         "O(N) in the number of matches",
         "index query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field [field ...]] [SCORER scorer] \
          [SORTBY field [ASC | DESC]] [LIMIT offset num] [WITHOUTCOUNT] [TIMEOUT timeout] \
@@ -34,13 +34,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     catalog_read_spec("ft.explain", -3, |ctx| plan(ctx).map(|plan| ctx.reply.bulk(plan))).docs(
         SINCE,
-        "Shows how a query is understood.",
+        "Returns the parsed form of a query.",
         "O(1)",
         "index query [DIALECT dialect]",
     ),
     catalog_read_spec("ft.explaincli", -3, explain_in_lines).docs(
         SINCE,
-        "Shows how a query is understood, as an array of lines.",
+        "Returns the parsed form of a query, as an array of lines.",
         "O(1)",
         "index query [DIALECT dialect]",
     ),

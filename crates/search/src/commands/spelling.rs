@@ -24,13 +24,13 @@ use crate::words::{Words, error, keyword, shown};
 pub(super) const COMMANDS: &[CommandSpec] = &[
     query_spec("ft.spellcheck", -3, check).docs(
         SINCE,
-        "Suggests corrections for the words of a query that no document has.",
+        "Suggests spelling corrections for query terms that are not in the index.",
         "O(N) in the number of terms that begin like a word of the query",
         "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] [DIALECT dialect]",
     ),
     query_spec("ft.tagvals", 3, tags).docs(
         SINCE,
-        "Lists the tags of a field.",
+        "Lists the distinct values of a tag field.",
         "O(N)",
         "index field",
     ),

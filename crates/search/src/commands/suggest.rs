@@ -19,25 +19,25 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         .keys(WRITES)
         .docs(
             SINCE,
-            "Adds a suggestion.",
+            "Adds a string to an autocomplete dictionary.",
             "O(log(N))",
             "key string score [INCR] [PAYLOAD payload]",
         ),
     CommandSpec::new("ft.sugdel", 3, Flags::WRITE, Group::Module, del).keys(WRITES).docs(
         SINCE,
-        "Removes a suggestion.",
+        "Deletes a string from an autocomplete dictionary.",
         "O(log(N))",
         "key string",
     ),
     catalog_read_spec("ft.sugget", -3, get).keys(READS).extent(Extent::Whole).docs(
         SINCE,
-        "Returns the best suggestions for a prefix.",
+        "Returns the best autocomplete suggestions for a prefix.",
         "O(N) in the number of suggestions that fit",
         "key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX max]",
     ),
     catalog_read_spec("ft.suglen", 2, len).keys(READS).docs(
         SINCE,
-        "Counts the suggestions.",
+        "Counts the strings in an autocomplete dictionary.",
         "O(1)",
         "key",
     ),

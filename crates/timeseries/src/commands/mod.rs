@@ -96,7 +96,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     ),
     row("ts.add", -4, GROWS_LINKED, write::add).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
         "1.0.0",
-        "Adds a sample to a time series, which it creates if necessary.",
+        "Adds a sample to a time series, and creates the series if needed.",
         "O(M) where M is the number of compaction rules",
         ADD,
     ),
@@ -114,7 +114,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Adds a sample that is higher than the newest one by an amount.",
+            "Adds an amount to the latest value of a time series, and stores it as a sample.",
             "O(M) where M is the number of compaction rules",
             INCRBY,
         ),
@@ -123,7 +123,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Arguments)
         .docs(
             "1.0.0",
-            "Adds a sample that is lower than the newest one by an amount.",
+            "Subtracts an amount from the latest value of a time series, and stores it as a \
+             sample.",
             "O(M) where M is the number of compaction rules",
             INCRBY,
         ),
@@ -144,24 +145,24 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "Deletes a compaction rule.", "O(1)", "source destination"),
     row("ts.get", -2, READS_LINKED, read::get).keys(KEY_READ).docs(
         "1.0.0",
-        "Gives the newest sample of a time series.",
+        "Returns the newest sample of a time series.",
         "O(1)",
         "key [LATEST]",
     ),
     row("ts.info", -2, READS_LINKED, read::info).keys(KEY_READ).docs(
         "1.0.0",
-        "Describes a time series.",
+        "Returns the settings, labels and statistics of a time series.",
         "O(1)",
         "key [DEBUG]",
     ),
     row("ts.range", -4, READS_LINKED, |ctx| read::range(ctx, Forward))
         .keys(KEY_READ)
         .extent(Extent::Bounds)
-        .docs("1.0.0", "Gives a range of a time series, oldest first.", IN_RANGE, RANGE),
+        .docs("1.0.0", "Returns the samples in a time range, oldest first.", IN_RANGE, RANGE),
     row("ts.revrange", -4, READS_LINKED, |ctx| read::range(ctx, Reverse))
         .keys(KEY_READ)
         .extent(Extent::Bounds)
-        .docs("1.4.0", "Gives a range of a time series, newest first.", IN_RANGE, RANGE),
+        .docs("1.4.0", "Returns the samples in a time range, newest first.", IN_RANGE, RANGE),
     search_row("ts.queryindex", -2, search::queryindex).docs(
         "1.0.0",
         "Lists the time series whose labels match a filter.",
@@ -170,19 +171,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     ),
     search_row("ts.mget", -3, search::mget).docs(
         "1.0.0",
-        "Gives the newest sample of each time series that matches a filter.",
+        "Returns the newest sample of each time series that matches a filter.",
         CANDIDATES,
         "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
     ),
     search_row("ts.mrange", -4, |ctx| search::mrange(ctx, Forward)).docs(
         "1.0.0",
-        "Gives a range of each time series that matches a filter, oldest first.",
+        "Returns a time range from each series that matches a filter, oldest first.",
         IN_RANGES,
         MRANGE,
     ),
     search_row("ts.mrevrange", -4, |ctx| search::mrange(ctx, Reverse)).docs(
         "1.4.0",
-        "Gives a range of each time series that matches a filter, newest first.",
+        "Returns a time range from each series that matches a filter, newest first.",
         IN_RANGES,
         MRANGE,
     ),

@@ -25,31 +25,31 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     ),
     row("vdim", 2, READS_FAST, vdim).keys(KEY_READ).docs(
         "8.0.0",
-        "Gives the dimension of the vectors that a vector set stores.",
+        "Returns the number of dimensions of a vector set.",
         "O(1)",
         "key",
     ),
     row("vemb", -3, READS_FAST, vemb).keys(KEY_READ).docs(
         "8.0.0",
-        "Gives the vector of an element of a vector set.",
+        "Returns the vector of an element in a vector set.",
         "O(log(N))",
         "key element [RAW]",
     ),
     row("vgetattr", 3, READS_FAST, vgetattr).keys(KEY_READ).docs(
         "8.0.0",
-        "Gives the attributes of an element of a vector set.",
+        "Returns the JSON attributes of an element in a vector set.",
         "O(log(N))",
         "key element",
     ),
     row("vinfo", 2, READS_FAST, vinfo).keys(KEY_READ).docs(
         "8.0.0",
-        "Describes a vector set.",
+        "Returns the parameters and size of a vector set.",
         "O(1)",
         "key",
     ),
     row("vismember", 3, Flags::READONLY, vismember).keys(KEY_READ).docs(
         "8.2.0",
-        "Tells whether a vector set has an element.",
+        "Tests whether a vector set contains an element.",
         "O(log(N))",
         "key element",
     ),
@@ -64,7 +64,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Count(2))
         .docs(
             "8.0.0",
-            "Gives random elements of a vector set.",
+            "Returns random elements of a vector set.",
             "O(N) where N is the absolute value of the count",
             "key [count]",
         ),
@@ -74,7 +74,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .extent(Extent::Whole)
         .docs(
             "8.4.0",
-            "Lists the elements of a vector set whose names lie in a range.",
+            "Returns the elements of a vector set in a lexicographic range.",
             "O(log(N)+M) where M is the number of elements returned",
             "key start end [count]",
         ),

@@ -60,7 +60,7 @@ pub const COMMANDS: &[SessionRow] = &[
         SYNCS,
         primary::sync,
         "1.0.0",
-        "Asks for a snapshot and then for every change, as a replica.",
+        "Requests a snapshot, followed by the replication stream. Replicas use it.",
         "",
     )
     .with(Flags::SPEAKS_TO_REPLICA),
@@ -70,7 +70,7 @@ pub const COMMANDS: &[SessionRow] = &[
         SYNCS,
         primary::psync,
         "2.8.0",
-        "Goes on with a stream of changes, or begins one.",
+        "Requests a partial or full resynchronization. Replicas use it.",
         "replicationid offset",
     )
     .with(Flags::SPEAKS_TO_REPLICA),
@@ -80,7 +80,7 @@ pub const COMMANDS: &[SessionRow] = &[
         ADMIN.union(ANYWHERE).union(Flags::ALLOW_BUSY),
         primary::replconf,
         "3.0.0",
-        "Tells a primary about a replica.",
+        "Exchanges replication settings and acknowledgements. For internal use.",
         "",
     )
     .with(Flags::IN_STREAM),
@@ -89,7 +89,7 @@ pub const COMMANDS: &[SessionRow] = &[
         3,
         primary::wait,
         "3.0.0",
-        "Waits until so many replicas have the client's last write.",
+        "Blocks until a given number of replicas have acknowledged this connection's writes.",
         "numreplicas timeout",
     )
     .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
@@ -98,14 +98,14 @@ pub const COMMANDS: &[SessionRow] = &[
         4,
         primary::waitaof,
         "7.2.0",
-        "Waits until the client's last write is on the disks of so many servers.",
+        "Blocks until this connection's writes are synced to the AOF, locally or on replicas.",
         "numlocal numreplicas timeout",
     )
     .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
     SessionRow::retryable("replicaof", 3, FOLLOWS, Group::Server, replica::replicaof)
         .docs(
             "5.0.0",
-            "Makes the server a replica of another, or a primary.",
+            "Makes this server a replica of another. NO ONE promotes it to a primary.",
             "O(1)",
             "host port | NO ONE",
         )
@@ -113,7 +113,7 @@ pub const COMMANDS: &[SessionRow] = &[
     SessionRow::retryable("slaveof", 3, FOLLOWS, Group::Server, replica::replicaof)
         .docs(
             "1.0.0",
-            "Makes the server a replica of another, or a primary.",
+            "Makes this server a replica of another. NO ONE promotes it to a primary.",
             "O(1)",
             "host port | NO ONE",
         )
@@ -125,7 +125,7 @@ pub const COMMANDS: &[SessionRow] = &[
         ADMIN.union(Flags::STALE).union(Flags::RECORDED),
         failover::failover,
         "6.2.0",
-        "Hands the part of the primary over to a replica.",
+        "Promotes a replica, and demotes this primary.",
         "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
     )
     .cluster_error(
@@ -137,7 +137,7 @@ pub const COMMANDS: &[SessionRow] = &[
         ANYWHERE.union(Flags::FAST).union(Flags::NOSCRIPT),
         replica::role,
         "2.8.12",
-        "Gives the server's part in replication.",
+        "Returns the server's replication role and state.",
         "",
     )
     .with(Flags::INSPECTS)
